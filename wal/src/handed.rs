@@ -2,8 +2,8 @@
 //!
 //! What was handed out may have reached its destination, so after a crash it is what may come there
 //! twice. The notes say so too, but they are written with the next group or a few milliseconds later,
-//! and a sender needs less. A place in this file is written before a record is handed out, which costs
-//! about a microsecond; a kill of the process cannot lose it. It is synced with the high-water mark, so
+//! and a sender needs less. A place in this file is written before what was handed out is sent; a kill
+//! of the process cannot lose it. It is synced with the high-water mark, so
 //! after a power cut it may be half a second older than what was handed out.
 
 use std::fs::File;
@@ -65,7 +65,7 @@ impl Handed {
         }
     }
 
-    /// Notes that everything of a queue below this sequence is about to be handed out.
+    /// Notes that everything of a queue below this sequence was handed out. Blocks while the disk does.
     pub(crate) fn note(&self, queue: u32, sequence: u64) {
         let written = self
             .file()
@@ -75,7 +75,7 @@ impl Handed {
         if let Err(error) = written
             && !self.failed.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "cannot note what is handed out of the log");
+            tracing::warn!(%error, "cannot note what is handed out of the WAL");
         }
     }
 

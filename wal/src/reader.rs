@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::delivery::{HandedOut, Reading};
 use crate::error::Error;
@@ -33,6 +34,9 @@ pub struct Reader {
     queue: Queue,
     chunk: Option<Chunk>,
     coming: Option<oneshot::Receiver<Result<Chunk, Error>>>,
+    /// Everything below this was handed out, and that is not noted yet.
+    unnoted: Option<u64>,
+    noting: Option<JoinHandle<()>>,
 }
 
 impl Reader {
@@ -41,6 +45,8 @@ impl Reader {
             queue,
             chunk: None,
             coming: None,
+            unnoted: None,
+            noting: None,
         }
     }
 
@@ -77,11 +83,28 @@ impl Reader {
         }
     }
 
-    /// Notes that a record is handed out, before it is.
-    fn hand_out(&self, out: HandedOut) -> Entry {
+    /// Notes outside of the process what was handed out so far, so that it is [`Entry::replayed`] after a kill. For who
+    /// is about to send it. Without this it is noted some milliseconds later. Nothing is lost when the future is dropped.
+    ///
+    /// It is written by another thread: while the disk stands still, so does whoever writes to it.
+    pub async fn note(&mut self) {
+        loop {
+            if let Some(noting) = &mut self.noting {
+                // It does not panic, and is cancelled only when the runtime ends.
+                let _ = noting.await;
+                self.noting = None;
+            }
+            let Some(end) = self.unnoted.take() else {
+                return;
+            };
+            let (shared, id) = (self.queue.shared.clone(), self.queue.id);
+            self.noting = Some(spawn_blocking(move || shared.handed.note(id, end)));
+        }
+    }
+
+    fn hand_out(&mut self, out: HandedOut) -> Entry {
         if out.first {
-            let queue = &self.queue;
-            queue.shared.handed.note(queue.id, out.sequence + 1);
+            self.unnoted = Some(out.sequence + 1);
         }
         Entry {
             position: Position(out.sequence),

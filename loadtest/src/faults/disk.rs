@@ -1,8 +1,8 @@
 //! A disk to break: an ext4 of its own on a loop device.
 //!
 //! The power is cut by `FS_IOC_SHUTDOWN` without a flush of the journal: what was synced stays, what
-//! was not is gone. The disk stalls by a freeze that ends by itself, so that nothing hangs for ever
-//! if the test dies meanwhile. All of it is done by mount(8), losetup(8), fsfreeze(8) and perl, for
+//! was not is gone. The disk stalls by a freeze that ends with the test, so that nothing hangs for ever
+//! if that dies meanwhile. All of it is done by mount(8), losetup(8), fsfreeze(8) and perl, for
 //! an ioctl is nothing that safe code can say.
 
 use std::{
@@ -10,13 +10,14 @@ use std::{
     fs::{self, File},
     os::fd::AsFd,
     path::{Path, PathBuf},
+    process::Stdio,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
 use rustix::fs::FallocateFlags;
 use tempfile::TempDir;
-use tokio::time::sleep;
+use tokio::{io::AsyncReadExt, process::Command, time::sleep};
 
 use super::shell::run;
 use crate::{Error, error::Context};
@@ -25,8 +26,8 @@ use crate::{Error, error::Context};
 const SHUT_DOWN: &str =
     r#"open(F, "<", $ARGV[0]) && ioctl(F, 0x8004587D, $how = pack("I", 2)) or die $!"#;
 
-/// Freezes the file system of `$1` for `$0` seconds.
-const STALL: &str = r#"fsfreeze --freeze "$1" && sleep "$0"; fsfreeze --unfreeze "$1""#;
+/// Freezes the file system of `$0` and says so. It thaws when the input ends, as it does when the test dies.
+const FREEZE: &str = r#"fsfreeze --freeze "$0" && echo && cat; fsfreeze --unfreeze "$0""#;
 
 /// The file that takes the space.
 const FILLER: &str = "filler";
@@ -155,13 +156,25 @@ impl Disk {
         Ok(())
     }
 
-    /// Lets every write and sync wait for that long.
-    pub(super) async fn stall(&self, time: Duration) -> Result<(), Error> {
-        let seconds = format!("{:.3}", time.as_secs_f64());
-        let stall = ["-c", STALL, &seconds].map(OsStr::new);
-        let path = self.path();
-        let arguments = stall.into_iter().chain([path.as_os_str()]);
-        run("sh", arguments).await.map(drop)
+    /// Lets every write and sync wait from when `meanwhile` begins until it ends. Before that the file system writes
+    /// what it has, which takes as long as the machine is busy.
+    pub(super) async fn stall<T>(&self, meanwhile: impl Future<Output = T>) -> Result<T, Error> {
+        let doing = || "freeze the disk".to_owned();
+        let mut freezer = Command::new("sh")
+            .args(["-c".as_ref(), FREEZE.as_ref(), self.path().as_os_str()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context(doing)?;
+        if let Some(said) = &mut freezer.stdout {
+            said.read_u8().await.context(doing)?;
+        }
+        let result = meanwhile.await;
+        // Waiting ends its input.
+        match freezer.wait().await.context(doing)?.success() {
+            true => Ok(result),
+            false => Err(Error::new("the disk does not thaw")),
+        }
     }
 
     /// Takes all space that is left.

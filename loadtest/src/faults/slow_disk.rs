@@ -12,7 +12,7 @@ use super::{
     disk::Disk,
     rig::{Parts, Rig},
 };
-use crate::{Error, scenario::say, stage::Stage};
+use crate::{Error, fetch, scenario::say};
 
 /// Bytes of the disk.
 const DISK_BYTES: u64 = 2 << 30;
@@ -24,11 +24,11 @@ const PAUSE: Duration = Duration::from_millis(30);
 /// The longest stall, shorter than what applications wait for an answer.
 const LONG_STALL: Duration = Duration::from_secs(4);
 
-/// How long after the beginning of a long stall, and before its end, acknowledgements are none of it.
-const SETTLED: Duration = Duration::from_secs(1);
+/// What it may grow to where the applications are too slow to fill the gateway's memory in that time.
+const STALL_MAX: Duration = Duration::from_secs(7);
 
-/// How long after a stall nothing may be taken.
-const RESUME_LIMIT: Duration = Duration::from_secs(10);
+/// How long an answer may be under way.
+const SETTLED: Duration = Duration::from_secs(2);
 
 /// What requests may hold in the gateway: little, so that it has to put some off.
 const MEMORY_BUDGET: &str = "--memory.budget=2MiB";
@@ -88,10 +88,7 @@ async fn play(
             format!("{meanwhile} items were acknowledged while nothing could be written")
         });
         say(progress, &format!("stall {number} of {took:.2?} is over"))?;
-        let acked = rig.acked();
-        let go_on = move |stage: &Stage| stage.sent().acked > acked;
-        let goes_on = rig.wait_until(RESUME_LIMIT, go_on).await?;
-        outcome.require(goes_on, || "nothing is taken after a stall".into());
+        rig.take(1).await?;
     }
     let after = rig.stage.usage();
     let growth = after.resident.saturating_sub(before.resident) >> 20;
@@ -123,25 +120,28 @@ async fn play(
     Ok(())
 }
 
-/// The long stall; for how long, and items acknowledged in the middle of it.
+/// The long stall; for how long, and items acknowledged while nothing could be written. An error if the gateway does not
+/// even say how it is meanwhile.
 async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
-    let start = Instant::now();
     let meanwhile = async {
+        let (start, refusals) = (Instant::now(), rig.stage.sent().refusals);
         // What was written before may be answered a moment later.
         sleep(SETTLED).await;
         let acked = rig.acked();
-        sleep(LONG_STALL - 2 * SETTLED).await;
-        rig.acked() - acked
+        sleep(LONG_STALL - SETTLED).await;
+        fetch::get(&rig.stage.wiring().admin.to_string(), "/metrics").await?;
+        while rig.stage.sent().refusals == refusals && start.elapsed() < STALL_MAX {
+            sleep(PAUSE).await;
+        }
+        Ok((start.elapsed(), rig.acked() - acked))
     };
-    let (stalled, acked) = tokio::join!(rig.disk()?.stall(LONG_STALL), meanwhile);
-    stalled?;
-    Ok((start.elapsed(), acked))
+    rig.disk()?.stall(meanwhile).await?
 }
 
 /// Stalls the disk while time passes; for how long.
 async fn stall(rig: &mut Rig, time: Duration) -> Result<Duration, Error> {
     let start = Instant::now();
-    rig.disk()?.stall(time).await?;
+    rig.disk()?.stall(sleep(time)).await?;
     rig.wait(Duration::ZERO).await?;
     Ok(start.elapsed())
 }

@@ -108,6 +108,7 @@ impl Gathering {
                 break;
             }
         }
+        self.reader.note().await;
         // Closed only when the process ends.
         let permit = lane.context.permits.clone().acquire_owned().await.ok();
         self.due = Instant::now() + PACE;
