@@ -25,6 +25,10 @@ KNOWN = (
     r": (go|process|promhttp)_|node_exporter_build_info",
     # How long each collector takes, and what each has open itself.
     r"value of node_(scrape_collector_duration_seconds|sockstat_)",
+    # What holds for an instant, in which whoever looks is running itself.
+    r"node_processes_(threads_)?state\{|value of node_(procs_(running|blocked)|disk_io_now|buddyinfo_blocks)",
+    # What Corten has beyond the release that Alloy embeds.
+    r"only here: node_(kernel_hung_|timex_offset_overflow_|scrape_collector_.*'(kernel_hung|dmmultipath)')",
     # Fields of newer kernels, and one of macOS.
     r"only here: node_(memory|ksmd)_\w+$|missing: node_filesystem_purgeable_bytes",
     # The original shows 0 if it misses another file of the disk, and reads "ro" only where it stands alone.
