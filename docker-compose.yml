@@ -116,6 +116,7 @@ services:
     command: ["-config.file=/etc/mimir.yaml"]
     volumes:
       - ./examples/compose/mimir.yaml:/etc/mimir.yaml:ro
+      - ./examples/mixin/alerts.yaml:/etc/rules/demo/corten.yaml:ro
       - mimir:/data
 
   loki:
@@ -155,6 +156,8 @@ services:
       - "127.0.0.1:3000:3000"
     volumes:
       - ./examples/compose/grafana/datasources.yaml:/etc/grafana/provisioning/datasources/corten.yaml:ro
+      - ./examples/compose/grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/corten.yaml:ro
+      - ./examples/mixin/dashboards:/etc/corten/dashboards:ro
       - grafana:/var/lib/grafana
 
 volumes:

@@ -42,6 +42,12 @@ store_gateway:
 ruler:
   rule_path: /data/ruler
 
+# A folder for each tenant.
+ruler_storage:
+  backend: local
+  local:
+    directory: /etc/rules
+
 limits:
   # Every data point of the load has a number, and so a series, of its own.
   max_global_series_per_user: 0

@@ -1,0 +1,40 @@
+# promtool test rules alerts.test.yaml
+
+rule_files: [alerts.yaml]
+
+tests:
+  - name: what a filter drops is no alert, and the first item that a destination drops is one
+    interval: 1m
+    input_series:
+      - series: corten_ledger_items_total{instance="a", component="filter", signal="logs", outcome="dropped", reason="filtered"}
+        values: 0+100x30
+      - series: corten_queue_items{instance="a", component="loki", signal="logs"}
+        values: 0x30
+      - series: corten_ledger_items_total{instance="a", component="loki", signal="logs", outcome="dropped", reason="queue_full"}
+        values: _x15 5x15
+    promql_expr_test:
+      - expr: count by (alertname, component, reason) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, component, reason) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="CortenDataDropped", component="loki", reason="queue_full"}', value: 1 }
+      - expr: count by (alertname, component, reason) (ALERTS{alertstate="firing"})
+        eval_time: 29m
+        exp_samples: []
+
+  - name: a queue that falls behind is an alert unless it was paused, and one that fills up in any case
+    interval: 1m
+    input_series:
+      - { series: 'corten_queue_oldest_seconds{instance="a", component="away"}', values: 0+60x30 }
+      - { series: 'corten_queue_paused{instance="a", component="away"}', values: 0x30 }
+      - { series: 'corten_queue_oldest_seconds{instance="a", component="paused"}', values: 0+60x30 }
+      - { series: 'corten_queue_paused{instance="a", component="paused"}', values: 1x30 }
+      - { series: 'corten_queue_time_to_full_seconds{instance="a", component="paused"}', values: 3000x30 }
+    promql_expr_test:
+      - expr: count by (alertname, component) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="CortenQueueBehind", component="away"}', value: 1 }
+          - { labels: '{alertname="CortenQueueFillingUp", component="paused"}', value: 1 }
