@@ -70,7 +70,7 @@ fn advice() -> Vec<&'static str> {
     if env::var_os("ROCKSDB_LIB_DIR").is_none() {
         advice.push(
             "RocksDB is compiled file by file, which takes about 25 minutes on two cores; \
-             `make build` in a checkout needs 6",
+             `make build` in a checkout needs a fifth of that",
         );
     }
     advice

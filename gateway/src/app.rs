@@ -1,6 +1,7 @@
 //! The gateway as a whole: what `run` builds, and what the admin server acts on.
 
 mod observe;
+mod process;
 mod profile;
 pub mod trial;
 
@@ -21,6 +22,7 @@ use prometheus_client::{
 };
 use sha2::{Digest, Sha256};
 use syntax::{Diagnostics, SourceFile};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     batch::{Batch, QueueKey},
@@ -52,6 +54,8 @@ pub struct App {
     /// Held while a configuration is loaded, one at a time; true once the graph is being stopped,
     /// for a load would start it again.
     stopped: tokio::sync::Mutex<bool>,
+    /// Cancelled before that, for a load that is under way.
+    stopping: CancellationToken,
     loads: Arc<Loads>,
     /// How much each component takes.
     flow: Outlook<Arc<str>>,
@@ -65,6 +69,9 @@ impl App {
         let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
         let loads = Arc::new(Loads::new(services.tier().cluster()));
         services.metrics().collect(Box::new(loads.clone()));
+        services
+            .metrics()
+            .collect(Box::new(process::Process::new()));
         let (ready, stopped) = (AtomicBool::new(false), tokio::sync::Mutex::default());
         let remote = Arc::new(engine.beside(REMOTE));
         services.beside().run_by(run_beside(remote.clone()));
@@ -75,6 +82,7 @@ impl App {
             sources,
             ready,
             stopped,
+            stopping: CancellationToken::new(),
             loads,
             flow: Outlook::default(),
             usage: Usage::default(),
@@ -190,7 +198,12 @@ impl App {
         if *stopped {
             return Err(LoadError::Stopping);
         }
-        let result = self.read_and_load().await;
+        // What a load fetches may take minutes, and nothing has changed until it is there.
+        let result = self
+            .stopping
+            .run_until_cancelled(self.read_and_load())
+            .await;
+        let result = result.ok_or(LoadError::Stopping)?;
         match &result {
             Ok(hash) => self.loads.succeeded(hash),
             Err(error) => self.loads.failed(error),
@@ -268,7 +281,7 @@ impl App {
             tracing::warn!(
                 component,
                 items,
-                "the log owes data to a component that is not in the configuration; it is kept, \
+                "the WAL has data queued for a component that is not in the configuration; it is kept, \
                  and delivered when a component has that name again"
             );
         }
@@ -290,6 +303,7 @@ impl App {
 
     /// Stops taking data, lets what is under way end, and closes the log.
     pub async fn drain(&self) {
+        self.stopping.cancel();
         {
             let mut stopped = self.stopped.lock().await;
             *stopped = true;
@@ -409,7 +423,16 @@ impl fmt::Display for LoadError {
                  configuration",
             ),
             Self::Unreadable(reason) => formatter.write_str(reason),
-            Self::Wrong(diagnostics) => formatter.write_str(diagnostics.render().trim_end()),
+            Self::Wrong(diagnostics) => {
+                let secrets = |text: &str| {
+                    let named = components::TABLE
+                        .iter()
+                        .filter(|row| text.contains(row.name));
+                    named.flat_map(|row| App::secrets(row.name)).collect()
+                };
+                let shown = crate::telemetry::redact::diagnostics(diagnostics, secrets);
+                formatter.write_str(shown.trim_end())
+            }
         }
     }
 }

@@ -133,7 +133,7 @@ pub enum Command {
     Queue(QueueOptions),
     /// Make keys for a cluster, or show how one stands
     Cluster(ClusterCommandOptions),
-    /// Look after the log of a gateway that does not run
+    /// Look after the write-ahead log (WAL) of a gateway that does not run
     Wal(WalOptions),
     /// Run the gateway between a load and stand-in backends, kill it, and settle the account
     Demo(DemoOptions),
@@ -185,7 +185,7 @@ pub struct RunOptions {
     )]
     pub no_support: bool,
 
-    /// Where the log is kept
+    /// Where the write-ahead log (WAL) is kept
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -211,8 +211,8 @@ pub struct RunOptions {
     )]
     pub repeat_window: Duration,
 
-    /// How long a node that is told to end goes on sending what it owes to destinations, such as 2m. It
-    /// takes nothing new meanwhile. What is left stays in the log. 0s: it does not wait
+    /// How long a node that is told to end goes on sending what is queued for destinations, such as 2m. It
+    /// takes nothing new meanwhile. What is left stays in the WAL. 0s: it does not wait
     #[arg(
         long = "storage.drain-timeout",
         default_value = "0s",

@@ -3,9 +3,13 @@
 use std::process::ExitCode;
 
 use corten::cli::{Cli, Command};
+use pprof_alloc::{Allocator, PprofAlloc};
 
+/// It takes samples for `/debug/pprof/heap` only where the environment asks for them: each release costs a look-up then.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: PprofAlloc = PprofAlloc::new()
+    .with_default(Allocator::Mimalloc)
+    .with_pprof_sample_rate_from_env(0);
 
 fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use flate2::read::GzDecoder;
 use http::Method;
 use loadtest::{
     fetch, ports,
@@ -687,7 +688,7 @@ async fn the_process_is_profiled_as_programs_in_go_are() {
     let gateway = Gateway::start().await;
     let (status, text) = gateway.get("/debug/pprof/heap").await;
     assert!(
-        status == 501 && text.contains("mimalloc"),
+        status == 501 && text.contains("PPROF_ALLOC_SAMPLE_RATE=524288"),
         "{status} {text}"
     );
     let (status, _) = gateway.get("/debug/pprof/profile?seconds=86400").await;
@@ -701,6 +702,112 @@ async fn the_process_is_profiled_as_programs_in_go_are() {
             "{status} {text}"
         ),
     }
+}
+
+#[tokio::test]
+async fn the_heap_is_profiled_where_the_environment_asks_for_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let rate = [("PPROF_ALLOC_SAMPLE_RATE", "4096")];
+    let gateway = testkit::Gateway::start_in(CORTEN, folder.path(), "", &[], &rate);
+    let gateway = gateway.await.unwrap();
+    let mut stream = std::net::TcpStream::connect(&gateway.admin).unwrap();
+    let request = "GET /debug/pprof/heap HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).unwrap();
+    let head = answer
+        .windows(4)
+        .position(|end| end == b"\r\n\r\n")
+        .unwrap();
+    let (mut unpacked, mut profile) = (GzDecoder::new(&answer[head + 4..]), Vec::new());
+    unpacked.read_to_end(&mut profile).unwrap();
+    let profile = String::from_utf8_lossy(&profile);
+    for word in ["inuse_space", "alloc_objects", "wal::log::Log"] {
+        assert!(profile.contains(word), "{word}");
+    }
+}
+
+#[tokio::test]
+async fn targets_that_are_down_are_named_and_make_nothing_unhealthy() {
+    let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
+    let configuration = format!(
+        "prometheus.exporter.self \"s\" {{ }}
+        prometheus.scrape \"s\" {{
+            targets         = array.concat(prometheus.exporter.self.s.targets, [{{ __address__ = \"{away}\" }}])
+            forward_to      = []
+            scrape_interval = \"1s\"
+            scrape_timeout  = \"1s\"
+        }}"
+    );
+    let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[]);
+    let gateway = gateway.await.unwrap();
+    let named = format!("1 of 2 targets is down: http://{away}/metrics");
+    gateway.until("/api/v0/status", &named).await.unwrap();
+    gateway
+        .until("/", "some targets cannot be scraped")
+        .await
+        .unwrap();
+    assert_eq!(gateway.get("/-/healthy").await.unwrap().0, 200);
+}
+
+#[tokio::test]
+async fn a_stop_does_not_wait_for_what_a_reload_fetches() {
+    let folder = tempfile::tempdir().unwrap();
+    let gateway = testkit::Gateway::start(CORTEN, folder.path(), "", &[])
+        .await
+        .unwrap();
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let configuration = format!(
+        "remote.http \"a\" {{\nurl = \"http://{}\"\npoll_frequency = \"20m\"\npoll_timeout = \"10m\"\n}}",
+        silent.local_addr().unwrap()
+    );
+    std::fs::write(folder.path().join("config.alloy"), configuration).unwrap();
+    let admin = gateway.admin.clone();
+    let reload =
+        tokio::spawn(async move { testkit::ask(&admin, Method::POST, "/-/reload", &[], "").await });
+    let _asked = silent.accept().await.unwrap();
+    gateway.end().await.unwrap();
+    assert_eq!(reload.await.unwrap().unwrap().0, 503);
+}
+
+#[tokio::test]
+async fn tokens_in_addresses_are_in_no_metric_status_or_line_of_the_log() {
+    let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
+    let configuration = format!(
+        "prometheus.scrape \"s\" {{
+            targets         = [{{ __address__ = \"{away}\" }}]
+            params          = {{ api_key = [\"CANARY\"] }}
+            forward_to      = [prometheus.remote_write.w.receiver]
+            scrape_interval = \"1s\"
+            scrape_timeout  = \"1s\"
+        }}
+        prometheus.remote_write \"w\" {{
+            endpoint {{ url = \"http://{away}/p?token=CANARY1\" }}
+            endpoint {{ url = \"http://{away}/p?token=CANARY2\" }}
+        }}"
+    );
+    let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &[])
+        .await
+        .unwrap();
+    gateway
+        .until("/api/v0/status", "retryInSeconds")
+        .await
+        .unwrap();
+    let mut shown = gateway.log();
+    assert!(shown.contains("cannot scrape"), "{shown}");
+    for page in [
+        "/metrics",
+        "/api/v0/status",
+        "/queues",
+        "/api/v0/web/components/prometheus.scrape.s",
+    ] {
+        shown += &gateway.get(page).await.unwrap().1;
+    }
+    let leaks: Vec<&str> = shown
+        .lines()
+        .filter(|line| line.contains("CANARY"))
+        .collect();
+    assert!(leaks.is_empty(), "{leaks:#?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,12 @@
-//! The pages under `docs/reference` are what the program would write.
+//! The pages under `docs/reference` are what the program would write, and that of its metrics has them all.
 
-use std::{collections::BTreeMap, fs, path::Path};
+#![cfg(test)]
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use corten::{components::TABLE, reference};
 use syntax::{FieldKind, Schema, SourceFile};
@@ -49,7 +55,7 @@ fn every_page_says_what_its_component_does_and_shows_it() {
             "{name}: {summary:?}"
         );
         let usage = page
-            .split("```alloy\n")
+            .split("## Usage\n\n```alloy\n")
             .nth(1)
             .unwrap()
             .split("```")
@@ -101,6 +107,71 @@ fn check_files(path: &str, schema: &Schema, depth: usize) {
             let is_file = field.name.ends_with("_file") || field.name == "filename";
             let is_file = is_file && field.type_name == "string" && !OPTIONAL.contains(&&*name);
             assert!(!is_file || field.names_file, "{name} needs #[attr(file)]");
+        }
+    }
+}
+
+/// The words of a text that begin so.
+fn words(text: &str, beginning: &str) -> BTreeSet<String> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let words = words.filter(|word| word.starts_with(beginning));
+    words.map(str::to_owned).collect()
+}
+
+/// The texts in the sources below a folder that are one word, without those of tests and old names.
+fn literals(folder: &Path, found: &mut BTreeSet<String>) {
+    for path in fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
+        if ["tests", "tests.rs", "renamed.rs"]
+            .iter()
+            .any(|name| path.ends_with(name))
+        {
+            continue;
+        }
+        if path.is_dir() {
+            literals(&path, found);
+        } else if path.extension().is_some_and(|kind| kind == "rs") {
+            let source = fs::read_to_string(path).unwrap();
+            let source = source.split("#[cfg(test)]\nmod tests").next().unwrap();
+            let is_word = |text: &&str| {
+                text.bytes()
+                    .all(|letter| letter.is_ascii_alphanumeric() || letter == b'_')
+            };
+            found.extend(source.split('"').filter(is_word).map(str::to_owned));
+        }
+    }
+}
+
+/// The compliance test sees to it that no metric of a component is missing.
+#[test]
+fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let read = |path: &str| fs::read_to_string(root.join("..").join(path)).unwrap();
+    let mut named = BTreeSet::new();
+    for folder in ["src", "engine/src", "components"] {
+        literals(&root.join(folder), &mut named);
+    }
+    let page = read("docs/monitoring.md");
+    let (_, tables) = page.split_once("## The node").unwrap();
+    let rows = tables
+        .lines()
+        .filter_map(|row| row.strip_prefix("| `")?.split('`').next());
+    let listed: BTreeSet<String> = rows.map(str::to_owned).collect();
+    let gone: Vec<_> = listed.difference(&named).collect();
+    assert!(gone.is_empty(), "docs/monitoring.md has {gone:?}");
+    let own = named.iter().filter(|name| name.starts_with("corten_"));
+    let missing: Vec<_> = own.filter(|name| !listed.contains(*name)).collect();
+    assert!(missing.is_empty(), "docs/monitoring.md lacks {missing:?}");
+    for file in [
+        "alerts.yaml",
+        "dashboards/delivery.json",
+        "dashboards/nodes.json",
+    ] {
+        for name in words(&read(&format!("examples/mixin/{file}")), "corten_") {
+            let family = name.trim_end_matches("_total").trim_end_matches("_bucket");
+            assert!(listed.contains(family), "{file} asks for {name}");
         }
     }
 }

@@ -198,6 +198,31 @@ otelcol.exporter.otlp \"x\" {
 }
 
 #[test]
+fn each_wrong_statement_is_named_at_its_line() {
+    let text = "\
+otelcol.processor.transform \"t\" {
+	log_statements {
+		context    = \"log\"
+		statements = [
+			`sett(body, 1)`,
+			`set(body, 1)`,
+			`set(bodi, 1)`,
+		]
+	}
+
+	output { }
+}
+";
+    expect(text, &["5 error sett", "7 error bodi"]);
+}
+
+#[test]
+fn what_is_left_out_on_purpose_says_why() {
+    let text = "prometheus.exporter.windows \"w\" { }\nprometheus.exporter.snowflake \"s\" { }\n";
+    expect(text, &["1 error only Windows", "2 error a paid service"]);
+}
+
+#[test]
 fn of_a_module_that_is_elsewhere_nothing_is_known() {
     let text = "\
 import.file \"lib\" { filename = \"/nonexistent/lib.alloy\" }
@@ -274,7 +299,7 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
         ),
         (
             "otelcol.storage.file \"q\" {\n\tdirectory = \"/queue\"\n\tfsync = true\n}\n".to_owned(),
-            &["3 warning fsync has no effect: the log always syncs what it acknowledges"],
+            &["3 warning fsync has no effect: the WAL always syncs what it acknowledges"],
         ),
         (
             "local.file_match \"m\" {\n\tpath_targets = [\n\t\t{\"__path__\" = \"/nowhere/*.log\"},\n\t\t\

@@ -91,6 +91,33 @@ fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(text).unwrap())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn long_work_shows_its_progress_on_a_terminal_and_nowhere_else() {
+    let folder = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(folder.path()).await;
+    gateway.send("one").await;
+    gateway.kill().await;
+    let data = folder.path().join("data");
+    assert!(!wal("export", &data, &[]).1.contains("exporting"));
+    for (command, shown) in [
+        ("export --storage.path=data >lines", "exporting"),
+        ("repair --storage.path=data", "repairing"),
+        ("adopt --storage.path=other --from=data", "taking over"),
+    ] {
+        // script(1) gives it a terminal.
+        let output = Command::new("script")
+            .args(["-qec", &format!("\"$CORTEN\" wal {command}"), "/dev/null"])
+            .envs([("CORTEN", CORTEN), ("TERM", "xterm"), ("SHELL", "/bin/sh")])
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && said.contains(shown), "{said}");
+    }
+    let lines = std::fs::read_to_string(folder.path().join("lines")).unwrap();
+    assert_eq!(json_of(&lines)["queue"], QUEUE);
+}
+
 fn json_of(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }

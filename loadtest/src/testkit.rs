@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsString,
+    panic::Location,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -28,6 +29,28 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How often it is asked whether something has happened.
 const INTERVAL: Duration = Duration::from_millis(25);
 
+/// Whether something comes to be so in time. It is asked often at first, when most things happen.
+pub async fn holds(mut is_so: impl AsyncFnMut() -> bool) -> bool {
+    let start = Instant::now();
+    while !is_so().await {
+        if start.elapsed() > PATIENCE {
+            return false;
+        }
+        sleep((start.elapsed() / 4).clamp(INTERVAL / 10, INTERVAL * 4)).await;
+    }
+    true
+}
+
+/// Waits until something is so.
+///
+/// # Panics
+/// If it never is, with the place of the caller.
+#[track_caller]
+pub fn eventually(is_so: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = Location::caller();
+    async move { assert!(holds(is_so).await, "not within {PATIENCE:?}: {caller}") }
+}
+
 /// A running gateway. It is killed when it is dropped.
 pub struct Gateway {
     /// Where its admin server listens.
@@ -46,6 +69,21 @@ impl Gateway {
         configuration: &str,
         flags: &[&str],
     ) -> Result<Self, Error> {
+        Self::start_in(program, folder, configuration, flags, &[]).await
+    }
+
+    /// The same with more in its environment.
+    pub async fn start_in(
+        program: &str,
+        folder: &Path,
+        configuration: &str,
+        flags: &[&str],
+        environment: &[(&str, &str)],
+    ) -> Result<Self, Error> {
+        let environment = environment
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.into()));
+        let kubeconfig = ("KUBECONFIG".to_owned(), folder.join("kubeconfig").into());
         let admin = ports::free(1)?[0].to_string();
         let file = folder.join("config.alloy");
         std::fs::write(&file, configuration).context(|| format!("write {}", file.display()))?;
@@ -62,7 +100,7 @@ impl Gateway {
                 .into_iter()
                 .chain(flags.iter().map(OsString::from))
                 .collect(),
-            environment: vec![("KUBECONFIG".to_owned(), folder.join("kubeconfig").into())],
+            environment: environment.chain([kubeconfig]).collect(),
             log: folder.join("log"),
         })?;
         let mut gateway = Self {

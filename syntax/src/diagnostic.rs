@@ -56,6 +56,13 @@ impl fmt::Display for Severity {
 // === impl Diagnostic ===
 
 impl Diagnostic {
+    /// Shows it as [`Diagnostics::render`] does, with another text in the place of its line.
+    pub fn render_with(&self, line: &str) -> String {
+        let mut out = String::new();
+        render::excerpt(&mut out, self, Some(line));
+        out
+    }
+
     /// An error at a place.
     pub fn error(file: &SourceFile, span: Span, message: impl Into<String>) -> Self {
         Self {

@@ -19,12 +19,13 @@ pub(crate) fn text(diagnostics: &Diagnostics) -> String {
         if index > 0 {
             out.push('\n');
         }
-        excerpt(&mut out, diagnostic);
+        excerpt(&mut out, diagnostic, None);
     }
     out
 }
 
-fn excerpt(out: &mut String, diagnostic: &Diagnostic) {
+/// With `instead` in the place of its line it has no carets: the columns are others.
+pub(crate) fn excerpt(out: &mut String, diagnostic: &Diagnostic, instead: Option<&str>) {
     let Diagnostic {
         severity,
         file,
@@ -35,7 +36,10 @@ fn excerpt(out: &mut String, diagnostic: &Diagnostic) {
     let at = file.position(span.start);
     let number = at.line.to_string();
     let margin = " ".repeat(number.len());
-    let (line, column) = (file.line_text(at.line), at.column as usize - 1);
+    let (line, column) = match instead {
+        Some(line) => (line, 0),
+        None => (file.line_text(at.line), at.column as usize - 1),
+    };
     // A caret covers what the span covers of its first line, and at least one column.
     let spanned = file
         .slice(*span)
@@ -66,7 +70,9 @@ fn excerpt(out: &mut String, diagnostic: &Diagnostic) {
     let _ = writeln!(out, "{margin}--> {}:{}:{}", file.name(), at.line, at.column);
     let _ = writeln!(out, "{margin} |");
     let _ = writeln!(out, "{number} | {}", shown.trim_end());
-    let _ = writeln!(out, "{margin} | {indent}{carets}");
+    if instead.is_none() {
+        let _ = writeln!(out, "{margin} | {indent}{carets}");
+    }
     for note in notes {
         let _ = writeln!(out, "{margin} = {note}");
     }

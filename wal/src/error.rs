@@ -32,17 +32,17 @@ impl fmt::Display for OpenError {
         match self {
             Self::Locked { path } => write!(
                 f,
-                "the log in {} is in use by another process; stop it, or give this one a storage \
+                "the WAL in {} is in use by another process; stop it, or give this one a storage \
                  path of its own",
                 path.display()
             ),
             Self::NewerFormat { found, supported } => write!(
                 f,
-                "the log was written in format {found} by a newer version; this one reads formats \
+                "the WAL was written in format {found} by a newer version; this one reads formats \
                  up to {supported}: run the newer version, or start with an empty storage path"
             ),
             Self::Failed { path, reason } => {
-                write!(f, "cannot open the log in {}: {reason}", path.display())
+                write!(f, "cannot open the WAL in {}: {reason}", path.display())
             }
         }
     }
@@ -92,12 +92,12 @@ impl fmt::Display for CommitError {
                 "the queue {queue:?} is full; it has room again when its destination takes data"
             ),
             Self::LogFull => f.write_str(
-                "the log is full; it has room again when the slowest destination takes data",
+                "the WAL is full; it has room again when the slowest destination takes data",
             ),
             Self::DiskFull => f.write_str(
-                "the disk of the log is full; free some space, writing resumes by itself",
+                "the disk of the WAL is full; free some space, writing resumes by itself",
             ),
-            Self::Unavailable(reason) => write!(f, "the log cannot write at the moment: {reason}"),
+            Self::Unavailable(reason) => write!(f, "the WAL cannot write at the moment: {reason}"),
             Self::QueueRemoved { queue } => write!(f, "the queue {queue:?} was removed"),
             Self::TooLarge { limit } => {
                 write!(
@@ -138,13 +138,13 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Closed => f.write_str("the log is closed"),
+            Self::Closed => f.write_str("the WAL is closed"),
             Self::NoQueue { queue } => write!(f, "there is no queue {queue:?}"),
             Self::ReaderTaken { queue } => write!(f, "the queue {queue:?} has a reader already"),
             Self::BadName { limit } => {
                 write!(f, "a queue's name must have between 1 and {limit} bytes")
             }
-            Self::Store(reason) => write!(f, "the log cannot be read at the moment: {reason}"),
+            Self::Store(reason) => write!(f, "the WAL cannot be read at the moment: {reason}"),
         }
     }
 }

@@ -105,7 +105,7 @@ fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
             }
         };
         if let Err(error) = thread.spawn(body) {
-            tracing::error!(%error, "cannot start a thread to read the log with");
+            tracing::error!(%error, "cannot start a thread to read the WAL with");
         }
     }
     sender

@@ -69,7 +69,7 @@ fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
             sync_mark(&shared);
         }
         if let Err(error) = shared.handed.sync() {
-            tracing::debug!(%error, "cannot sync what was handed out of the log");
+            tracing::debug!(%error, "cannot sync what was handed out of the WAL");
         }
         expire(&shared);
         copy_notes(&shared, &mut spare);
@@ -83,7 +83,7 @@ fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
 fn sync_mark(shared: &Shared) {
     let file = File::open(recovery::mark_path(&shared.options.path));
     if let Err(error) = file.and_then(|file| file.sync_data()) {
-        tracing::debug!(%error, "cannot sync the high-water mark of the log");
+        tracing::debug!(%error, "cannot sync the high-water mark of the WAL");
     }
 }
 

@@ -66,7 +66,7 @@ impl Drop for Lock {
         // Closing the file is not enough: a process that is being started holds it until it runs.
         let unlocked = self.file.as_ref().map(File::unlock);
         if let Some(Err(error)) = unlocked {
-            tracing::debug!(%error, "cannot unlock the directory of the log");
+            tracing::debug!(%error, "cannot unlock the directory of the WAL");
         }
     }
 }

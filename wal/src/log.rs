@@ -318,7 +318,7 @@ impl Log {
     pub fn problems(&self) -> Vec<String> {
         let meters = &self.inner.shared.meters;
         let damage = meters.damage().into_iter();
-        let damage = damage.map(|damage| format!("the log was damaged: {damage}"));
+        let damage = damage.map(|damage| format!("the WAL was damaged: {damage}"));
         meters.health().into_iter().chain(damage).collect()
     }
 
@@ -450,7 +450,7 @@ impl Inner {
             let _ = done.recv();
         }
         if writer.join().is_err() {
-            tracing::error!("the writer of the log ended by a panic");
+            tracing::error!("the writer of the WAL ended by a panic");
         }
         self.shared.let_go();
         drop(lock);

@@ -117,7 +117,7 @@ impl Mark {
             closed: true,
         });
         if let Err(error) = self.file.sync_all() {
-            tracing::warn!(%error, "cannot sync the high-water mark of the log");
+            tracing::warn!(%error, "cannot sync the high-water mark of the WAL");
         }
     }
 
@@ -136,7 +136,7 @@ impl Mark {
         slot[25..].copy_from_slice(&sum.to_le_bytes());
         // The mark only helps to find damage; the data does not depend on it.
         if let Err(error) = self.file.write_all_at(&slot, (self.turn % 2) * SLOT) {
-            tracing::warn!(%error, "cannot write the high-water mark of the log");
+            tracing::warn!(%error, "cannot write the high-water mark of the WAL");
         }
     }
 }

@@ -90,7 +90,7 @@ impl Meters {
     pub(crate) fn found(&self, damage: Damage) {
         let words = damage.to_string();
         if self.note(damage) {
-            tracing::error!(damage = words, "the log is damaged");
+            tracing::error!(damage = words, "the WAL is damaged");
         }
     }
 
@@ -133,8 +133,8 @@ impl Meters {
             return;
         }
         match &health {
-            Some(problem) => tracing::error!(problem = %problem, "the log cannot take new data"),
-            None => tracing::info!("the log takes new data again"),
+            Some(problem) => tracing::error!(problem = %problem, "the WAL cannot take new data"),
+            None => tracing::info!("the WAL takes new data again"),
         }
         *slot = health;
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::sync::oneshot;
 
-pub use adopt::{Adopted, adopt};
+pub use adopt::{Adopted, adopt, adopt_telling};
 pub use check::{Check, check};
 pub use repair::{Repaired, repair};
 
@@ -71,13 +71,13 @@ impl fmt::Display for OfflineError {
             Self::Open(error) => error.fmt(f),
             Self::Damaged { path, reason } => write!(
                 f,
-                "the log in {} cannot be read before it is repaired: {reason}",
+                "the WAL in {} cannot be read before it is repaired: {reason}",
                 path.display()
             ),
             Self::NoQueue { queue } => {
                 write!(
                     f,
-                    "there is no queue {queue:?}; list the log to see their names"
+                    "there is no queue {queue:?}; list the WAL to see their names"
                 )
             }
             Self::Failed { reason } => f.write_str(reason),
@@ -183,7 +183,7 @@ fn claim(path: &Path) -> Result<Lock, OfflineError> {
     };
     let lock = Lock::take_quietly(path).map_err(|error| match error {
         LockError::Taken => OfflineError::Open(locked()),
-        LockError::Failed(error) => failed("cannot lock the log", &error),
+        LockError::Failed(error) => failed("cannot lock the WAL", &error),
     })?;
     if lock::is_store_held(&store) {
         return Err(locked().into());
@@ -329,7 +329,7 @@ pub fn export(
     while reading.from < reading.to {
         let chunk = fetch::merge(&opened.store, &reading, &mut exported.damage);
         let chunk = chunk.map_err(|error| OfflineError::Failed {
-            reason: format!("cannot read the log: {}", error.message),
+            reason: format!("cannot read the WAL: {}", error.message),
         })?;
         for stored in &chunk.records {
             let record = ExportedRecord {
@@ -348,7 +348,7 @@ pub fn export(
 fn wait(
     submitted: Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError>,
 ) -> Result<Committed, CommitError> {
-    let stopped = || CommitError::Unavailable("the log is closed".to_owned());
+    let stopped = || CommitError::Unavailable("the WAL is closed".to_owned());
     let reply = submitted?;
     // In a thread of its own: the caller's may be one that drives a runtime.
     let answer = std::thread::scope(|scope| scope.spawn(|| reply.blocking_recv()).join());

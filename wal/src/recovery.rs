@@ -192,7 +192,7 @@ fn check_end(path: &Path, mark: &Mark, aside: &Path, book: &mut Book, recovery: 
     if !mark.was_found() {
         if book.clock.sequence > 1 {
             let what = "the high-water mark is gone or damaged; whether acknowledged records are \
-                        missing from the end of the log cannot be told";
+                        missing from the end of the WAL cannot be told";
             recovery.damage.push(Damage::new(Some("mark".into()), what));
         }
         return;
@@ -214,7 +214,7 @@ fn check_end(path: &Path, mark: &Mark, aside: &Path, book: &mut Book, recovery: 
     let place = first.unwrap_or_else(|| {
         Damage::new(
             None,
-            "the end of the log is gone, and no log file shows where",
+            "the end of the WAL is gone, and no log file shows where",
         )
     });
     recovery.damage.push(Damage {
@@ -232,10 +232,10 @@ fn report(recovery: &Recovery) {
             unreadable_files = recovery.unreadable_files,
             repaired = recovery.repaired,
             quarantined = ?recovery.quarantined,
-            "the log was damaged while it was closed"
+            "the WAL was damaged while it was closed"
         );
         for damage in &recovery.damage {
-            tracing::error!(%damage, "a part of the log is damaged");
+            tracing::error!(%damage, "a part of the WAL is damaged");
         }
         if recovery.missing > 0 {
             tracing::error!(
@@ -251,7 +251,7 @@ fn report(recovery: &Recovery) {
         items = recovery.owed.items,
         bytes = recovery.owed.bytes,
         took = ?recovery.took,
-        "the log is open"
+        "the WAL is open"
     );
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn load(
     if lent > 0 {
         let what = format!(
             "{lent} notes about queues and streams were gone; they were taken from their copy, and \
-             what was settled since then is handed out once more"
+             what was acknowledged since then is handed out once more"
         );
         damage.push(Damage::new(None, what));
     }

@@ -128,7 +128,7 @@ impl Writer {
                 crate::meters::Meters::add(&self.shared.meters.reopened, 1);
             }
             Err(error) => {
-                tracing::warn!(reason = error.message, "cannot open the log again yet");
+                tracing::warn!(reason = error.message, "cannot open the WAL again yet");
                 if error.damage {
                     revival.care = Care::Tolerant;
                     self.shared.meters.found(Damage::of_store(&error.message));
@@ -146,7 +146,7 @@ impl Writer {
         // that is owed.
         if !path.join(CURRENT).exists() {
             return Err(StoreError::other(&format!(
-                "the log is not in {} any more; is its disk mounted?",
+                "the WAL is not in {} any more; is its disk mounted?",
                 path.display()
             )));
         }
@@ -157,7 +157,7 @@ impl Writer {
         // missing from the same disk.
         if loaded.clock.sequence <= self.mark.before() {
             return Err(StoreError::other(&format!(
-                "the log in {} has less than was acknowledged; is it the right disk? A restart goes \
+                "the WAL in {} has less than was acknowledged; is it the right disk? A restart goes \
                  on with what is there",
                 path.display()
             )));
@@ -177,7 +177,7 @@ impl Writer {
         let moved = self.mark.move_to(&recovery::mark_path(path));
         if let Err(error) = moved.and_then(|()| self.shared.handed.move_to(path)) {
             return Err(StoreError::other(&format!(
-                "cannot open the high-water mark of the log: {error}"
+                "cannot open the high-water mark of the WAL: {error}"
             )));
         }
         self.once = Once::of(&store, &self.shared.options);

@@ -361,7 +361,7 @@ impl Writer {
             let (durable, notes) = (book.visible - 1, book.all_notes());
             drop(book);
             if let Err(error) = spare::write(&self.shared.options.path, &notes) {
-                tracing::warn!(%error, "cannot copy the notes of the log");
+                tracing::warn!(%error, "cannot copy the notes of the WAL");
             }
             self.mark.close(durable);
         }

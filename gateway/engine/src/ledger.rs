@@ -337,17 +337,17 @@ impl Collector for Ledger {
         };
         gauge(
             "corten_queue_items",
-            "Items owed to a destination",
+            "Items queued for a destination",
             &|stats| stats.items as f64,
         )?;
         gauge(
             "corten_queue_bytes",
-            "Bytes owed to a destination, as stored",
+            "Bytes queued for a destination, as stored",
             &|stats| stats.bytes as f64,
         )?;
         gauge(
             "corten_queue_oldest_seconds",
-            "Age of the oldest record owed to a destination; 0 if nothing is owed",
+            "Age of the oldest record queued for a destination; 0 if nothing is queued",
             &|stats| {
                 stats.oldest.map_or(0.0, |oldest| {
                     oldest.elapsed().unwrap_or_default().as_secs_f64()
@@ -436,7 +436,7 @@ impl Shared {
         };
         family(
             "corten_dead_letter_items",
-            "Items that a destination refused for good and that are kept",
+            "Items that a destination rejected permanently and that are kept",
             MetricType::Gauge,
             &|stats| stats.items,
         )?;

@@ -72,6 +72,15 @@ impl Services {
         }
     }
 
+    /// The same services for a component, whose own metrics go when it does.
+    #[must_use]
+    pub fn of(&self, component: &Arc<str>) -> Self {
+        Self {
+            shared: self.shared.clone(),
+            metrics: self.metrics.of(component),
+        }
+    }
+
     /// The same services for components whose own metrics nobody wants to see. What they are
     /// accountable for is shown all the same: the ledger is another matter.
     #[must_use]

@@ -37,7 +37,7 @@ fn memory(
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(
         "corten_wal_memory_bytes",
-        "Memory that the log takes up, by what for",
+        "Memory that the WAL takes up, by what for",
         None,
         MetricType::Gauge,
     )?;
@@ -55,7 +55,7 @@ fn memory(
     }
     let limit = encoder.encode_descriptor(
         "corten_wal_memory_limit_bytes",
-        "The most memory that the log takes up",
+        "The most memory that the WAL takes up",
         None,
         MetricType::Gauge,
     )?;
@@ -66,12 +66,12 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::Re
     for (name, help, value) in [
         (
             "corten_wal_disk_bytes",
-            "Bytes of the log's files",
+            "Bytes of the WAL's files",
             stats.disk_bytes,
         ),
         (
             "corten_wal_pending_bytes",
-            "Bytes that the log owes to some destination, each counted once",
+            "Bytes in the WAL that are pending for some destination, each counted once",
             stats.owed_bytes,
         ),
         (
@@ -120,7 +120,7 @@ fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::
         ),
         (
             "corten_wal_reopened",
-            "How often the log was opened again after a failed write",
+            "How often the WAL was opened again after a failed write",
             stats.reopened,
         ),
         (

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use self::memory::Memory;
-pub use self::memory::Sighting;
+pub use self::memory::Observation;
 use crate::batch::{Batch, Payload, Refusal};
 
 /// A trace, by its id: 16 bytes, filled with zeros where the sender has less.
@@ -126,7 +126,7 @@ pub struct Trace {
     /// Batches that came too fast to be noted.
     pub missed: u64,
     /// The components that saw it, in their order.
-    pub sightings: Vec<Sighting>,
+    pub observations: Vec<Observation>,
     /// What components say that decide about traces; none of those that have not answered.
     pub decisions: Vec<(Arc<str>, Option<Decision>)>,
 }
@@ -141,7 +141,7 @@ impl Trail {
         Trace {
             since: memory.since().unwrap_or_else(SystemTime::now),
             missed: shared.missed.load(Ordering::Relaxed),
-            sightings: memory.sightings(trace),
+            observations: memory.observations(trace),
             decisions,
         }
     }
@@ -318,7 +318,7 @@ mod tests {
     async fn nothing_is_noted_until_somebody_asks() {
         let (trail, component) = (Trail::default(), Arc::from("a.b.c"));
         assert!(trail.watch(&batch(&[1])).is_none());
-        assert!(trail.ask(&[1; 16]).await.sightings.is_empty());
+        assert!(trail.ask(&[1; 16]).await.observations.is_empty());
         for traces in [&[1, 1, 2][..], &[3]] {
             let watched = trail.watch(&batch(traces)).unwrap();
             trail.hands_on(&component, &batch(&traces[..1]));
@@ -329,12 +329,12 @@ mod tests {
         trail.took(&Arc::from("d"), watched, Some(&refusal));
         let seen = loop {
             let trace = trail.ask(&[1; 16]).await;
-            if trace.sightings.len() == 2 {
-                break trace.sightings;
+            if trace.observations.len() == 2 {
+                break trace.observations;
             }
             tokio::task::yield_now().await;
         };
-        let counts = |seen: &Sighting| (seen.taken, seen.handed_on, seen.refused);
+        let counts = |seen: &Observation| (seen.taken, seen.handed_on, seen.refused);
         assert_eq!(
             (&*seen[0].component, counts(&seen[0])),
             ("a.b.c", (2, 1, 0))

@@ -10,6 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use axum::{
@@ -20,7 +21,10 @@ use axum::{
 };
 use futures::{Stream, stream};
 use serde::Deserialize;
-use tokio::sync::broadcast::error::RecvError;
+use tokio::{
+    sync::broadcast::error::RecvError,
+    time::{Instant, sleep},
+};
 
 use crate::{app::App, batch::Batch, graph::Tap};
 
@@ -29,6 +33,12 @@ pub const MARK: &str = "|;|";
 
 /// How many may watch at once: people with a browser. Each costs the decoding of what it is shown.
 const ONLOOKERS_MAX: usize = 16;
+
+/// Decoding for one who watches takes one part in so many of the time, so that a node under load does not notice it.
+const DECODING_PARTS: u32 = 64;
+
+/// How much decoding is done at once before that counts: some hundred batches.
+const DECODING_BURST: Duration = Duration::from_millis(100);
 
 static ONLOOKERS: AtomicUsize = AtomicUsize::new(0);
 
@@ -93,6 +103,7 @@ pub(super) async fn show(
         tap,
         share,
         text,
+        pace: Pace(Instant::now()),
         has_missed: false,
         _place: place,
     };
@@ -114,6 +125,7 @@ struct Onlooker {
     tap: Tap,
     share: f64,
     text: fn(&Batch) -> String,
+    pace: Pace,
     has_missed: bool,
     _place: Place,
 }
@@ -130,17 +142,22 @@ impl Onlooker {
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             let live = self.app.services().live_debugging();
+            let next = async {
+                if let Some(pause) = self.pace.pause(Instant::now()) {
+                    sleep(pause).await;
+                }
+                self.tap.recv().await
+            };
             let batch = tokio::select! {
-                batch = self.tap.recv() => batch,
+                batch = next => batch,
                 () = live.forbidden() => return None,
             };
             match batch {
                 Ok(batch) if rand::random::<f64>() < self.share => {
-                    // Decoding takes its time.
-                    let text = self.text;
-                    let text = tokio::task::spawn_blocking(move || text(&batch))
-                        .await
-                        .ok()?;
+                    let (text, begun) = (self.text, Instant::now());
+                    let text = tokio::task::spawn_blocking(move || text(&batch));
+                    let text = text.await.ok()?;
+                    self.pace.spend(begun, begun.elapsed());
                     return Some(text.into());
                 }
                 Ok(_) => {}
@@ -153,6 +170,21 @@ impl Onlooker {
                 Err(RecvError::Closed) => return None,
             }
         }
+    }
+}
+
+/// Until when the decoding so far is paid for.
+struct Pace(Instant);
+
+impl Pace {
+    fn spend(&mut self, begun: Instant, took: Duration) {
+        self.0 = self.0.max(begun) + took * DECODING_PARTS;
+    }
+
+    /// How long the next batch has to wait, if at all.
+    fn pause(&self, now: Instant) -> Option<Duration> {
+        let ahead = self.0.saturating_duration_since(now);
+        ahead.checked_sub(DECODING_BURST * DECODING_PARTS)
     }
 }
 
@@ -178,6 +210,21 @@ impl Drop for Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decoding_takes_its_part_of_the_time_after_a_burst() {
+        let (start, each) = (Instant::now(), Duration::from_millis(1));
+        let (mut pace, mut now, mut batches) = (Pace(start), start, 0);
+        while now < start + Duration::from_secs(64) {
+            let pause = pace.pause(now);
+            assert!(batches > 100 || pause.is_none(), "{batches}");
+            now += pause.unwrap_or_default();
+            pace.spend(now, each);
+            (now, batches) = (now + each, batches + 1);
+        }
+        assert!((1100..=1102).contains(&batches), "{batches}");
+        assert_eq!(pace.pause(now + Duration::from_secs(1)), None);
+    }
 
     #[test]
     fn a_share_is_a_number_from_zero_to_one() {

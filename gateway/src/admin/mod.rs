@@ -3,11 +3,11 @@
 //! It is a listener of its own, on loopback unless told otherwise: who sends data has no business
 //! here.
 
-mod clues;
 mod cluster;
 mod components;
 mod dead_letters;
 mod door;
+mod findings;
 mod flow;
 mod guard;
 mod halts;
@@ -15,7 +15,6 @@ mod live;
 mod pages;
 mod profiles;
 mod questions;
-mod redact;
 mod status;
 mod support;
 mod trial;
@@ -40,6 +39,7 @@ use axum::{
 pub use live::MARK;
 pub use trial::{Answer, Finding, Task};
 
+use crate::telemetry::redact;
 use crate::{
     app::{App, LoadError},
     graph::HealthState,

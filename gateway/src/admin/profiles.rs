@@ -1,7 +1,9 @@
 //! Profiles of this process at the paths where programs in Go have them, for `go tool pprof` and for Pyroscope.
 
 use std::{
+    env,
     io::Write,
+    num::NonZeroUsize,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -13,13 +15,14 @@ use axum::{
     Router,
     extract::Query,
     http::{
-        HeaderMap, HeaderValue, StatusCode,
+        StatusCode,
         header::{CONTENT_DISPOSITION, CONTENT_TYPE},
     },
     response::{Html, IntoResponse, Response},
     routing::get,
 };
 use flate2::{Compression, write::GzEncoder};
+use pprof_alloc::{DEFAULT_PPROF_SAMPLE_RATE, PPROF_SAMPLE_RATE_ENV};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
@@ -34,7 +37,7 @@ const INDEX: &str = "<!doctype html><html lang=\"en\"><title>Profiles of this pr
                      <h1>Profiles of this process</h1>\
                      <p><a href=\"profile?seconds=30\">profile</a>: what it works on, for as many seconds as you say. \
                      <code>go tool pprof</code> and Pyroscope read it.</p>\
-                     <p>heap: none; the web interface's manual says why.</p></html>";
+                     <p><a href=\"heap\">heap</a>: who holds memory, and who has asked for some since the start.</p></html>";
 
 /// One profile is taken at a time: two would see each other's work.
 static BUSY: Mutex<()> = Mutex::const_new(());
@@ -95,26 +98,37 @@ async fn profile(Query(wanted): Query<Wanted>) -> Response {
 /// A profile as Go's programs send it.
 fn packed(profile: &[u8]) -> Response {
     let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-    let packed = packer.write_all(profile).and_then(|()| packer.finish());
-    let Ok(packed) = packed else {
-        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-    };
-    let headers = HeaderMap::from_iter([
-        (
-            CONTENT_TYPE,
-            HeaderValue::from_static("application/octet-stream"),
-        ),
-        (
-            CONTENT_DISPOSITION,
-            HeaderValue::from_static("attachment; filename=\"profile\""),
-        ),
-    ]);
+    match packer.write_all(profile).and_then(|()| packer.finish()) {
+        Ok(packed) => attachment(packed),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
+
+fn attachment(packed: Vec<u8>) -> Response {
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (CONTENT_DISPOSITION, "attachment; filename=\"profile\""),
+    ];
     (headers, packed).into_response()
 }
 
-/// Its allocator has no samples of who asked for memory.
+/// Who holds memory and who has asked for some, by the samples that the allocator takes.
 async fn heap() -> Response {
-    let text = "there is no profile of this process's heap: its allocator, mimalloc, takes no samples. \
-                /metrics has what each part of the gateway holds in memory\n";
-    (StatusCode::NOT_IMPLEMENTED, text).into_response()
+    let rate = env::var(PPROF_SAMPLE_RATE_ENV).ok();
+    if rate
+        .and_then(|rate| rate.parse::<NonZeroUsize>().ok())
+        .is_none()
+    {
+        let text = format!(
+            "this process takes no samples of its heap: start it with {PPROF_SAMPLE_RATE_ENV}={DEFAULT_PPROF_SAMPLE_RATE} \
+             in its environment, for one sample in so many bytes\n"
+        );
+        return (StatusCode::NOT_IMPLEMENTED, text).into_response();
+    }
+    // Giving names to frames reads the program's file.
+    let made = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
+    match made.unwrap_or_else(|error| Err(error.into())) {
+        Ok(packed) => attachment(packed),
+        Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")).into_response(),
+    }
 }

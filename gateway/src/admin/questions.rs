@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::clues;
+use super::findings;
 use crate::{
     app::App,
     batch::{Metadata, Refusal, Reservation, Tenant},
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Where questions are taken. No component can have this name.
-const DESK: &str = "?";
+const HANDLER: &str = "?";
 
 /// What is asked.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ const DESK: &str = "?";
 pub(super) enum Question {
     /// What a member has of a tenant: a [`Holding`].
     Tenant(String),
-    /// What a member knows of a trace, by its id in hexadecimal digits: [`clues::Clue`]s.
+    /// What a member knows of a trace, by its id in hexadecimal digits: [`findings::Finding`]s.
     Trace(String),
 }
 
@@ -62,8 +62,8 @@ pub(super) struct Answers<T> {
 
 /// Answers other members as long as what it returns exists.
 pub(super) fn open(app: &Arc<App>) -> Open {
-    let desk = Arc::new(Desk(Arc::downgrade(app)));
-    app.services().tier().open_door(DESK, desk)
+    let handler = Arc::new(Handler(Arc::downgrade(app)));
+    app.services().tier().open_door(HANDLER, handler)
 }
 
 /// Asks all members, this one too.
@@ -91,7 +91,7 @@ pub(super) async fn ask<T: DeserializeOwned>(app: &App, question: &Question) -> 
 
 async fn send(app: &App, member: &str, question: &Question) -> Option<String> {
     let parcel = Parcel {
-        component: DESK.to_owned(),
+        component: HANDLER.to_owned(),
         signal: protos::Signal::Logs,
         tenant: Tenant::default(),
         metadata: Metadata::default(),
@@ -112,7 +112,7 @@ async fn answer(app: &App, question: &Question) -> String {
     let answer = match question {
         Question::Tenant(name) => serde_json::to_string(&holding(app, name)),
         Question::Trace(id) => match trace_id(id) {
-            Some(id) => serde_json::to_string(&clues::of(app, &id).await),
+            Some(id) => serde_json::to_string(&findings::of(app, &id).await),
             None => return String::new(),
         },
     };
@@ -138,9 +138,9 @@ fn holding(app: &App, tenant: &str) -> Holding {
 }
 
 /// Takes the questions of other members.
-struct Desk(Weak<App>);
+struct Handler(Weak<App>);
 
-impl Desk {
+impl Handler {
     async fn read(&self, question: &Bytes) -> Result<Taken, Refusal> {
         let question = serde_json::from_slice(question)
             .map_err(|error| Refusal::invalid("question", format!("not known here: {error}")))?;
@@ -153,7 +153,7 @@ impl Desk {
     }
 }
 
-impl Door for Desk {
+impl Door for Handler {
     fn take(&self, parcel: Parcel, _: Option<Arc<Reservation>>) -> TakeFuture<'_> {
         Box::pin(async move { self.read(&parcel.body).await })
     }

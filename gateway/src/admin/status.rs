@@ -82,7 +82,7 @@ fn describe(overview: &Overview) -> Value {
         "state": state.word(),
         "summary": sentence,
         "components": overview.components,
-        "problems": overview.troubles.iter().map(problem).collect::<Vec<_>>(),
+        "problems": overview.problems().map(problem).collect::<Vec<_>>(),
         "signals": overview.flows.iter().map(signal).collect::<Vec<_>>(),
         "destinations": overview.accounts.iter().map(destination).collect::<Vec<_>>(),
         "disk": {

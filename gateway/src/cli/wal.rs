@@ -23,20 +23,20 @@ nothing can be said: there is no log, a gateway has it open, or a newer version 
 /// What can be done with a log.
 #[derive(Debug, Subcommand)]
 pub enum WalCommand {
-    /// Say what the log holds: its queues, what each owes, how old it is
+    /// Say what the WAL holds: its queues, what is pending in each, how old it is
     List(LogOptions),
     /// Read all of it and say what is damaged and what that cost. Nothing is changed
     #[command(after_long_help = EXIT_HELP)]
     Check(LogOptions),
-    /// Print what queues owe, a JSON object for each record on a line of its own, oldest first. The
-    /// queues owe it afterwards as before
+    /// Print what is queued, a JSON object for each record on a line of its own, oldest first. It
+    /// stays queued
     #[command(after_long_help = EXIT_HELP)]
     Export(ExportOptions),
     /// Make a damaged log one that opens, and put back what is whole behind the damage. Damaged files
     /// are kept in the folder quarantine
     #[command(after_long_help = EXIT_HELP)]
     Repair(LogOptions),
-    /// Take over what another log owes, whose node does not come back, and empty that. It may be
+    /// Take over what is queued in another WAL, whose node does not come back, and empty that. It may be
     /// interrupted and done again: nothing is taken over twice
     #[command(after_long_help = EXIT_HELP)]
     Adopt(AdoptOptions),
@@ -47,7 +47,7 @@ pub enum WalCommand {
 /// Which log is meant, and how to speak of it.
 #[derive(Debug, Args)]
 pub struct LogOptions {
-    /// Where the log is kept. The gateway must not be running
+    /// Where the write-ahead log (WAL) is kept. The gateway must not be running
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -74,7 +74,7 @@ pub struct AdoptOptions {
 /// `corten wal export`
 #[derive(Debug, Args)]
 pub struct ExportOptions {
-    /// Where the log is kept. The gateway must not be running
+    /// Where the write-ahead log (WAL) is kept. The gateway must not be running
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -111,7 +111,7 @@ pub enum DeadLettersCommand {
 /// Which letters are meant.
 #[derive(Debug, Args)]
 pub struct LetterOptions {
-    /// Where the log is kept. The gateway must not be running; of one that runs, ask the admin
+    /// Where the write-ahead log (WAL) is kept. The gateway must not be running; of one that runs, ask the admin
     /// server: /api/v0/dead-letters
     #[arg(
         long = "storage.path",

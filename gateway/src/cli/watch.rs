@@ -71,7 +71,7 @@ pub struct QueueOptions {
 /// What can be done with queues of a gateway that runs.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// Send nothing more to a destination. What comes for it is kept in the log, also over a restart,
+    /// Send nothing more to a destination. What comes for it is kept in the WAL, also over a restart,
     /// until it is resumed
     Pause(ChosenQueue),
     /// Let a destination have what is its own

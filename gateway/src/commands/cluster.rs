@@ -66,7 +66,7 @@ fn describe(standing: &Value) -> (String, bool) {
         "ADDRESS",
         "VERSION",
         "BYTES/S",
-        "OWED BYTES",
+        "QUEUED BYTES",
         "CONFIGURATION",
     ]);
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();

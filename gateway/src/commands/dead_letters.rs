@@ -51,6 +51,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
         DeadLettersCommand::List(_) => lines(&letters.list(&selection).await?, line),
         DeadLettersCommand::Export(_) => lines(&letters.list(&selection).await?, object),
         DeadLettersCommand::Replay(_) => {
+            let _shown = super::progress::spinner("replaying");
             let moved = letters.replay(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
             format!("{letters} dead letters with {items} items wait for delivery again\n")

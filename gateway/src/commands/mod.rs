@@ -14,6 +14,7 @@ mod lsp;
 mod offline;
 mod ottl;
 mod pages;
+mod progress;
 mod queue;
 mod replay;
 mod run;

@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Write as _,
-    io::{self, BufWriter, Write},
+    io::{self, BufWriter, IsTerminal, Write},
     path::Path,
     process::ExitCode,
     time::SystemTime,
@@ -14,7 +14,7 @@ use wal::{
     offline::{self, Adopted, Check, Contents, ExportedRecord, OfflineError, Repaired},
 };
 
-use super::{fail, write_out};
+use super::{fail, progress, write_out};
 use crate::{
     batch::QueueKey,
     cli::{AdoptOptions, ExportOptions, LogOptions, Output},
@@ -41,7 +41,7 @@ pub(super) fn list(options: &LogOptions) -> ExitCode {
 
 /// Says whether a log is whole.
 pub(super) fn check(options: &LogOptions) -> ExitCode {
-    let check = match offline::check(&options.storage) {
+    let check = match progress::during("checking", || offline::check(&options.storage)) {
         Ok(check) => check,
         Err(error) => return fail(error),
     };
@@ -56,26 +56,35 @@ pub(super) fn check(options: &LogOptions) -> ExitCode {
 
 /// Prints what queues owe.
 pub(super) fn export(options: &ExportOptions) -> ExitCode {
+    let present = match offline::list(&options.storage) {
+        Ok(contents) => contents.queues.into_iter().map(|queue| queue.stats),
+        Err(error) => return refuse(&options.storage, error),
+    };
+    let is_wanted = |name: &String| options.queues.is_empty() || options.queues.contains(name);
+    let wanted: Vec<_> = present.filter(|queue| is_wanted(&queue.name)).collect();
+    // On a terminal the records themselves show how far it is.
+    let bar = (!io::stdout().is_terminal())
+        .then(|| progress::bar("exporting", wanted.iter().map(|queue| queue.records).sum()));
     let mut queues = options.queues.clone();
     if queues.is_empty() {
-        match offline::list(&options.storage) {
-            Ok(contents) => {
-                queues.extend(contents.queues.into_iter().map(|queue| queue.stats.name))
-            }
-            Err(error) => return refuse(&options.storage, error),
-        }
+        queues.extend(wanted.into_iter().map(|queue| queue.name));
     }
     let mut out = BufWriter::new(io::stdout().lock());
     let mut damage = Vec::new();
     for queue in queues {
         let exported = offline::export(&options.storage, &queue, |exported| {
+            bar.iter().for_each(|bar| bar.inc(1));
             writeln!(out, "{}", record_json(&queue, &exported))
         });
         match exported {
             Ok(exported) => damage.extend(exported.damage),
-            Err(error) => return refuse(&options.storage, error),
+            Err(error) => {
+                drop(bar);
+                return refuse(&options.storage, error);
+            }
         }
     }
+    drop(bar);
     if let Err(error) = out.flush() {
         return fail(format!("cannot write to standard output: {error}"));
     }
@@ -88,7 +97,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
 
 /// Makes a log whole.
 pub(super) fn repair(options: &LogOptions) -> ExitCode {
-    let repaired = match offline::repair(&options.storage) {
+    let repaired = match progress::during("repairing", || offline::repair(&options.storage)) {
         Ok(repaired) => repaired,
         Err(error) => return fail(error),
     };
@@ -103,7 +112,13 @@ pub(super) fn repair(options: &LogOptions) -> ExitCode {
 
 /// Takes over what another log owes.
 pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
-    let adopted = match offline::adopt(&options.log.storage, &options.from) {
+    let bar = progress::bar("taking over", 1);
+    let adopted = offline::adopt_telling(&options.log.storage, &options.from, &|done, all| {
+        bar.set_length(all);
+        bar.set_position(done);
+    });
+    drop(bar);
+    let adopted = match adopted {
         Ok(adopted) => adopted,
         Err(error) => return fail(error),
     };
@@ -220,7 +235,7 @@ fn check_text(check: &Check) -> String {
         let _ = writeln!(text, "missing from the end: {} records", check.missing);
     }
     if check.contents.is_none() {
-        text.push_str("the log does not open before it is repaired: corten wal repair\n");
+        text.push_str("the WAL does not open before it is repaired: corten wal repair\n");
     }
     text
 }
@@ -326,6 +341,7 @@ fn contents_json(contents: &Contents) -> Value {
             "queues": stream.queues,
             "last": stream.last,
             "total": counts_json(&stream.total),
+            "pending": counts_json(&stream.owed),
             "owed": counts_json(&stream.owed),
         })
     });

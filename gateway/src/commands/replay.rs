@@ -61,6 +61,7 @@ struct Replay {
     waiting: BTreeMap<u64, TimeSeries>,
     count: usize,
     sent: Sent,
+    bar: indicatif::ProgressBar,
 }
 
 async fn send(options: &ReplayOptions) -> Result<Sent, String> {
@@ -73,8 +74,9 @@ async fn send(options: &ReplayOptions) -> Result<Sent, String> {
         waiting: BTreeMap::new(),
         count: 0,
         sent: Sent::default(),
+        bar: super::progress::bar("sending", files.len() as u64),
     };
-    for path in files {
+    for path in replay.bar.clone().wrap_iter(files.into_iter()) {
         if let Err(reason) = replay.file(&path).await {
             return Err(replay.sent.broken_off(&reason));
         }
@@ -104,6 +106,11 @@ fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
 }
 
 impl Replay {
+    /// Says something above the bar.
+    fn say(&self, text: &str) {
+        self.bar.suspend(|| say(text));
+    }
+
     async fn file(&mut self, path: &Path) -> Result<(), String> {
         let shown = path.display();
         let file = fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
@@ -112,13 +119,13 @@ impl Replay {
             match record {
                 Ok(record) => match record::read(&record) {
                     Some(record) => self.take(record).await?,
-                    None => say(&format!("{shown}: a record cannot be read and is left out")),
+                    None => self.say(&format!("{shown}: a record cannot be read and is left out")),
                 },
                 Err(at) => damaged.push(at),
             }
         }
         if let Some(first) = damaged.first() {
-            say(&format!(
+            self.say(&format!(
                 "{shown} is damaged at byte {first}, in {} of its pages: what stood there is not sent",
                 damaged.len()
             ));
@@ -199,7 +206,7 @@ impl Replay {
         for (reason, refusal) in &account.refused {
             // Once each: there may be as many as samples.
             if !self.sent.account.refused.contains_key(reason) {
-                say(&format!("something is refused: {}", refusal.words));
+                self.say(&format!("something is refused: {}", refusal.words));
             }
         }
         self.sent.account.add(account);

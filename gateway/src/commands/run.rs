@@ -89,7 +89,7 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
         log = open_log(&options) => log?,
         // The log has taken nothing yet, and a restart opens it as a kill would have left it.
         () = signals.stop() => {
-            tracing::info!("stopped before the log was open");
+            tracing::info!("stopped before the WAL was open");
             return Ok(());
         }
     };
@@ -149,7 +149,48 @@ async fn serve(
         tls: app.services().gate().encryption(),
     };
     let admin = tokio::spawn(server.serve(listener, router, stop_admin.clone()));
-    app.load().await.map_err(|error| error.to_string())?;
+    tokio::select! {
+        loaded = app.load() => {
+            loaded.map_err(|error| error.to_string())?;
+            begin(&app, address, &options.storage, &options.prefix).await;
+            signals.serve(&app).await;
+        }
+        () = signals.stop() => {}
+    }
+
+    let drain = options.drain_timeout;
+    match drain.is_zero() {
+        true => tracing::info!("stopping: no new data is taken, what is queued stays in the WAL"),
+        false => {
+            tracing::info!("stopping: no new data is taken, what is queued is sent for {drain:?}")
+        }
+    }
+    let deadline = options.shutdown_deadline.saturating_add(drain);
+    tokio::select! {
+        drained = tokio::time::timeout(deadline, app.drain()) => {
+            drained.map_err(|_| {
+                "components did not stop in time (--feature.component-shutdown-deadline)"
+            })?;
+        }
+        () = signals.stop() => {
+            let reason = "a second signal: components are not waited for; what was acknowledged is \
+                          in the WAL";
+            tracing::error!("{reason}");
+            return Err(reason.to_owned());
+        }
+    }
+    stop_admin.cancel();
+    let _ = tokio::time::timeout(ADMIN_GRACE, admin).await;
+    Ok(())
+}
+
+/// Starts what runs beside a configuration that is loaded, and says that it is.
+async fn begin(
+    app: &Arc<App>,
+    address: std::net::SocketAddr,
+    storage: &std::path::Path,
+    prefix: &str,
+) {
     tokio::spawn({
         let app = app.clone();
         async move { app.engine().follow().await }
@@ -168,10 +209,7 @@ async fn serve(
     }
     match app.readiness().await {
         Ok(()) => {
-            let (storage, window) = (
-                options.storage.display(),
-                admin::window(&app, address, &options.prefix),
-            );
+            let (storage, window) = (storage.display(), admin::window(app, address, prefix));
             tracing::info!(admin = %address, %storage, "corten is ready; look at {window}");
         }
         Err(missing) => tracing::error!(admin = %address, "corten is not ready: {missing}"),
@@ -179,32 +217,6 @@ async fn serve(
     if let Err(error) = tell_systemd("READY=1") {
         tracing::warn!("systemd does not hear that the configuration is loaded: {error}");
     }
-    signals.serve(&app).await;
-
-    let drain = options.drain_timeout;
-    match drain.is_zero() {
-        true => tracing::info!("stopping: no new data is taken, what is owed stays in the log"),
-        false => {
-            tracing::info!("stopping: no new data is taken, what is owed is sent for {drain:?}")
-        }
-    }
-    let deadline = options.shutdown_deadline.saturating_add(drain);
-    tokio::select! {
-        drained = tokio::time::timeout(deadline, app.drain()) => {
-            drained.map_err(|_| {
-                "components did not stop in time (--feature.component-shutdown-deadline)"
-            })?;
-        }
-        () = signals.stop() => {
-            let reason = "a second signal: components are not waited for; what was acknowledged is \
-                          in the log";
-            tracing::error!("{reason}");
-            return Err(reason.to_owned());
-        }
-    }
-    stop_admin.cancel();
-    let _ = tokio::time::timeout(ADMIN_GRACE, admin).await;
-    Ok(())
 }
 
 /// Tells systemd how the service stands, if it has asked for that: it knows then whether a start has succeeded.
@@ -271,10 +283,14 @@ impl Signals {
     async fn serve(&mut self, app: &App) {
         loop {
             tokio::select! {
-                // What is wrong was logged; the old configuration goes on.
-                _ = self.hangup.recv() => drop(app.reload().await),
+                _ = self.hangup.recv() => {}
                 _ = self.terminate.recv() => return,
                 _ = self.interrupt.recv() => return,
+            }
+            tokio::select! {
+                // What is wrong was logged; the old configuration goes on.
+                _ = app.reload() => {}
+                () = self.stop() => return,
             }
         }
     }

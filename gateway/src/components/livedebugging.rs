@@ -1,4 +1,10 @@
 //! Lets the admin API show the data that flow through components.
+//!
+//! ```alloy
+//! livedebugging {
+//!     enabled = true
+//! }
+//! ```
 
 use std::sync::Arc;
 

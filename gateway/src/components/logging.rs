@@ -1,4 +1,11 @@
 //! Sets the level and the format of Corten's own logs, and where they go besides standard error.
+//!
+//! ```alloy
+//! logging {
+//!     level  = "info"
+//!     format = "json"
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -150,11 +150,12 @@ mod tests {
     }
 
     /// How a file begins a component.
-    const BEGINNINGS: [&str; 5] = [
+    const BEGINNINGS: [&str; 6] = [
         "impl AggregationArguments for",
         "impl graph::Component for",
         "impl MeasuredArguments for",
         "impl MetricsSource for",
+        "impl Processor for",
         "impl TargetSource for",
     ];
 

@@ -2,6 +2,14 @@
 //!
 //! The two know nothing of each other: what is wrong with the one from the server is reported to the
 //! server, and takes nothing away from what runs.
+//!
+//! ```alloy
+//! remotecfg {
+//!     url        = "https://fleet.example"
+//!     id         = constants.hostname
+//!     attributes = {env = "prod"}
+//! }
+//! ```
 
 mod api;
 mod cache;

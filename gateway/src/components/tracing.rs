@@ -1,4 +1,17 @@
 //! Sets which of Corten's own traces are kept, and where they go.
+//!
+//! ```alloy
+//! tracing {
+//!     sampling_fraction = 0.1
+//!     write_to          = [otelcol.exporter.otlp.default.input]
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod endpoint;
 mod jaeger;
@@ -40,7 +53,7 @@ pub struct Arguments {
     /// Whether requests to other services carry `traceparent`.
     #[attr(
         default = false,
-        unused = "requests are sent from the log, when the trace that brought the data has ended"
+        unused = "requests are sent from the WAL, when the trace that brought the data has ended"
     )]
     send_traceparent: bool,
     /// Who gets the spans.

@@ -26,6 +26,12 @@ pub(super) fn page() -> String {
     for (space, names) in missing() {
         let _ = writeln!(out, "- {space}: {}", names.join(", "));
     }
+    out.push_str("\n| left out on purpose | why |\n|---|---|\n");
+    for known in VOCABULARY.alloy {
+        if let Some(reason) = known.reason {
+            let _ = writeln!(out, "| `{}` | {reason} |", known.name);
+        }
+    }
     let _ = write!(out, "\n{MARK}");
     out
 }

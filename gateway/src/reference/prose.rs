@@ -24,11 +24,15 @@ pub(super) fn first_sentence(comment: &str) -> String {
 
 /// Markdown of a comment. Links to code lead nowhere outside of it, so they become the code's name.
 pub(super) fn markdown(comment: &str) -> String {
-    comment
-        .replace("[`", "`")
-        .replace("`]", "`")
-        .trim()
-        .to_owned()
+    // Every other piece is an example, in which brackets and backquotes are the language's.
+    let pieces = comment
+        .split("```")
+        .enumerate()
+        .map(|(at, piece)| match at % 2 {
+            0 => piece.replace("[`", "`").replace("`]", "`"),
+            _ => piece.to_owned(),
+        });
+    pieces.collect::<Vec<_>>().join("```").trim().to_owned()
 }
 
 /// A comment on one line, as it fits into a cell of a table.

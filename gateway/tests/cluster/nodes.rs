@@ -7,7 +7,6 @@ use loadtest::{
     process::{Command, Process, Ready},
 };
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
 use crate::net::Net;
 
@@ -158,10 +157,6 @@ fn read(path: &Path) -> String {
 }
 
 /// Waits until it is so.
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        sleep(Duration::from_millis(100)).await;
-    }
+pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    assert!(loadtest::testkit::holds(is_so).await, "not in time: {what}");
 }

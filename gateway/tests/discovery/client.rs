@@ -1,8 +1,9 @@
 //! What the HTTP client sends, and to whom.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use loadtest::testkit::eventually;
 
-use crate::graph::{Asked, Graph, Server, json, redirect, status, until, until_given};
+use crate::graph::{Asked, Graph, Server, json, redirect, status, until_given};
 
 const TARGETS: &str = r#"[{"targets": ["a:1"]}]"#;
 
@@ -76,9 +77,9 @@ async fn a_changed_file_counts_at_once_and_a_missing_one_is_named() {
     let graph = find("changed", &server.url, &arguments).await;
     std::fs::write(&secret, "two").unwrap();
     let is_new = |asked: &Asked| asked.header("authorization") == "Bearer two";
-    until(async || server.asked().iter().any(is_new)).await;
+    eventually(async || server.asked().iter().any(is_new)).await;
     std::fs::remove_file(&secret).unwrap();
-    until(async || !graph.health("discovery.http.changed").await.0).await;
+    eventually(async || !graph.health("discovery.http.changed").await.0).await;
     let (_, message) = graph.health("discovery.http.changed").await;
     assert!(
         message.contains("secret") && !message.contains("two"),
@@ -126,7 +127,7 @@ async fn redirects_can_be_refused_and_have_an_end() {
         ))
         .await;
         let id = format!("discovery.http.{label}");
-        until(async || graph.health(&id).await.1.contains(words)).await;
+        eventually(async || graph.health(&id).await.1.contains(words)).await;
     }
 }
 
@@ -157,7 +158,7 @@ async fn a_token_is_fetched_once_and_again_when_it_is_refused() {
     );
     let _graph = find("oauth", &server.url, &arguments).await;
     let enough = server.asked().len() + 3;
-    until(async || server.asked().len() >= enough).await;
+    eventually(async || server.asked().len() >= enough).await;
     let asked = tokens.asked();
     assert_eq!(asked.len(), 3, "by header, by form, and again: {asked:?}");
     assert_eq!(

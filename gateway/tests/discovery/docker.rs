@@ -6,9 +6,10 @@ use std::{
 };
 
 use axum::{Router, body::Body, http::Response};
+use loadtest::testkit::eventually;
 use tokio::task::JoinSet;
 
-use crate::graph::{Graph, Server, given, json, status, until, until_given};
+use crate::graph::{Graph, Server, given, json, status, until_given};
 
 /// A container in the network `n`.
 fn container(id: &str, ip: &str) -> String {
@@ -61,7 +62,7 @@ async fn targets_follow_an_engine_on_a_socket_and_stay_while_it_is_gone() {
             .1
             .contains(words)
     };
-    until(async || says("socket cannot be reached").await).await;
+    eventually(async || says("socket cannot be reached").await).await;
 
     let containers: Containers = Arc::default();
     let set = |code, body: String| *containers.lock().unwrap() = (code, body);
@@ -87,18 +88,18 @@ async fn targets_follow_an_engine_on_a_socket_and_stay_while_it_is_gone() {
         (200, "[{"),
         (200, "<html>"),
     ] {
-        until(async || is_well().await).await;
+        eventually(async || is_well().await).await;
         let good = containers.lock().unwrap().1.clone();
         set(code, body.to_owned());
-        until(async || !is_well().await).await;
+        eventually(async || !is_well().await).await;
         assert_eq!(given("socket").len(), 2, "{code} {body}");
         set(200, good);
     }
-    until(async || is_well().await).await;
+    eventually(async || is_well().await).await;
     // It restarts with another container.
     tasks.shutdown().await;
     std::fs::remove_file(&socket).unwrap();
-    until(async || !is_well().await).await;
+    eventually(async || !is_well().await).await;
     assert_eq!(given("socket").len(), 2);
     set(200, format!("[{}]", container("c", "10.0.0.3")));
     listen(&socket, &containers, &mut tasks);
@@ -155,5 +156,5 @@ async fn an_engine_behind_http_is_asked_with_credentials_and_filters() {
         server.url.replace("http://", "tcp://")
     ))
     .await;
-    until(async || graph.health("discovery.docker.tcp").await.1.contains("401")).await;
+    eventually(async || graph.health("discovery.docker.tcp").await.1.contains("401")).await;
 }

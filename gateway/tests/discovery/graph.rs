@@ -2,9 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use axum::{
@@ -20,6 +18,7 @@ use corten::{
     services::Services,
     telemetry::Logs,
 };
+use loadtest::testkit::eventually;
 use syntax::SourceFile;
 use tokio::task::JoinSet;
 
@@ -44,9 +43,6 @@ const TABLE: &[Definition] = &[
 ];
 
 const STABLE: Stability = Stability::GenerallyAvailable;
-
-/// Longest that any test waits for something to happen.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) type Target = BTreeMap<String, String>;
 
@@ -153,20 +149,7 @@ pub(crate) async fn until_given(sink: &str, label: &str, expected: &[&str]) {
         let value = |target: &Target| target.get(label).cloned().unwrap_or_default();
         given(sink).iter().map(value).collect()
     };
-    until(async || values() == expected).await;
-}
-
-/// Waits until something is so.
-pub(crate) async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(
-        tokio::time::timeout(PATIENCE, wait).await.is_ok(),
-        "it never came"
-    );
+    eventually(async || values() == expected).await;
 }
 
 /// What a server was asked.

@@ -1,11 +1,12 @@
 //! Targets from a Kubernetes API server that restarts and fails.
 
 use axum::{body::Body, http::Response};
+use loadtest::testkit::eventually;
 use serde_json::{Value, json};
 
 use crate::{
     api::{Api, gone},
-    graph::{Graph, given, status, until, until_given},
+    graph::{Graph, given, status, until_given},
 };
 
 const PODS: &str = "/api/v1/namespaces/shop/pods";
@@ -70,11 +71,11 @@ async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
     given_are(&["10.0.0.3:80", "10.0.0.9:80"]).await;
     let lists = api.asked(false).len();
     api.stop().await;
-    until(async || !is_well().await).await;
+    eventually(async || !is_well().await).await;
     assert_eq!(given("k8s_watch").len(), 2);
     api.restart().await;
     // Nothing changes, and yet it is seen that all is well again, without a list.
-    until(async || is_well().await).await;
+    eventually(async || is_well().await).await;
     assert_eq!(api.asked(false).len(), lists);
     let resumed = api.asked(true).pop().unwrap().1;
     let version = format!("resourceVersion={}", bookmark + 1);
@@ -102,7 +103,7 @@ async fn components_that_look_at_the_same_pods_share_a_watch() {
     api.stop().await;
     for sink in sinks {
         let id = format!("discovery.kubernetes.{sink}");
-        until(async || !graph.health(&id).await.0).await;
+        eventually(async || !graph.health(&id).await.0).await;
     }
 }
 
@@ -121,7 +122,7 @@ async fn what_was_missed_is_listed_anew() {
     api.restart().await;
     until_given("k8s_gone", "__address__", &["10.0.0.2:80", "10.0.0.3:80"]).await;
     let is_well = async || graph.health("discovery.kubernetes.k8s_gone").await.0;
-    until(async || is_well().await).await;
+    eventually(async || is_well().await).await;
     // The same, and a status says so.
     api.stop().await;
     api.set(PODS, "b", None);
@@ -147,7 +148,7 @@ async fn changes_that_the_server_has_forgotten_are_no_failure() {
     until_given("k8s_expired", "__address__", &["10.0.0.1:80"]).await;
     let lists = api.asked(false).len();
     api.say(PODS, |_| gone());
-    until(async || api.asked(false).len() > lists).await;
+    eventually(async || api.asked(false).len() > lists).await;
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
     until_given(
         "k8s_expired",
@@ -173,9 +174,9 @@ async fn rubbish_and_refusals_change_nothing() {
     }));
     let graph = Graph::run(&config("k8s_rubbish", &api, "")).await;
     let id = "discovery.kubernetes.k8s_rubbish";
-    until(async || graph.health(id).await.1.contains("forbidden")).await;
+    eventually(async || graph.health(id).await.1.contains("forbidden")).await;
     api.instead(Some(|_| Some(crate::graph::json("{\"items\": 7}"))));
-    until(async || graph.health(id).await.1.contains("cannot watch /api/v1")).await;
+    eventually(async || graph.health(id).await.1.contains("cannot watch /api/v1")).await;
     assert!(given("k8s_rubbish").is_empty());
     api.instead(None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;
@@ -188,7 +189,7 @@ async fn rubbish_and_refusals_change_nothing() {
         &["10.0.0.1:80", "10.0.0.2:80"],
     )
     .await;
-    until(async || graph.health(id).await.0).await;
+    eventually(async || graph.health(id).await.0).await;
     api.instead(Some(|_| Some(status(500))));
     api.set(PODS, "a", None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.2:80"]).await;
@@ -303,7 +304,7 @@ async fn namespaces_selectors_and_metadata_are_asked_for() {
 async fn outside_of_a_pod_it_says_what_to_set() {
     let graph = Graph::run("discovery.kubernetes \"k8s_pod\" { role = \"node\" }").await;
     let id = "discovery.kubernetes.k8s_pod";
-    until(async || {
+    eventually(async || {
         graph
             .health(id)
             .await
@@ -356,7 +357,7 @@ async fn a_forbidden_namespace_costs_only_its_own_targets() {
     let graph = Graph::run(&text).await;
     until_given("k8s_forbidden", "__address__", &["10.0.0.1:80"]).await;
     let id = "discovery.kubernetes.k8s_forbidden";
-    until(async || graph.health(id).await.1.contains("theirs")).await;
+    eventually(async || graph.health(id).await.1.contains("theirs")).await;
     // Once it may be looked at, its own come.
     let theirs = PODS.replace("shop", "theirs");
     let mut other = pod("b", "10.0.0.2");

@@ -1,8 +1,9 @@
 //! What is found by asking Consul, Nomad and others, which a web server plays.
 
+use loadtest::testkit::eventually;
 use serde_json::json as value;
 
-use crate::graph::{Asked, Graph, Server, Target, given, json, status, until, until_given};
+use crate::graph::{Asked, Graph, Server, Target, given, json, status, until_given};
 
 /// Runs a source of targets until it has found some, and gives these.
 async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
@@ -361,7 +362,7 @@ async fn own_processes_are_found() {
     .await;
     let own = std::process::id().to_string();
     let is_own = |target: &Target| target.get("__process_pid__") == Some(&own);
-    until(async || given("process").iter().any(is_own)).await;
+    eventually(async || given("process").iter().any(is_own)).await;
     let found = given("process").into_iter().find(is_own).unwrap();
     let program = std::env::current_exe().unwrap();
     assert_eq!(found["__meta_process_exe"], program.display().to_string());

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use axum::{body::Body, http::Response};
+use loadtest::testkit::eventually;
 
-use crate::graph::{Graph, Server, given, json, status, until, until_given};
+use crate::graph::{Graph, Server, given, json, status, until_given};
 
 /// A server of which the answer can be changed.
 async fn changing(first: &str) -> (Server, Arc<Mutex<(u16, String)>>) {
@@ -70,13 +71,13 @@ async fn a_server_s_targets_are_relabelled_and_stay_while_it_fails() {
         let failures = || graph.metrics("prometheus_sd_http_failures_total");
         let before = failures();
         *answer.lock().unwrap() = bad;
-        until(async || failures() != before).await;
-        until(async || !graph.health("discovery.http.story").await.0).await;
+        eventually(async || failures() != before).await;
+        eventually(async || !graph.health("discovery.http.story").await.0).await;
         assert_eq!(given("http").len(), 2);
     }
     *answer.lock().unwrap() = (200, r#"[{"targets": ["c:1", "d:1"]}]"#.to_owned());
     until_given("http", "__address__", &["d:1"]).await;
-    until(async || graph.health("discovery.http.story").await.0).await;
+    eventually(async || graph.health("discovery.http.story").await.0).await;
     *answer.lock().unwrap() = (200, "[]".to_owned());
     until_given("http", "__address__", &[]).await;
 }
@@ -98,10 +99,10 @@ async fn targets_outlive_a_change_of_arguments() {
     let graph = Graph::run(&config("/good")).await;
     until_given("moved", "__address__", &["a:1"]).await;
     graph.load(&config("/bad")).await;
-    until(async || !graph.health("discovery.http.moved").await.0).await;
+    eventually(async || !graph.health("discovery.http.moved").await.0).await;
     assert_eq!(given("moved").len(), 1);
     graph.load(&config("/good")).await;
-    until(async || graph.health("discovery.http.moved").await.0).await;
+    eventually(async || graph.health("discovery.http.moved").await.0).await;
     assert_eq!(given("moved").len(), 1);
 }
 
@@ -144,7 +145,7 @@ async fn files_come_change_break_and_go() {
     until_given("file", "__address__", &["a:2", "o:1"]).await;
     // A broken file keeps its targets, and costs others nothing.
     write("a_1.json", "[{");
-    until(async || !graph.health("discovery.file.story").await.0).await;
+    eventually(async || !graph.health("discovery.file.story").await.0).await;
     write("other.json", r#"[{"targets": ["o:2"]}]"#);
     until_given("file", "__address__", &["a:2", "o:2"]).await;
     assert!(
@@ -154,7 +155,7 @@ async fn files_come_change_break_and_go() {
     );
     std::fs::remove_file(path("a_1.json")).unwrap();
     until_given("file", "__address__", &["o:2"]).await;
-    until(async || graph.health("discovery.file.story").await.0).await;
+    eventually(async || graph.health("discovery.file.story").await.0).await;
 }
 
 #[tokio::test]

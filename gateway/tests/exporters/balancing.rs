@@ -93,11 +93,8 @@ fn spans(backend: &Backend) -> BTreeSet<u64> {
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        sleep(Duration::from_millis(50)).await;
-    }
+    let holds = loadtest::testkit::holds(async || is_so());
+    assert!(holds.await, "not in time: {what}");
 }
 
 async fn start(folder: &Path, admin: &str) -> Process {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use corten::graph::{HealthState, Stability, standard_library};
+use loadtest::testkit::eventually;
 
 use crate::parts::*;
 
@@ -37,8 +38,8 @@ async fn each_item_has_components_of_its_own_that_stay_with_it() {
         site.publish(&TextExports { value });
     };
     publish("b,c");
-    until(|| seen("foreach.f1/foreach_c_1/test.sink.s").running == 1).await;
-    until(|| seen("foreach.f1/foreach_a_1/test.sink.s").stopped == 1).await;
+    eventually(async || seen("foreach.f1/foreach_c_1/test.sink.s").running == 1).await;
+    eventually(async || seen("foreach.f1/foreach_a_1/test.sink.s").stopped == 1).await;
     let kept = seen("foreach.f1/foreach_b_1/test.sink.s");
     assert_eq!((kept.built, kept.stopped), (1, 0));
     assert_eq!(seen("test.sink.f1").built, 1);

@@ -3,6 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use corten::graph::{Engine, HealthState, Stability};
+use loadtest::testkit::eventually;
 
 use crate::{
     parts::*,
@@ -49,7 +50,7 @@ async fn a_repository_of_this_machine_is_followed() {
     assert_eq!(seen(id).notes, ["one"]);
     let _following = Following::of(&engine);
     repository.commit("main", &[(FILE, &module("two"))]);
-    until(|| seen(id).running == 2).await;
+    eventually(async || seen(id).running == 2).await;
     repository.commit("main", &[(FILE, "declare \"pipe\" {")]);
     let import = "import.git.lib";
     let ill = HealthState::Unhealthy;
@@ -110,7 +111,7 @@ async fn a_repository_behind_a_web_server_is_fetched_with_our_name() {
     assert_eq!(seen(id).notes, ["deep"]);
     // What is nested is read from the files beside it, and they are replaced.
     commit("main", "deeper");
-    until(|| seen(id).running == 2).await;
+    eventually(async || seen(id).running == 2).await;
     assert_eq!(seen(id).notes, ["deep", "deeper"]);
     drop(following);
     let number = first.to_string();
@@ -173,7 +174,7 @@ async fn a_server_that_goes_away_takes_nothing_with_it() {
     assert_eq!(seen(id).notes, ["one", "one"]);
     fs::rename(&away, &path).unwrap();
     repository.commit("main", &[(FILE, &module("two"))]);
-    until(|| seen(id).notes.last().is_some_and(|note| note == "two")).await;
+    eventually(async || seen(id).notes.last().is_some_and(|note| note == "two")).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
     engine.stop().await;
 }

@@ -6,6 +6,7 @@ use corten::{
     batch::Consumer,
     graph::{Engine, HealthState},
 };
+use loadtest::testkit::eventually;
 
 use crate::parts::*;
 
@@ -124,7 +125,7 @@ async fn a_bad_file_changes_nothing_and_is_named() {
     let gone = becomes(&engine, import, HealthState::Unhealthy).await;
     assert!(!gone.is_empty());
     fs::write(&path, module("three")).unwrap();
-    until(|| seen("lib.pipe.i2/test.sink.s").running == 2).await;
+    eventually(async || seen("lib.pipe.i2/test.sink.s").running == 2).await;
     becomes(&engine, import, HealthState::Healthy).await;
     assert_eq!(seen("lib.pipe.i2/test.sink.s").notes, ["one", "three"]);
     engine.stop().await;
@@ -165,7 +166,7 @@ async fn modules_import_modules_beside_them() {
         c.replace("+ module_path", ""),
     )
     .unwrap();
-    until(|| seen(id).running == 2).await;
+    eventually(async || seen(id).running == 2).await;
     assert_eq!(seen(id).notes[1], "at ");
     engine.stop().await;
 }
@@ -187,7 +188,7 @@ async fn a_text_is_imported_and_follows_what_it_is_made_of() {
     let message = becomes(&engine, "import.string.lib", HealthState::Unhealthy).await;
     assert!(message.contains("import.string.lib:1"), "{message}");
     publish(module("two"));
-    until(|| seen("lib.pipe.i4/test.sink.s").running == 2).await;
+    eventually(async || seen("lib.pipe.i4/test.sink.s").running == 2).await;
     becomes(&engine, "import.string.lib", HealthState::Healthy).await;
     assert_eq!(seen("lib.pipe.i4/test.sink.s").notes, ["one", "two"]);
     engine.stop().await;

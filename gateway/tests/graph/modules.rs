@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use corten::{batch::Consumer, graph::HealthState};
+use loadtest::testkit::eventually;
 
 use crate::parts::*;
 
@@ -113,7 +114,7 @@ async fn a_value_finds_its_way_into_and_out_of_custom_components() {
         .site
         .unwrap()
         .publish(&TextExports { value });
-    until(|| seen("test.sink.m3").built == 2).await;
+    eventually(async || seen("test.sink.m3").built == 2).await;
     assert_eq!(seen("test.sink.m3").notes, ["old?!.", "new?!."]);
     assert_eq!(seen("outer.m3/test.sink.fixed").built, 1);
     engine.stop().await;
@@ -136,7 +137,7 @@ async fn sources_stop_before_what_is_in_the_custom_component_behind_them() {
     ";
     load(&engine, text).await;
     let sinks = ["pipe.m4/test.sink.in", "test.sink.m4"];
-    until(|| sinks.iter().all(|sink| seen(sink).running == 1)).await;
+    eventually(async || sinks.iter().all(|sink| seen(sink).running == 1)).await;
     engine.stop().await;
     let told = sinks.map(|sink| seen(sink).told_at.unwrap());
     assert!(seen("test.source.m4").stopped_at.unwrap() <= told[0]);
@@ -150,7 +151,7 @@ async fn a_configuration_beside_the_first_lives_and_dies_alone() {
     load(&engine, "test.sink \"m5\" { }").await;
     load(&beside, "test.sink \"m5\" { }").await;
     let both = ["test.sink.m5", "remote/test.sink.m5"];
-    until(|| both.iter().all(|sink| seen(sink).running == 1)).await;
+    eventually(async || both.iter().all(|sink| seen(sink).running == 1)).await;
     for bad in [
         "test.sink \"m5\" { broken = true }",
         "test.sink \"m5\" {",
@@ -165,7 +166,7 @@ async fn a_configuration_beside_the_first_lives_and_dies_alone() {
     beside.stop().await;
     assert_eq!(both.map(|sink| seen(sink).stopped), [0, 1]);
     load(&beside, "test.sink \"m5\" { }").await;
-    until(|| seen(both[1]).running == 2).await;
+    eventually(async || seen(both[1]).running == 2).await;
     engine.stop().await;
     beside.stop().await;
 }

@@ -365,13 +365,3 @@ pub(crate) fn batch(items: u64) -> Batch {
 pub(crate) fn names(ids: &[Arc<str>]) -> Vec<&str> {
     ids.iter().map(|id| &**id).collect()
 }
-
-pub(crate) async fn until(what: impl Fn() -> bool) {
-    for _ in 0..1000 {
-        if what() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("it did not happen within five seconds");
-}

@@ -6,6 +6,7 @@ use corten::{
     batch::Consumer,
     graph::{Fanout, HealthState},
 };
+use loadtest::testkit::eventually;
 use tokio::time::Instant;
 
 use crate::{parts::*, remote::becomes};
@@ -23,7 +24,8 @@ async fn a_reload_touches_only_what_changed() {
         names(&loaded.started),
         ["test.sink.r1", "test.sink.r2", "test.source.r"]
     );
-    until(|| seen("test.sink.r1").running == 1 && seen("test.sink.r2").running == 1).await;
+    eventually(async || seen("test.sink.r1").running == 1 && seen("test.sink.r2").running == 1)
+        .await;
 
     // The source names r1 and keeps its handle, though r1 is another instance now.
     let second = first.replace("\"one\"", "\"other\"");
@@ -32,7 +34,7 @@ async fn a_reload_touches_only_what_changed() {
         (names(&loaded.replaced), loaded.kept),
         (vec!["test.sink.r1"], 2)
     );
-    until(|| seen("test.sink.r1").running == 2).await;
+    eventually(async || seen("test.sink.r1").running == 2).await;
     assert_eq!(
         seen("test.sink.r1").stopped,
         1,
@@ -46,7 +48,7 @@ async fn a_reload_touches_only_what_changed() {
     let third = "test.sink \"r2\" { note = \"two\" }";
     let loaded = load(&engine, third).await;
     assert_eq!((loaded.stopped.len(), loaded.kept), (2, 1));
-    until(|| seen("test.sink.r1").stopped == 2).await;
+    eventually(async || seen("test.sink.r1").stopped == 2).await;
     assert_eq!(seen("test.sink.r2").running, 1);
     engine.stop().await;
     assert_eq!(seen("test.sink.r2").stopped, 1);
@@ -64,12 +66,12 @@ async fn who_may_wait_for_a_file_begins_when_it_is_there() {
     };
     let engine = engine();
     load(&engine, &text("a")).await;
-    until(|| seen("test.sink.w").running == 1).await;
+    eventually(async || seen("test.sink.w").running == 1).await;
     let id = "test.reader.w";
     becomes(&engine, id, HealthState::Unhealthy, "cannot read").await;
     assert!(engine.not_started().await.is_empty());
     std::fs::write(place("a"), "here").unwrap();
-    until(|| seen(id).running == 1).await;
+    eventually(async || seen(id).running == 1).await;
     becomes(&engine, id, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["here"]);
     // What works is not given up for what does not.
@@ -82,7 +84,7 @@ async fn who_may_wait_for_a_file_begins_when_it_is_there() {
 async fn a_bad_configuration_changes_nothing_and_says_all_that_is_wrong() {
     let engine = engine();
     load(&engine, "test.sink \"b\" { }").await;
-    until(|| seen("test.sink.b").running == 1).await;
+    eventually(async || seen("test.sink.b").running == 1).await;
     let bad = "
         test.sink \"b\" { note = \"changed\" }
         test.sink \"b2\" { broken = true }
@@ -131,7 +133,7 @@ async fn a_changed_export_reaches_those_who_use_it_and_nobody_else() {
     site.publish(&TextExports {
         value: "new".to_owned(),
     });
-    until(|| seen("test.sink.e1").built == 2).await;
+    eventually(async || seen("test.sink.e1").built == 2).await;
     assert_eq!(
         (seen("test.sink.e2").built, seen("test.source.e").built),
         (1, 1)
@@ -161,7 +163,7 @@ async fn what_a_replaced_instance_exports_is_ignored() {
         let value = value.to_owned();
         site.publish(&TextExports { value });
     }
-    until(|| seen("test.sink.s").built >= 3).await;
+    eventually(async || seen("test.sink.s").built >= 3).await;
     let notes = seen("test.sink.s").notes;
     assert_eq!(notes, ["first", "second", "third"]);
     following.abort();
@@ -179,7 +181,7 @@ async fn sources_stop_first_and_all_others_at_once() {
     ";
     load(&engine, text).await;
     let sinks = ["test.sink.t1", "test.sink.t2", "test.sink.t3"];
-    until(|| sinks.iter().all(|sink| seen(sink).running == 1)).await;
+    eventually(async || sinks.iter().all(|sink| seen(sink).running == 1)).await;
     let started = Instant::now();
     engine.stop().await;
     let took = started.elapsed();
@@ -200,7 +202,7 @@ async fn a_component_that_a_reload_takes_out_has_the_same_time_to_stop() {
     ";
     let text = text.replace("\" linger", "\"\nlinger");
     load(&engine, &text).await;
-    until(|| {
+    eventually(async || {
         ["u1", "u2", "u3"]
             .iter()
             .all(|id| seen(&format!("test.sink.{id}")).running == 1)
@@ -208,7 +210,7 @@ async fn a_component_that_a_reload_takes_out_has_the_same_time_to_stop() {
     .await;
     load(&engine, "test.sink \"u3\" { note = \"new\" }").await;
     // The successor runs when its predecessor was abandoned.
-    until(|| seen("test.sink.u3").running == 2).await;
+    eventually(async || seen("test.sink.u3").running == 2).await;
     let stop = tokio::time::timeout(Duration::from_secs(5), engine.stop());
     stop.await
         .expect("nobody is waited for longer than allowed");
@@ -239,9 +241,10 @@ async fn a_fan_out_is_all_or_nothing_and_a_removed_component_sends_its_clients_a
     port.consume(batch(5)).await.unwrap();
     assert_eq!(tap.recv().await.unwrap().items(), 5);
     load(&engine, "test.sink \"f2\" { }").await;
-    until(|| seen("test.sink.f1").stopped == 1).await;
+    eventually(async || seen("test.sink.f1").stopped == 1).await;
     tokio::task::yield_now().await;
-    until(|| futures_now(port.consume(batch(1))).is_some_and(|taken| taken.is_err())).await;
+    eventually(async || futures_now(port.consume(batch(1))).is_some_and(|taken| taken.is_err()))
+        .await;
     engine.stop().await;
 }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use corten::graph::{Engine, HealthState};
+use loadtest::testkit::eventually;
 
 use crate::{
     parts::*,
@@ -77,7 +78,7 @@ async fn a_web_server_gives_modules_again_and_again() {
     .await;
     assert_eq!(seen(id).stopped, 0);
     *content.lock().unwrap() = (200, format!("\n{}\n\n", module("two")));
-    until(|| seen(id).running == 2).await;
+    eventually(async || seen(id).running == 2).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert!(asked.load(Ordering::Relaxed) >= 4);

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use loadtest::testkit::eventually;
 use tokio::time::Instant;
 
 use crate::parts::*;
@@ -50,7 +51,7 @@ async fn of_500_components_only_what_changed_is_restarted() {
     let loaded = load(&engine, &configuration("other")).await;
     let same = began.elapsed();
     assert_eq!((loaded.replaced.len(), loaded.kept), (0, 500));
-    until(|| seen("four.scale42/test.sink.a").running == 2).await;
+    eventually(async || seen("four.scale42/test.sink.a").running == 2).await;
     assert_eq!(seen("four.scale42/test.sink.b").built, 1);
     println!("500 components: first load {first:?}, one changed {one:?}, nothing changed {same:?}");
     engine.stop().await;

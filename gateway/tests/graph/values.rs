@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use corten::graph::HealthState;
+use loadtest::testkit::eventually;
 
 use crate::{
     parts::*,
@@ -43,13 +44,13 @@ async fn what_uses_an_answer_waits_for_it_and_follows_it() {
     becomes(&engine, source, HealthState::Unhealthy, "answered 503").await;
     assert_eq!(seen(user).built, 1);
     *answer.lock().unwrap() = (200, "two");
-    until(|| seen(user).notes.len() == 2).await;
+    eventually(async || seen(user).notes.len() == 2).await;
     // Another place is asked before anything is made of it.
     let path = TextExports {
         value: "/b".to_owned(),
     };
     seen("test.text.path1").site.unwrap().publish(&path);
-    until(|| seen(user).notes.len() == 3).await;
+    eventually(async || seen(user).notes.len() == 3).await;
     assert_eq!(seen(user).notes, ["one\n/a", "two/a", "two/b"]);
     // What has not changed is not asked for again.
     assert_eq!(load(&engine, &text).await.kept, 3);
@@ -96,7 +97,7 @@ async fn a_file_in_s3_may_come_later() {
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
     let _following = Following::of(&engine);
-    until(|| seen("test.sink.s3").notes == ["", "one"]).await;
+    eventually(async || seen("test.sink.s3").notes == ["", "one"]).await;
     let missing = "remote.s3.missing";
     becomes(&engine, missing, HealthState::Unhealthy, "404").await;
     engine.stop().await;

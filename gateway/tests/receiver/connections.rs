@@ -2,6 +2,7 @@
 
 use std::{io::ErrorKind, net::SocketAddr, time::Duration};
 
+use loadtest::testkit::eventually;
 use protos::Signal;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -95,19 +96,9 @@ async fn a_client_that_leaves_in_the_middle_gives_its_memory_back() {
     );
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.write_all(&body).await.unwrap();
-    until(|| gateway.memory.used() > 0).await;
+    eventually(async || gateway.memory.used() > 0).await;
     drop(stream);
-    until(|| gateway.memory.used() == 0).await;
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    timeout(PATIENCE, async {
-        while !condition() {
-            sleep(Duration::from_millis(2)).await;
-        }
-    })
-    .await
-    .expect("in time");
+    eventually(async || gateway.memory.used() == 0).await;
 }
 
 #[tokio::test]

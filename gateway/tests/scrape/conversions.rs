@@ -1,6 +1,8 @@
 //! Series on their way through OpenTelemetry and back, and what else can be wanted of a scrape.
 
-use crate::graph::{Exposer, Graph, answer, config, given, last, until};
+use loadtest::testkit::eventually;
+
+use crate::graph::{Exposer, Graph, answer, config, given, last};
 
 #[tokio::test]
 async fn series_come_back_from_opentelemetry_as_they_were() {
@@ -24,7 +26,7 @@ async fn series_come_back_from_opentelemetry_as_they_were() {
         }
         test.sink "back" { }"##;
     let graph = Graph::run(text).await;
-    until(async || last("back", "up") == Some(Some(1.0))).await;
+    eventually(async || last("back", "up") == Some(Some(1.0))).await;
     let buckets = given("back", "h_bucket");
     let bounds: Vec<_> = buckets
         .iter()
@@ -53,7 +55,7 @@ async fn series_come_back_from_opentelemetry_as_they_were() {
     // A family that is gone ends there too.
     let gone = text.replace("c_total{a=\\\"b\\\"} 5\\n", "");
     graph.load(&gone).await;
-    until(async || last("back", "c_total") == Some(None)).await;
+    eventually(async || last("back", "c_total") == Some(None)).await;
     graph.stop().await;
 }
 
@@ -65,7 +67,7 @@ async fn failed_scrapes_are_written_down() {
     let arguments = format!("scrape_failure_log_file = {file:?}\njob_name = \"j\"");
     let graph = Graph::run(&config("written", &[exposer.target("")], &arguments)).await;
     let lines = || std::fs::read_to_string(&file).unwrap_or_default();
-    until(async || lines().lines().count() > 1).await;
+    eventually(async || lines().lines().count() > 1).await;
     graph.stop().await;
     let line: serde_json::Value = serde_json::from_str(lines().lines().next().unwrap()).unwrap();
     assert_eq!(
@@ -90,7 +92,7 @@ async fn every_argument_of_a_scrape_is_honoured() {
                      native_histogram_min_bucket_factor = 1.1\n\
                      start_timestamp_zero_ingestion = true";
     let graph = Graph::run(&config("all", &[exposer.target("")], arguments)).await;
-    until(async || last("all", "a") == Some(Some(1.0))).await;
+    eventually(async || last("all", "a") == Some(Some(1.0))).await;
     assert_eq!(given("all", "a").remove(0).labels["__type__"], "gauge");
     graph.stop().await;
 }

@@ -1,6 +1,8 @@
 //! Components of this process that are scraped without a connection, with relabelling behind.
 
-use crate::graph::{Graph, config, given, last, until};
+use loadtest::testkit::eventually;
+
+use crate::graph::{Graph, config, given, last};
 
 #[tokio::test]
 async fn what_stands_in_the_configuration_is_scraped_and_relabelled() {
@@ -32,7 +34,7 @@ async fn what_stands_in_the_configuration_is_scraped_and_relabelled() {
             scrape_timeout  = "50ms"
         }"#;
     let graph = Graph::run(text).await;
-    until(async || given("shown", "kept").len() >= 4).await;
+    eventually(async || given("shown", "kept").len() >= 4).await;
     let samples = given("shown", "kept");
     assert_eq!(samples[0].value, Some(1.0));
     let labels: Vec<(&str, &str)> = samples[0]
@@ -61,7 +63,7 @@ async fn what_stands_in_the_configuration_is_scraped_and_relabelled() {
              \"__metrics_path__\" = \"/api/v0/component/prometheus.exporter.static.shown/metrics\"}]",
         );
     graph.load(&gone).await;
-    until(async || last("shown", "up") == Some(Some(0.0))).await;
+    eventually(async || last("shown", "up") == Some(Some(0.0))).await;
     graph.stop().await;
 }
 
@@ -74,7 +76,7 @@ async fn corten_scrapes_itself() {
     );
     let graph = Graph::run(&format!("prometheus.exporter.self \"own\" {{ }}\n{scrape}")).await;
     let forwarded = "prometheus_forwarded_samples_total";
-    until(async || last("own", forwarded).is_some_and(|last| last > Some(0.0))).await;
+    eventually(async || last("own", forwarded).is_some_and(|last| last > Some(0.0))).await;
     let sample = given("own", forwarded).remove(0);
     assert_eq!(sample.labels["job"], "integrations/self");
     assert_eq!(sample.labels["component_id"], "prometheus.scrape.own");

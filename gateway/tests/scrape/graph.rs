@@ -2,9 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use axum::{Router, body::Body, extract::Request, http::HeaderMap, response::Response};
@@ -44,9 +42,6 @@ const TABLE: &[Definition] = &[
 ];
 
 const STABLE: Stability = Stability::GenerallyAvailable;
-
-/// Longest that any test waits for something to happen.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A sample that arrived.
 #[derive(Clone, Debug)]
@@ -212,19 +207,6 @@ pub(crate) fn given(label: &str, name: &str) -> Vec<Arrived> {
 /// The value of the last sample of that name; `Some(None)` where the series has ended.
 pub(crate) fn last(label: &str, name: &str) -> Option<Option<f64>> {
     given(label, name).last().map(|sample| sample.value)
-}
-
-/// Waits until something is so.
-pub(crate) async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(
-        tokio::time::timeout(PATIENCE, wait).await.is_ok(),
-        "it never came"
-    );
 }
 
 /// What a target was asked.

@@ -1,11 +1,12 @@
 //! Resources of Prometheus's operator in a cluster that changes: what is scraped because of them.
 
 use axum::{body::Body, http::Response};
+use loadtest::testkit::eventually;
 use serde_json::{Value, json};
 
 use crate::{
     api::Api,
-    graph::{Exposer, Graph, answer, given, last, until},
+    graph::{Exposer, Graph, answer, given, last},
 };
 
 const MONITORS: &str = "/apis/monitoring.coreos.com/v1/servicemonitors";
@@ -93,7 +94,7 @@ async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
         Some(monitor("broken", "/broken", &broken)),
     );
     let graph = Graph::run(&config("operator", &api)).await;
-    until(async || last("operator", "a") == Some(Some(1.0))).await;
+    eventually(async || last("operator", "a") == Some(Some(1.0))).await;
     let sample = given("operator", "a").remove(0);
     let labels: Vec<(&str, &str)> = sample
         .labels
@@ -124,9 +125,9 @@ async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
         samples.any(|sample| sample.labels["token"] == token)
     };
     api.set(SECRETS, "login", Some(secret("b25l")));
-    until(async || has("Bearer one")).await;
+    eventually(async || has("Bearer one")).await;
     api.set(SECRETS, "login", Some(secret("dHdv")));
-    until(async || has("Bearer two")).await;
+    eventually(async || has("Bearer two")).await;
     let (health, info) = graph.detail(id).await;
     assert!(
         !format!("{health}{info}").contains("two"),
@@ -140,9 +141,9 @@ async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
         let mut ends = ends.filter(|sample| sample.value.is_none());
         ends.any(|sample| sample.labels["token"] == "Bearer two")
     };
-    until(ended).await;
+    eventually(ended).await;
     let count = given("operator", "a").len();
-    until(async || given("operator", "a").len() > count + 2).await;
+    eventually(async || given("operator", "a").len() > count + 2).await;
     let plain = given("operator", "a").into_iter();
     let mut plain = plain.filter(|sample| sample.labels["token"] == "none");
     assert!(plain.all(|sample| sample.value.is_some()));
@@ -164,15 +165,15 @@ async fn definitions_can_be_installed_later() {
     let graph = Graph::run(&config("missing", &api)).await;
     let id = "prometheus.operator.servicemonitors.missing";
     let says = async |words: &str| graph.detail(id).await.0.contains(words);
-    until(async || says("definitions must be installed").await).await;
+    eventually(async || says("definitions must be installed").await).await;
     api.instead(None);
     api.set(
         MONITORS,
         "new",
         Some(monitor("new", "/metrics", &json!({}))),
     );
-    until(async || last("missing", "a") == Some(Some(1.0))).await;
-    until(async || says("1 resources have 1 targets").await).await;
+    eventually(async || last("missing", "a") == Some(Some(1.0))).await;
+    eventually(async || says("1 resources have 1 targets").await).await;
     graph.stop().await;
 }
 
@@ -204,9 +205,9 @@ async fn many_namespaces_are_watched_as_one_where_that_is_allowed() {
             }));
         }
         let _graph = Graph::run(&config(label, &api)).await;
-        until(async || last(label, "a") == Some(Some(1.0))).await;
+        eventually(async || last(label, "a") == Some(Some(1.0))).await;
         let expected = if is_allowed { 1 } else { 31 };
-        until(async || {
+        eventually(async || {
             let watched = api.asked(true).into_iter();
             watched.filter(|(path, ..)| path.ends_with("/pods")).count() == expected
         })

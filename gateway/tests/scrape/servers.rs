@@ -7,8 +7,9 @@ use std::{
 };
 
 use loadtest::ports;
+use loadtest::testkit::eventually;
 
-use crate::graph::{Graph, config, given, last, until};
+use crate::graph::{Graph, config, given, last};
 
 /// A configuration that scrapes an exporter.
 fn scraping(name: &str, exporter: &str, arguments: &str) -> String {
@@ -32,7 +33,7 @@ async fn what_is_sent_by_statsd_is_scraped() {
         socket.display()
     );
     let graph = Graph::run(&scraping("statsd", "statsd", &arguments)).await;
-    until(async || last("statsd", "up") == Some(Some(1.0))).await;
+    eventually(async || last("statsd", "up") == Some(Some(1.0))).await;
     let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
     sender.send_to(b"sent:1|c|#by:udp", free[0]).unwrap();
     let mut stream = TcpStream::connect(free[1]).unwrap();
@@ -41,7 +42,7 @@ async fn what_is_sent_by_statsd_is_scraped() {
     let sender = UnixDatagram::unbound().unwrap();
     sender.send_to(b"sent:1|c|#by:unix", &socket).unwrap();
     for (by, count) in [("udp", 1.0), ("tcp", 2.0), ("unix", 1.0)] {
-        until(async || {
+        eventually(async || {
             let sent = given("statsd", "sent");
             let mut sent = sent.iter().rev().filter(|sample| sample.labels["by"] == by);
             sent.next()
@@ -64,7 +65,7 @@ async fn a_server_that_is_not_there_is_down_and_its_password_is_nowhere() {
     let free = ports::free(1).unwrap()[0];
     let arguments = format!("redis_addr = \"redis://me:hidden@{free}\"");
     let graph = Graph::run(&scraping("gone", "redis", &arguments)).await;
-    until(async || last("gone", "redis_up") == Some(Some(0.0))).await;
+    eventually(async || last("gone", "redis_up") == Some(Some(0.0))).await;
     let error = given("gone", "redis_exporter_last_scrape_error").remove(0);
     assert_eq!(error.labels["instance"], format!("redis://{free}"));
     assert_eq!(error.labels["job"], "integrations/redis");

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, io::Write};
 
 use axum::{body::Body, response::Response};
+use loadtest::testkit::eventually;
 use protos::otlp::Message;
 use protos::prometheus::messages::client;
 
-use crate::graph::{Exposer, Graph, answer, config, given, last, until};
+use crate::graph::{Exposer, Graph, answer, config, given, last};
 
 #[tokio::test]
 async fn a_target_is_scraped_fails_and_comes_back() {
@@ -17,7 +18,7 @@ async fn a_target_is_scraped_fails_and_comes_back() {
         "",
     );
     let graph = Graph::run(&config).await;
-    until(async || last("life", "up") == Some(Some(1.0))).await;
+    eventually(async || last("life", "up") == Some(Some(1.0))).await;
     let sample = given("life", "a").remove(0);
     let expected = [
         ("__name__", "a"),
@@ -41,17 +42,17 @@ async fn a_target_is_scraped_fails_and_comes_back() {
     assert_eq!(asked.headers["accept-encoding"], "gzip");
 
     *text.lock().unwrap() = Some("d 1\n".to_owned());
-    until(async || last("life", "a") == Some(None)).await;
+    eventually(async || last("life", "a") == Some(None)).await;
     assert_eq!(last("life", "d"), Some(Some(1.0)));
     *text.lock().unwrap() = None;
-    until(async || last("life", "up") == Some(Some(0.0))).await;
+    eventually(async || last("life", "up") == Some(Some(0.0))).await;
     assert_eq!(last("life", "d"), Some(None));
     *text.lock().unwrap() = Some("d broken\n".to_owned());
     let downs = given("life", "up").len();
-    until(async || given("life", "up").len() > downs + 1).await;
+    eventually(async || given("life", "up").len() > downs + 1).await;
     assert_eq!(last("life", "up"), Some(Some(0.0)));
     *text.lock().unwrap() = Some("d 2\n".to_owned());
-    until(async || last("life", "d") == Some(Some(2.0))).await;
+    eventually(async || last("life", "d") == Some(Some(2.0))).await;
     graph.stop().await;
 }
 
@@ -97,7 +98,7 @@ async fn every_form_gives_the_same_series() {
     ] {
         let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\","));
         let graph = Graph::run(&config(label, &[target], "")).await;
-        until(async || last(label, "a") == Some(Some(7.0))).await;
+        eventually(async || last(label, "a") == Some(Some(7.0))).await;
         graph.stop().await;
     }
 }
@@ -108,11 +109,11 @@ async fn targets_that_stay_keep_their_series_and_those_that_go_end() {
     let (goes, _) = Exposer::changing("b 1\n").await;
     let both = config("change", &[stays.target(""), goes.target("")], "");
     let graph = Graph::run(&both).await;
-    until(async || last("change", "a").is_some() && last("change", "b").is_some()).await;
+    eventually(async || last("change", "a").is_some() && last("change", "b").is_some()).await;
     graph.load(&config("change", &[stays.target("")], "")).await;
-    until(async || last("change", "b") == Some(None)).await;
+    eventually(async || last("change", "b") == Some(None)).await;
     let count = given("change", "a").len();
-    until(async || given("change", "a").len() > count + 2).await;
+    eventually(async || given("change", "a").len() > count + 2).await;
     assert!(
         given("change", "a")
             .iter()
@@ -141,7 +142,7 @@ async fn parameters_paths_and_credentials_are_sent() {
                      metrics_path = \"/probe\"\n job_name = \"mine\"\n\
                      basic_auth {\n username = \"me\"\n password = \"p\"\n}";
     let graph = Graph::run(&config("sent", &[target], arguments)).await;
-    until(async || last("sent", "a").is_some()).await;
+    eventually(async || last("sent", "a").is_some()).await;
     let asked = exposer.asked().remove(0);
     assert_eq!(asked.path, "/probe?module=x%20y&module=more&t=1");
     assert_eq!(asked.headers["authorization"], "Basic bWU6cA==");
@@ -200,7 +201,7 @@ async fn hostile_answers_are_refused() {
         let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\", \"__scrape_interval__\" = \"500ms\", \"__scrape_timeout__\" = \"490ms\","));
         let arguments = format!("{arguments}\n extra_metrics = true");
         let graph = Graph::run(&config(label, &[target], &arguments)).await;
-        until(async || last(label, "up").is_some()).await;
+        eventually(async || last(label, "up").is_some()).await;
         assert_eq!(last(label, "up"), Some(Some(0.0)), "{label}");
         let shown = last(label, "scrape_body_size_bytes").flatten();
         assert!(
@@ -222,7 +223,7 @@ async fn samples_that_are_refused_are_offered_again() {
         "test.sink \"again\" {\n refusals = 2\n}",
     );
     let graph = Graph::run(&config).await;
-    until(async || last("again", "a").is_some()).await;
+    eventually(async || last("again", "a").is_some()).await;
     assert_eq!(
         exposer.asked().len(),
         1,
@@ -239,7 +240,7 @@ async fn too_many_targets_are_not_asked() {
         exposer.target("\"n\" = \"2\","),
     ];
     let graph = Graph::run(&config("over", &targets, "target_limit = 1")).await;
-    until(async || given("over", "up").len() > 1).await;
+    eventually(async || given("over", "up").len() > 1).await;
     assert_eq!(last("over", "up"), Some(Some(0.0)));
     assert!(exposer.asked().is_empty());
     graph.stop().await;
@@ -288,7 +289,7 @@ async fn how_each_target_does_is_shown() {
         };
         body.into_iter().map(pair).collect::<BTreeMap<_, _>>()
     };
-    until(async || shown().await["health"] == "up").await;
+    eventually(async || shown().await["health"] == "up").await;
     let up = shown().await;
     assert_eq!(up["job"], "prometheus.scrape.shown");
     assert_eq!(up["url"], format!("http://{}/metrics", exposer.address));
@@ -299,7 +300,7 @@ async fn how_each_target_does_is_shown() {
         "{labels}"
     );
     *text.lock().unwrap() = None;
-    until(async || shown().await["health"] == "down").await;
+    eventually(async || shown().await["health"] == "down").await;
     let error = shown().await["last_error"].to_string();
     assert!(error.contains("503"), "{error}");
     graph.stop().await;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ui::{
-    Account, Asked, Change, Clue, Cluster, Cost, Details, Flow, Found, Frame, History, Holder,
+    Account, Asked, Change, Cluster, Cost, Details, Finding, Flow, Found, Frame, History, Holder,
     Letter, Live, Member, Missing, Neighbour, Node, Overview, Owned, Part, Pipeline, Queue, Queues,
     Relabelled, Room, Setback, Sought, Spender, State, Statement, Step, Traced, Trouble, Value,
 };
@@ -135,6 +135,7 @@ fn overview(frame: &Frame) -> Overview {
                     .into(),
             since: Some(frame.now - Duration::from_secs(760)),
         }],
+        targets_down: Vec::new(),
         components: 14,
         members: Some((3, 3)),
         flows: vec![
@@ -488,27 +489,27 @@ fn owned(frame: &Frame) -> Owned {
 }
 
 fn trace(frame: &Frame) -> Missing {
-    let clue = |node: &str, component: &str, state: State, text: &str| Clue {
+    let finding = |node: &str, component: &str, state: State, text: &str| Finding {
         node: node.into(),
         component: component.into(),
         state,
         text: text.into(),
         at: Some(frame.now - Duration::from_secs(90)),
     };
-    let clues = vec![
-        clue(
+    let findings = vec![
+        finding(
             "",
             "",
             State::Unknown,
             "Spans are noted since 2026-01-31 12:00:05 UTC.",
         ),
-        clue(
+        finding(
             "",
             "otelcol.receiver.otlp.apps",
             State::Good,
             "has brought 12 spans",
         ),
-        clue(
+        finding(
             "gateway-2",
             "otelcol.processor.tail_sampling.errors",
             State::Bad,
@@ -518,7 +519,7 @@ fn trace(frame: &Frame) -> Missing {
     Missing {
         query: TRACE.into(),
         trace: Some(Traced {
-            clues,
+            findings,
             owner: Some(owned(frame)),
             silent: Vec::new(),
         }),

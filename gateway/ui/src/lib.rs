@@ -47,6 +47,6 @@ pub use owner::{Holder, Owned, Sought};
 pub use pipeline::{Node, Pipeline};
 pub use queues::{Done, Letter, Queue, Queues, Setback};
 pub use state::State;
-pub use traced::{Clue, Traced};
+pub use traced::{Finding, Traced};
 pub use trial::{Fault, Outcome, Trial};
 pub use value::{Statement, Value};

@@ -22,6 +22,8 @@ const TROUBLES_SHOWN: usize = 6;
 pub struct Overview {
     /// What is not as it should be.
     pub troubles: Vec<Trouble>,
+    /// Components with targets that cannot be scraped. They work, and nothing that was accepted is at stake.
+    pub targets_down: Vec<Trouble>,
     /// Components that run.
     pub components: usize,
     /// Members of the cluster that work, of all that it knows; none without a cluster.
@@ -87,7 +89,7 @@ impl Overview {
         let content = html! {
             (verdict(state, &sentence, &self.more()))
             (self.figures(frame))
-            @if !self.troubles.is_empty() { (self.troubles(frame)) }
+            @if self.problems().next().is_some() { (self.troubles(frame)) }
             (self.charts())
             section {
                 h2 { "Delivery" }
@@ -103,6 +105,11 @@ impl Overview {
             }
         };
         frame.page(Tab::Overview, "Overview", &content)
+    }
+
+    /// All that is not as it should be, the worst first.
+    pub fn problems(&self) -> impl Iterator<Item = &Trouble> {
+        self.troubles.iter().chain(&self.targets_down)
     }
 
     /// How it goes, in a sentence.
@@ -146,6 +153,10 @@ impl Overview {
             ),
             _ if self.dead_letters > 0 => {
                 let text = "Nothing is lost, but some data was rejected by its destination.";
+                (text.to_owned(), State::Waiting)
+            }
+            _ if !self.targets_down.is_empty() => {
+                let text = "Nothing is lost, but some targets cannot be scraped.";
                 (text.to_owned(), State::Waiting)
             }
             State::Unknown => (
@@ -200,9 +211,8 @@ impl Overview {
     }
 
     fn troubles(&self, frame: &Frame) -> Markup {
-        let (first, more) = self
-            .troubles
-            .split_at(self.troubles.len().min(TROUBLES_SHOWN));
+        let problems: Vec<&Trouble> = self.problems().collect();
+        let (first, more) = problems.split_at(problems.len().min(TROUBLES_SHOWN));
         html! {
             section {
                 h2 { "Problems" }
@@ -319,6 +329,8 @@ mod tests {
     fn the_worst_is_said_first() {
         let mut overview = Overview::default();
         assert_eq!(overview.sentence().0, State::Good);
+        overview.targets_down.push(trouble(State::Waiting));
+        assert!(overview.sentence().1.contains("cannot be scraped"));
         overview.flows.push(Flow::default());
         overview.troubles.push(trouble(State::Paused));
         assert_eq!(overview.sentence().0, State::Paused);

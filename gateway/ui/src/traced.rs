@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct Traced {
     /// Node by node, in the order in which it happened.
-    pub clues: Vec<Clue>,
+    pub findings: Vec<Finding>,
     /// Whose it is in the cluster; none without one.
     pub owner: Option<Owned>,
     /// Members that have not answered.
@@ -22,7 +22,7 @@ pub struct Traced {
 
 /// Something that is known.
 #[derive(Clone, Debug, Default)]
-pub struct Clue {
+pub struct Finding {
     /// The other node that knows it; empty for this one.
     pub node: String,
     /// The component that it is about; empty if it is about none.
@@ -38,43 +38,54 @@ pub struct Clue {
 impl Traced {
     pub(crate) fn draw(&self, frame: &Frame) -> Markup {
         let (state, sentence) = self.sentence();
-        let remarks = self.clues.iter().filter(|clue| clue.component.is_empty());
+        let remarks = self
+            .findings
+            .iter()
+            .filter(|finding| finding.component.is_empty());
         let more = html! {
             @for remark in remarks {
                 p { @if !remark.node.is_empty() { "On " (remark.node) ": " } (remark.text) }
             }
             @if !self.silent.is_empty() { p { "No answer from " (self.silent.join(", ")) "." } }
         };
-        let known = || self.clues.iter().filter(|clue| !clue.component.is_empty());
+        let known = || {
+            self.findings
+                .iter()
+                .filter(|finding| !finding.component.is_empty())
+        };
         html! {
             (verdict(state, &sentence, &more))
             @if let Some(owner) = &self.owner { h2 { "Owner" } (owner.draw(frame)) }
             @if known().next().is_some() {
                 h2 { "What is known" }
-                ul #clues .ways { @for clue in known() { li { (clue.draw(frame)) } } }
+                ul #findings .ways { @for finding in known() { li { (finding.draw(frame)) } } }
             }
         }
     }
 
     /// The answer in a sentence: what is worst, and of that the last.
     fn sentence(&self) -> (State, String) {
-        let known = self.clues.iter();
-        let known = known.filter(|clue| !clue.component.is_empty() && clue.state != State::Unknown);
-        match known.max_by_key(|clue| clue.state) {
+        let known = self.findings.iter();
+        let known = known
+            .filter(|finding| !finding.component.is_empty() && finding.state != State::Unknown);
+        match known.max_by_key(|finding| finding.state) {
             None => {
                 let text = "No node knows anything of this trace. If it comes again, or one like it, its way is noted now.";
                 (State::Unknown, text.to_owned())
             }
-            Some(clue) if clue.state == State::Good => {
+            Some(finding) if finding.state == State::Good => {
                 let text = "Nothing has kept it. If it is missing, look at its destination.";
                 (State::Good, text.to_owned())
             }
-            Some(clue) => (clue.state, format!("{} {}.", clue.component, clue.text)),
+            Some(finding) => (
+                finding.state,
+                format!("{} {}.", finding.component, finding.text),
+            ),
         }
     }
 }
 
-impl Clue {
+impl Finding {
     fn draw(&self, frame: &Frame) -> Markup {
         let id = self.component.split('#').next().unwrap_or_default();
         html! {
@@ -96,27 +107,31 @@ mod tests {
 
     #[test]
     fn the_worst_that_has_happened_is_the_answer() {
-        let clue = |component: &str, state: State, text: &str| Clue {
+        let finding = |component: &str, state: State, text: &str| Finding {
             component: component.into(),
             state,
             text: text.into(),
-            ..Clue::default()
+            ..Finding::default()
         };
         let mut traced = Traced::default();
         assert!(traced.sentence().1.starts_with("No node knows"));
-        traced.clues.push(clue("", State::Unknown, "remark"));
+        traced.findings.push(finding("", State::Unknown, "remark"));
         assert!(traced.sentence().1.starts_with("No node knows"));
-        traced.clues.push(clue("a", State::Good, "took 1 span"));
-        assert!(traced.sentence().1.starts_with("Nothing has kept it"));
-        traced.clues.push(clue("b", State::Bad, "has refused <i>"));
         traced
-            .clues
-            .push(clue("c", State::Waiting, "has 1 span queued"));
+            .findings
+            .push(finding("a", State::Good, "took 1 span"));
+        assert!(traced.sentence().1.starts_with("Nothing has kept it"));
+        traced
+            .findings
+            .push(finding("b", State::Bad, "has refused <i>"));
+        traced
+            .findings
+            .push(finding("c", State::Waiting, "has 1 span queued"));
         assert_eq!(
             traced.sentence(),
             (State::Bad, "b has refused <i>.".to_owned())
         );
-        traced.clues[2].node = "node-2".into();
+        traced.findings[2].node = "node-2".into();
         let page = traced.draw(&crate::frame::tests::frame()).into_string();
         assert!(page.contains("on the node <b>node-2</b>"), "{page}");
         assert!(!page.contains("<i>") && page.contains("/ui/component/a"));

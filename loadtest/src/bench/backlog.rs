@@ -83,6 +83,7 @@ pub async fn backlog(
             clustered: false,
         },
         nodes: 1,
+        visitor: None,
     };
     let mut storage = PathBuf::new();
     let prepare = |wiring: &crate::sut::Wiring| {

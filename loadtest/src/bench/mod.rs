@@ -9,6 +9,7 @@ mod backlog;
 mod plain_file;
 mod system;
 mod table;
+mod visitor;
 
 use std::{
     io::Write,
@@ -26,6 +27,7 @@ pub use backlog::{Backlog, backlog};
 pub use plain_file::{PlainFile, plain_file};
 pub use system::{Kind, System};
 pub use table::{Cell, Table};
+pub use visitor::Visitor;
 
 use crate::{
     Check, Encoding, Error, Number, Signal, Usage,
@@ -193,15 +195,33 @@ async fn measure(
         let admins: Vec<String> = stage.admins().collect();
         tier::agree(&admins).await?;
     }
-    let idle = stage.usage();
+    let admin = stage.wiring().admin.to_string();
+    let sampling = sample(options, system, &mut stage, generator, load);
+    let Some(visitor) = system.visitor else {
+        return sampling.await;
+    };
+    tokio::select! {
+        sample = sampling => sample,
+        Err(error) = visitor.look(&admin) => Err(error),
+    }
+}
 
-    let warm_up = drive(&mut stage, load, generator, options.duration / 5).await?;
-    drain(&mut stage, &[warm_up.sent()]).await?;
+/// Puts a system that runs under load.
+async fn sample(
+    options: &Options,
+    system: &System,
+    stage: &mut Stage,
+    generator: &Arc<Generator>,
+    load: &Load,
+) -> Result<Sample, Error> {
+    let idle = stage.usage();
+    let warm_up = drive(stage, load, generator, options.duration / 5).await?;
+    drain(stage, &[warm_up.sent()]).await?;
     let (before, own_before) = (stage.usage(), own_usage());
     let start = Instant::now();
-    let gauge = drive(&mut stage, load, generator, options.duration).await?;
+    let gauge = drive(stage, load, generator, options.duration).await?;
     let wall = start.elapsed();
-    drain(&mut stage, &[warm_up.sent(), gauge.sent()]).await?;
+    drain(stage, &[warm_up.sent(), gauge.sent()]).await?;
     let (after, own_after) = (stage.usage(), own_usage());
 
     let (sent, latency) = (gauge.sent(), gauge.latency());

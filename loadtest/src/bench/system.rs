@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::Visitor;
 use crate::{
     Encoding, Error,
     error::Context,
@@ -19,6 +20,8 @@ pub struct System {
     pub kind: Kind,
     /// Nodes of it, among which the load is shared out.
     pub nodes: usize,
+    /// Who looks at its web interface meanwhile.
+    pub visitor: Option<Visitor>,
 }
 
 /// What a system under test is.
@@ -129,6 +132,10 @@ fn config(wiring: &Wiring, encoding: Encoding, durable: bool, clustered: bool) -
     format!(
         r#"logging {{
 	level = "warn"
+}}
+
+livedebugging {{
+	enabled = true
 }}
 
 otelcol.receiver.otlp "in" {{

@@ -5,7 +5,7 @@ use std::{io::stdout, path::PathBuf, time::Duration};
 use clap::Args;
 use loadtest::{
     Encoding, Error, Signal,
-    bench::{self, Kind, System},
+    bench::{self, Kind, System, Visitor},
     units,
 };
 
@@ -49,6 +49,9 @@ pub(crate) struct Arguments {
     /// data go to the node that owns them.
     #[arg(long, requires = "gateway", value_parser = units::count)]
     nodes: Option<usize>,
+    /// Measure our gateway as `durable`, with its `overview` open, and with a `live` view of every batch.
+    #[arg(long, requires = "gateway", conflicts_with = "nodes")]
+    watched: bool,
     /// Measure only the backlog of our gateway that was killed, of so many gigabytes: how soon it is
     /// ready, and how fast it delivers.
     #[arg(long, requires = "gateway")]
@@ -71,6 +74,7 @@ fn system(text: &str) -> Result<System, Error> {
         name: name.into(),
         kind: Kind::Command(command.parse()?),
         nodes: 1,
+        visitor: None,
     })
 }
 
@@ -86,12 +90,8 @@ impl Arguments {
             return self.write_plain_files();
         }
         let mut systems = self.sut;
-        let measured = match self.nodes {
-            None => [("pass-through", false, false), ("durable", true, false)],
-            Some(_) => [("apart", true, false), ("clustered", true, true)],
-        };
         if let Some(program) = self.gateway {
-            systems.extend(measured.map(|(name, durable, clustered)| System {
+            let gateway = |name: &str, durable, clustered| System {
                 name: name.into(),
                 kind: Kind::Gateway {
                     program: program.clone(),
@@ -99,7 +99,22 @@ impl Arguments {
                     clustered,
                 },
                 nodes: self.nodes.unwrap_or(1),
-            }));
+                visitor: None,
+            };
+            let durable = |name| gateway(name, true, false);
+            let watched = |name, visitor| System {
+                visitor: Some(visitor),
+                ..durable(name)
+            };
+            systems.extend(match (self.nodes, self.watched) {
+                (Some(_), _) => vec![durable("apart"), gateway("clustered", true, true)],
+                (None, false) => vec![gateway("pass-through", false, false), durable("durable")],
+                (None, true) => vec![
+                    durable("durable"),
+                    watched("overview", Visitor::Overview),
+                    watched("live", Visitor::Live),
+                ],
+            });
         }
         if !self.no_tonic && self.nodes.is_none() {
             let program = std::env::current_exe()
@@ -108,6 +123,7 @@ impl Arguments {
                 name: "tonic".into(),
                 kind: Kind::TonicServer { program },
                 nodes: 1,
+                visitor: None,
             });
         }
         let options = bench::Options {

@@ -79,7 +79,7 @@ const METRICS: &[Field] = &[
     ignored("max_wal_time", ONE_LOG),
     ignored(
         "remote_flush_deadline",
-        "what is not sent at the end of the process stays in the log",
+        "what is not sent at the end of the process stays in the WAL",
     ),
     ignored(
         "write_stale_on_shutdown",

@@ -32,6 +32,8 @@ pub struct Invalid {
     /// An element of the field, which is a list of texts, and the byte of the text that is wrong.
     place: Option<(usize, usize)>,
     message: String,
+    /// What else is wrong.
+    others: Vec<Self>,
 }
 
 // === impl Invalid ===
@@ -43,6 +45,15 @@ impl Invalid {
         self.place = Some((element, offset));
         self
     }
+
+    /// The same, and another finding that is reported at its own place.
+    #[must_use]
+    pub fn and(mut self, mut other: Self) -> Self {
+        let more = std::mem::take(&mut other.others);
+        self.others.push(other);
+        self.others.extend(more);
+        self
+    }
 }
 
 impl From<String> for Invalid {
@@ -51,6 +62,7 @@ impl From<String> for Invalid {
             field: None,
             place: None,
             message,
+            others: Vec::new(),
         }
     }
 }
@@ -67,6 +79,7 @@ impl<F: Into<String>, M: Into<String>> From<(F, M)> for Invalid {
             field: Some(field.into()),
             place: None,
             message: message.into(),
+            others: Vec::new(),
         }
     }
 }
@@ -342,9 +355,16 @@ impl<'f, 'a> Fields<'f, 'a> {
         let Err(invalid) = result else {
             return Some(());
         };
-        let (span, message) = self.place(invalid.into());
-        self.decoder.error(span, message);
+        self.refuse(invalid.into());
         None
+    }
+
+    fn refuse(&mut self, mut invalid: Invalid) {
+        let others = std::mem::take(&mut invalid.others);
+        for invalid in [invalid].into_iter().chain(others) {
+            let (span, message) = self.place(invalid);
+            self.decoder.error(span, message);
+        }
     }
 
     /// Reports what arguments ask for and do not get.
@@ -369,6 +389,7 @@ impl<'f, 'a> Fields<'f, 'a> {
             field,
             place,
             message,
+            ..
         } = invalid;
         let Some(name) = field else {
             return (self.decoder.header, message);

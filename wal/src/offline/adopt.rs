@@ -41,6 +41,18 @@ pub struct Adopted {
 /// There is no log in `from`, a process has one of the two open, one is of a newer version, or the disk
 /// refuses.
 pub fn adopt(path: &Path, from: &Path) -> Result<Adopted, OfflineError> {
+    adopt_telling(path, from, &|_, _| {})
+}
+
+/// The same, telling now and then how many steps of how many are done.
+///
+/// # Errors
+/// As [`adopt`].
+pub fn adopt_telling(
+    path: &Path,
+    from: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<Adopted, OfflineError> {
     let folder = |path: &Path| path.canonicalize().ok();
     if folder(path).is_some_and(|here| Some(here) == folder(from)) {
         let reason = format!("{} cannot take itself over", path.display());
@@ -55,7 +67,7 @@ pub fn adopt(path: &Path, from: &Path) -> Result<Adopted, OfflineError> {
     options.disk_reserve_bytes = 0;
     let (source, identity) = identified(&options)?;
     let log = Log::open(Options::new(path))?;
-    take_over(&log, &source, identity, &mut adopted)?;
+    take_over(&log, &source, identity, &mut adopted, tell)?;
     for queue in source.queues() {
         source
             .remove_queue(&queue.name)
@@ -92,15 +104,18 @@ fn take_over(
     source: &Log,
     identity: u64,
     adopted: &mut Adopted,
+    tell: &dyn Fn(u64, u64),
 ) -> Result<(), OfflineError> {
-    let doing = "take over what the other log owes";
+    let doing = "take over what the other WAL has queued";
     let progress = log.tally(&format!("adopted {identity:016x}"));
     let progress = progress.map_err(|error| refused(doing, &error))?;
     let mut heirs = Heirs::of(source, log);
     let mut done = progress.get();
     let mut reading = source.owed_reading(READ_CHUNK_BYTES);
     reading.from = reading.from.max(done);
+    let first = reading.from;
     while reading.from < reading.to {
+        tell(reading.from - first, reading.to - first);
         let store = source.shared().store();
         let store = store.map_err(|error| refused(doing, &error))?;
         let chunk = fetch::merge(&store, &reading, &mut adopted.damage);

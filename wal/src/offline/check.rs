@@ -56,7 +56,7 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
     check.missing = opened.missing;
     if opened.marked.is_none() && opened.book.clock.sequence > 1 {
         let what = "the high-water mark is gone or damaged; whether acknowledged records are \
-                    missing from the end of the log cannot be told";
+                    missing from the end of the WAL cannot be told";
         let file = recovery::mark_path(Path::new(""));
         check.damage.push(Damage::new(Some(file), what));
     }
@@ -90,7 +90,7 @@ impl Check {
             true => self.torn.first().cloned().unwrap_or_else(|| {
                 Damage::new(
                     None,
-                    "the end of the log is gone, and no log file shows where",
+                    "the end of the WAL is gone, and no log file shows where",
                 )
             }),
             false => Damage::new(None, "what lies behind the damage is not in the store"),

@@ -344,7 +344,7 @@ async fn the_reserve_refuses_before_the_disk_does() {
         refused
             .unwrap_err()
             .to_string()
-            .contains("disk of the log is full")
+            .contains("disk of the WAL is full")
     );
 
     options.disk_reserve_bytes = 0;

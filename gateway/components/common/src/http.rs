@@ -1,4 +1,15 @@
 //! Sets how the admin server encrypts and whom it lets in.
+//!
+//! ```alloy
+//! http {
+//!     auth {
+//!         basic {
+//!             username = "admin"
+//!             password = sys.env("PASSWORD")
+//!         }
+//!     }
+//! }
+//! ```
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

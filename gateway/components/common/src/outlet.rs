@@ -98,9 +98,9 @@ impl Outlet {
                         component,
                         lines,
                         labels,
-                        "refused for good and passed by: {refusal}"
+                        "permanent error, dropped: {refusal}"
                     );
-                    self.refused("passed_by", lines);
+                    self.refused("permanent_error", lines);
                     for (tally, change) in attached.notes {
                         tally.add(change);
                     }

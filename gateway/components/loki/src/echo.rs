@@ -1,4 +1,8 @@
 //! Writes the lines that arrive to Corten's own log, for a person to read.
+//!
+//! ```alloy
+//! loki.echo "default" { }
+//! ```
 
 use std::sync::Arc;
 

@@ -1,12 +1,26 @@
 //! Gives lines labels of the targets that they are of, such as those that discovery finds for their host.
+//!
+//! ```alloy
+//! loki.enrich "hosts" {
+//!     targets            = [{hostname = "web-1", rack = "a"}]
+//!     target_match_label = "hostname"
+//!     forward_to         = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::Matcher;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Labels, Loki, Payload, Stream},
+    batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
     discovery::Target,
-    graph::{self, Fanout, Site},
+    graph::{Port, Processing, Processor, Site},
 };
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -32,18 +46,23 @@ pub struct Arguments {
 }
 
 /// The targets, and the way on.
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Enricher>;
+
+/// The targets, by the label that lines name them with.
+pub struct Enricher {
     matcher: Matcher,
     copies_all: bool,
-    outputs: Fanout,
 }
 
-impl graph::Component for Component {
+impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         let name = match arguments.logs_match_label.is_empty() {
             true => &arguments.target_match_label,
             false => &arguments.logs_match_label,
@@ -53,23 +72,27 @@ impl graph::Component for Component {
         Ok(Self {
             matcher: Matcher::new(&arguments.targets, &match_labels, copied),
             copies_all: copied.is_empty(),
-            outputs: fanout(&arguments.forward_to).of(&site),
-            site,
         })
     }
 
-    fn exports(&self) -> ReceiverExports {
+    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+        let streams = batch.payload.loki()?.streams().iter();
+        let streams = streams.map(|stream| Stream {
+            labels: self.enriched(&stream.labels),
+            entries: stream.entries.clone(),
+        });
+        batch.payload = Payload::Loki(Loki::new(streams.collect()));
+        Ok(())
     }
 }
 
-impl Component {
+impl Enricher {
     /// Labels with those of the target that they name.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
@@ -82,23 +105,9 @@ impl Component {
     }
 }
 
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let streams = batch.payload.loki()?.streams().iter();
-            let streams = streams.map(|stream| Stream {
-                labels: self.enriched(&stream.labels),
-                entries: stream.entries.clone(),
-            });
-            let payload = Payload::Loki(Loki::new(streams.collect()));
-            self.outputs.consume(Batch { payload, ..batch }).await
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use engine::{batch::MemoryBudget, graph::Component as _, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
     use super::*;
 
@@ -117,7 +126,7 @@ mod tests {
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
             let site = Site::alone("loki.enrich.x", services);
-            let component = Component::build(arguments, site).unwrap();
+            let component = Enricher::new(arguments, &site).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("rack", "old")];
             component
                 .enriched(&labels.into_iter().collect())

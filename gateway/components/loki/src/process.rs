@@ -2,6 +2,31 @@
 //!
 //! Some stages put several lines together. Their lines wait in the log, as those of a destination do: whoever
 //! sent them is answered, and what is not complete holds up nobody else. The other lines go straight on.
+//!
+//! ```alloy
+//! loki.process "shop" {
+//!     forward_to = [loki.write.default.receiver]
+//!
+//!     stage.json {
+//!         expressions = {level = ""}
+//!     }
+//!
+//!     stage.labels {
+//!         values = {level = ""}
+//!     }
+//!
+//!     stage.drop {
+//!         source = "level"
+//!         value  = "debug"
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod containers;
 mod filter;

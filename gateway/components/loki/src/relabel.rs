@@ -1,4 +1,22 @@
 //! Changes the labels of streams, and drops streams, by rules.
+//!
+//! ```alloy
+//! loki.relabel "prod" {
+//!     forward_to = [loki.write.default.receiver]
+//!
+//!     rule {
+//!         source_labels = ["env"]
+//!         regex         = "dev"
+//!         action        = "drop"
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 
@@ -7,8 +25,8 @@ use common::{
     relabeller::{RelabelArguments, Relabeller},
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Loki, Payload, Signal, Staged, Stream},
-    graph::{self, Fanout, Site},
+    batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
+    graph::{Port, Processing, Processor, Site},
     relabel::Rules,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -39,46 +57,61 @@ pub struct Exports {
 }
 
 /// The rules, and the way on.
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Relabel>;
+
+/// The rules, and what is counted of them.
+pub struct Relabel {
     relabeller: Relabeller,
-    outputs: Fanout,
     processed: Counter,
     written: Counter,
 }
 
-impl graph::Component for Component {
+impl Processor for Relabel {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let metric = |name, help| counter(&site, name, help);
+    const DROP_REASON: &'static str = "relabel";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+        let metric = |name, help| counter(site, name, help);
         let cache = [
             metric("loki_relabel_cache_hits", "Streams whose labels were known"),
             metric("loki_relabel_cache_misses", "Streams whose labels were new"),
         ];
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,
-            outputs: fanout(&arguments.forward_to).of(&site),
             processed: metric("loki_relabel_entries_processed", "Log entries that came in"),
             written: metric("loki_relabel_entries_written", "Log entries that were kept"),
-            site,
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(input),
             rules: self.relabeller.rules().clone(),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &Site,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let loki = batch.payload.loki()?;
+        let kept = self.apply(loki);
+        effects.add(&self.processed, loki.entries());
+        effects.add(&self.written, kept.entries());
+        batch.payload = Payload::Loki(kept);
+        Ok(())
     }
 }
 
-impl Component {
+impl Relabel {
     fn apply(&self, loki: &Loki) -> Loki {
         let mut relabelling = self.relabeller.begin();
         let streams = loki.streams().iter().filter_map(|stream| {
@@ -89,29 +122,5 @@ impl Component {
             })
         });
         Loki::new(streams.collect())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let loki = batch.payload.loki()?;
-            let changed = self.apply(loki);
-            let (came, kept) = (loki.entries(), changed.entries());
-            let tenant = batch.context.tenant.clone();
-            let mut staged = match kept {
-                0 => Staged::nothing(),
-                _ => {
-                    let payload = Payload::Loki(changed);
-                    self.outputs.consume(Batch { payload, ..batch }).await?
-                }
-            };
-            staged.effects.add(&self.processed, came);
-            staged.effects.add(&self.written, kept);
-            let (component, dropped) = (self.site.id(), came - kept);
-            let effects = &mut staged.effects;
-            effects.dropped(component, Signal::Logs, &tenant, "relabel", dropped);
-            Ok(staged)
-        })
     }
 }

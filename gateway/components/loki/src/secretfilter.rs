@@ -26,17 +26,13 @@ use std::{sync::Arc, time::Duration};
 use common::meters::counter;
 use detector::{Detector, Finding};
 use engine::{
-    batch::{
-        Batch, ConsumeFuture, Consumer, Effects, Entry, Loki, Payload, Refusal, Staged, Stream,
-        offload,
-    },
-    graph::{self, Fanout, Site},
+    batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
+    graph::{Port, Processing, Processor, Site},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
 };
-use protos::Signal;
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 
@@ -91,41 +87,29 @@ impl Arguments {
 }
 
 /// A filter, and the way on.
-pub struct Component {
-    site: Site,
-    outputs: Fanout,
+pub type Component = Processing<Redactor>;
+
+/// The filter, which large batches take to another thread.
+pub struct Redactor {
     filter: Arc<Filter>,
 }
 
-/// What is done to lines.
-struct Filter {
-    arguments: Arguments,
-    detector: Detector,
-    redacted: Counter,
-    by_category: Family<Category, Counter>,
-    component_id: String,
-    bypassed: Counter,
-    timed_out: Counter,
-    dropped: Counter,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Category {
-    component_id: String,
-    rule: String,
-    origin: String,
-}
-
-impl graph::Component for Component {
+impl Processor for Redactor {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    const DROP_REASON: &'static str = "processing_timeout";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
         let rules = match arguments.gitleaks_config.as_str() {
             "" => rules::built_in(),
             path => file::read(path).map_err(|why| format!("gitleaks_config: {why}"))?,
         };
-        let metric = |name, help| counter(&site, name, help);
+        let metric = |name, help| counter(site, name, help);
         let filter = Filter {
             detector: Detector::new(rules)?,
             redacted: metric(
@@ -152,57 +136,52 @@ impl graph::Component for Component {
             arguments,
         };
         Ok(Self {
-            outputs: fanout(&filter.arguments.forward_to).of(&site),
             filter: Arc::new(filter),
-            site,
         })
     }
 
-    fn exports(&self) -> ReceiverExports {
+    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &Site,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let loki = batch.payload.loki()?.clone();
+        let lines = loki.streams().iter().flat_map(|stream| &stream.entries);
+        let bytes = lines.map(|entry| entry.line.len()).sum();
+        let filter = self.filter.clone();
+        let filtered = offload(bytes, move || filter.apply(&loki)).await;
+        let (filtered, counted) = filtered
+            .map_err(|error| Refusal::unavailable("stopping", format!("not filtered: {error}")))?;
+        effects.merge(counted);
+        batch.payload = Payload::Loki(filtered);
+        Ok(())
     }
 }
 
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let loki = batch.payload.loki()?.clone();
-            let came = loki.entries();
-            let lines = loki.streams().iter().flat_map(|stream| &stream.entries);
-            let bytes = lines.map(|entry| entry.line.len()).sum();
-            let filter = self.filter.clone();
-            let filtered = offload(bytes, move || filter.apply(&loki)).await;
-            let (filtered, effects) = filtered.map_err(|error| {
-                Refusal::unavailable("stopping", format!("not filtered: {error}"))
-            })?;
-            let tenant = batch.context.tenant.clone();
-            let kept = filtered.entries();
-            let mut staged = match kept {
-                0 => Staged::nothing(),
-                _ => {
-                    let payload = Payload::Loki(filtered);
-                    self.outputs.consume(Batch { payload, ..batch }).await?
-                }
-            };
-            staged.effects.merge(effects);
-            let (component, dropped) = (self.site.id(), came - kept);
-            let effects = &mut staged.effects;
-            effects.dropped(
-                component,
-                Signal::Logs,
-                &tenant,
-                "processing_timeout",
-                dropped,
-            );
-            Ok(staged)
-        })
-    }
+/// What is done to lines.
+struct Filter {
+    arguments: Arguments,
+    detector: Detector,
+    redacted: Counter,
+    by_category: Family<Category, Counter>,
+    component_id: String,
+    bypassed: Counter,
+    timed_out: Counter,
+    dropped: Counter,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Category {
+    component_id: String,
+    rule: String,
+    origin: String,
 }
 
 impl Filter {
@@ -285,7 +264,7 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use common::testing::decode;
-    use engine::{batch::MemoryBudget, graph::Component as _, services::Services, telemetry::Logs};
+    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
     use super::*;
 
@@ -298,7 +277,7 @@ mod tests {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let site = Site::alone("loki.secretfilter.x", services);
-        let component = Component::build(arguments, site).unwrap();
+        let component = Redactor::new(arguments, &site).unwrap();
         let entry = Entry {
             line: line.to_owned(),
             ..Entry::default()

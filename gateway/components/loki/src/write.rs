@@ -3,6 +3,20 @@
 //! Each endpoint has a queue of its own in the log for each tenant, so a Loki that is down costs only
 //! its own lag. What a queue holds are push requests, ready to be sent: a retry, also after a crash,
 //! sends the same lines with the same times, which Loki recognises and does not store twice.
+//!
+//! ```alloy
+//! loki.write "default" {
+//!     endpoint {
+//!         url       = "http://loki:3100/loki/api/v1/push"
+//!         tenant_id = "shop"
+//!
+//!         basic_auth {
+//!             username = "corten"
+//!             password = sys.env("PASSWORD")
+//!         }
+//!     }
+//! }
+//! ```
 
 mod arguments;
 mod backend;

@@ -86,20 +86,21 @@ pub fn pattern(source: &str) -> Result<Regex, String> {
     search(source).map_err(|error| error.to_string())
 }
 
-/// The first error of several, at its place in the list that it is from.
+/// The errors, each at its place in the list that it is from.
 pub(super) fn explain(wrong: &[Wrong], lists: &[(&'static str, &[String])]) -> Invalid {
-    let Some(first) = wrong.first() else {
-        return Invalid::from("cannot be used");
+    let placed = |wrong: &Wrong| {
+        let place = lists.iter().find_map(|(name, texts)| {
+            let element = texts.iter().position(|text| *text == wrong.text)?;
+            Some((*name, element))
+        });
+        match place {
+            Some((name, element)) => Invalid::from((name, format!("cannot be used: {wrong}")))
+                .within(element, wrong.error.offset),
+            None => Invalid::from(wrong.to_string()),
+        }
     };
-    let place = lists.iter().find_map(|(name, texts)| {
-        let element = texts.iter().position(|text| *text == first.text)?;
-        Some((*name, element))
-    });
-    match place {
-        Some((name, element)) => Invalid::from((name, format!("cannot be used: {first}")))
-            .within(element, first.error.offset),
-        None => Invalid::from(first.to_string()),
-    }
+    let all = wrong.iter().map(placed).reduce(Invalid::and);
+    all.unwrap_or_else(|| Invalid::from("cannot be used"))
 }
 
 /// All errors in a line.

@@ -1,4 +1,8 @@
 //! Writes the samples that arrive to standard output, for a person to read.
+//!
+//! ```alloy
+//! prometheus.echo "default" { }
+//! ```
 
 use std::{fmt::Write as _, io::Write as _, sync::Arc};
 

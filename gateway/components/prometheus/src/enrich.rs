@@ -1,12 +1,26 @@
 //! Gives series labels of the targets that they are of, such as those that discovery finds for their host.
+//!
+//! ```alloy
+//! prometheus.enrich "hosts" {
+//!     targets            = [{hostname = "web-1", rack = "a"}]
+//!     target_match_label = "hostname"
+//!     forward_to         = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use common::enrich::Matcher;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Payload, Prometheus},
+    batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
     discovery::Target,
-    graph::{self, Fanout, Site},
+    graph::{Port, Processing, Processor, Site},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
@@ -66,46 +80,40 @@ impl Arguments {
 }
 
 /// The targets, and the way on.
-#[derive(Debug)]
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Enricher>;
+
+/// The targets, by the labels that series name them with.
+pub struct Enricher {
     matcher: Matcher,
-    outputs: Fanout,
 }
 
-impl graph::Component for Component {
+impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         Ok(Self {
             matcher: arguments.matcher(),
-            outputs: fanout(&arguments.forward_to).of(&site),
-            site,
         })
     }
 
-    fn exports(&self) -> ReceiverExports {
+    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
         ReceiverExports {
-            receiver: MetricsReceiver(self.site.input()),
+            receiver: MetricsReceiver(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let series = batch.payload.prometheus()?;
-            let edited = edit(series.body(), |labels| enriched(&self.matcher, labels));
-            if let Some((body, written)) = edited {
-                batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
-            }
-            self.outputs.consume(batch).await
-        })
+    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+        let series = batch.payload.prometheus()?;
+        let edited = edit(series.body(), |labels| enriched(&self.matcher, labels));
+        if let Some((body, written)) = edited {
+            batch.payload = Payload::Prometheus(Prometheus::new(body.into(), written));
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,22 @@
 //! Series that break the rules are left out and answered with 400 and the number of what was written,
 //! as the specification of 2.0 says; for what cannot be taken now the answer is always 503, because
 //! Prometheus gives up what is answered with 429.
+//!
+//! ```alloy
+//! prometheus.receive_http "default" {
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//!
+//!     http {
+//!         listen_port = 9999
+//!     }
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod service;
 

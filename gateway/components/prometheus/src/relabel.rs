@@ -3,6 +3,24 @@
 //! What the rules make of a set of labels is remembered, so that a series that comes again and again
 //! costs a lookup. What nobody has asked for is forgotten: results lie in two halves, one that is being
 //! filled and the one before, from which what is asked for moves over before it goes as a whole.
+//!
+//! ```alloy
+//! prometheus.relabel "default" {
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//!
+//!     rule {
+//!         source_labels = ["__name__"]
+//!         regex         = "go_.*"
+//!         action        = "drop"
+//!     }
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{
     collections::HashMap,
@@ -15,8 +33,8 @@ use common::{
     meters,
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Payload, Prometheus, Signal, Staged},
-    graph::{self, Fanout, Site},
+    batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
+    graph::{Port, Processing, Processor, Site},
     relabel::{Rules, Scratch},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -74,13 +92,59 @@ pub struct Exports {
 }
 
 /// Applies rules to what passes.
-#[derive(Debug)]
-pub struct Component {
+pub type Component = Processing<Relabel>;
+
+/// The rules, and what they made of the series that came lately.
+pub struct Relabel {
     rules: Rules,
-    outputs: Fanout,
     state: Mutex<State>,
     counters: Counters,
-    site: Site,
+}
+
+impl Processor for Relabel {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    const DROP_REASON: &'static str = "relabel";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+        let bound = match arguments.max_cache_size {
+            0 => Bound::Idle(arguments.cache_ttl),
+            size => Bound::Results(usize::try_from(size).unwrap_or(usize::MAX)),
+        };
+        Ok(Self {
+            rules: rule::compile(&arguments.rules)?,
+            state: Mutex::new(State {
+                cache: Cache::new(bound),
+                set: LabelSet::new(),
+                scratch: Scratch::default(),
+            }),
+            counters: Counters::new(site),
+        })
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
+        Exports {
+            receiver: MetricsReceiver(input),
+            rules: self.rules.clone(),
+        }
+    }
+
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &Site,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let kept = self.edit(batch.payload.prometheus()?);
+        effects.add(&self.counters.forwarded, kept.items());
+        batch.payload = Payload::Prometheus(kept);
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
@@ -135,64 +199,7 @@ impl Counters {
     }
 }
 
-impl graph::Component for Component {
-    type Arguments = Arguments;
-    type Exports = Exports;
-
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let bound = match arguments.max_cache_size {
-            0 => Bound::Idle(arguments.cache_ttl),
-            size => Bound::Results(usize::try_from(size).unwrap_or(usize::MAX)),
-        };
-        Ok(Self {
-            rules: rule::compile(&arguments.rules)?,
-            outputs: fanout(&arguments.forward_to).of(&site),
-            state: Mutex::new(State {
-                cache: Cache::new(bound),
-                set: LabelSet::new(),
-                scratch: Scratch::default(),
-            }),
-            counters: Counters::new(&site),
-            site,
-        })
-    }
-
-    fn exports(&self) -> Exports {
-        Exports {
-            receiver: MetricsReceiver(self.site.input()),
-            rules: self.rules.clone(),
-        }
-    }
-
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let before = batch.payload.prometheus()?.clone();
-            let after = self.edit(&before);
-            let (tenant, kept) = (batch.context.tenant.clone(), after.items());
-            let mut staged = match kept == 0 && after.written().metadata == 0 {
-                true => Staged::nothing(),
-                false => {
-                    batch.payload = Payload::Prometheus(after);
-                    self.outputs.consume(batch).await?
-                }
-            };
-            staged.effects.add(&self.counters.forwarded, kept);
-            let dropped = before.items() - kept;
-            staged
-                .effects
-                .dropped(self.site.id(), Signal::Metrics, &tenant, "relabel", dropped);
-            Ok(staged)
-        })
-    }
-}
-
-impl Component {
+impl Relabel {
     /// The series as the rules want them.
     fn edit(&self, series: &Prometheus) -> Prometheus {
         if self.rules.is_empty() {

@@ -2,6 +2,19 @@
 //!
 //! What comes in is on disk for each endpoint before its sender is answered, and stays there until the
 //! endpoint has it, also after a restart. Samples of one series arrive in the order in which they came.
+//!
+//! ```alloy
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!
+//!         basic_auth {
+//!             username = "corten"
+//!             password = sys.env("PASSWORD")
+//!         }
+//!     }
+//! }
+//! ```
 
 mod active;
 mod arguments;
@@ -127,7 +140,8 @@ impl Endpoint {
         site: &Site,
     ) -> Result<Self, String> {
         let sizes = endpoint.queue_config.sizes();
-        let meters = Meters::new(site, key, &endpoint.address(), sizes);
+        let (name, url) = (engine::delivery::Endpoint::shown(key), endpoint.address());
+        let meters = Meters::new(site, &name, &engine::telemetry::redact::text(&url), sizes);
         let wal = arguments.wal.as_ref();
         let settings = Settings {
             queue: Some(
@@ -236,7 +250,7 @@ impl Component {
 }
 
 fn not_ready(error: tokio::task::JoinError) -> Refusal {
-    let message = format!("series were not made ready for the log: {error}");
+    let message = format!("series were not made ready for the WAL: {error}");
     Refusal::unavailable("not_ready", message)
 }
 

@@ -3,6 +3,20 @@
 //! Each target has a loop of its own and a cache of the series it had. A change of the targets makes a
 //! new instance of the component; the caches of targets that stay are left to it, so that nothing is
 //! parsed anew and no series is said to have ended that goes on.
+//!
+//! ```alloy
+//! prometheus.scrape "shop" {
+//!     targets         = [{__address__ = "shop:8080"}]
+//!     scrape_interval = "30s"
+//!     forward_to      = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod cache;
 mod classic;
@@ -331,6 +345,10 @@ impl graph::Component for Component {
             name => name,
         };
         self.statuses.show(job)
+    }
+
+    fn targets_down(&self) -> Option<graph::TargetsDown> {
+        self.statuses.down()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {

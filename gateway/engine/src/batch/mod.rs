@@ -140,6 +140,13 @@ impl Payload {
         }
     }
 
+    /// Whether there is nothing in it to hand on: no item, and no metadata of series.
+    pub fn is_empty(&self) -> bool {
+        let has_metadata =
+            matches!(self, Self::Prometheus(series) if series.written().metadata > 0);
+        self.items() == 0 && !has_metadata
+    }
+
     /// The payload of a component that takes OpenTelemetry alone.
     ///
     /// # Errors

@@ -56,7 +56,7 @@ impl Doors {
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn Door>, Refusal> {
         self.lock().get(component).cloned().ok_or_else(|| {
             let message = format!("{component} takes nothing from other nodes here");
-            Refusal::unavailable("no_door", message)
+            Refusal::unavailable("no_peer_handler", message)
         })
     }
 

@@ -135,7 +135,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<Parcel, Refusal>>, Refus
 }
 
 fn unreadable(why: String) -> Refusal {
-    let message = format!("no parcel that this version reads: {why}");
+    let message = format!("no peer request that this version reads: {why}");
     Refusal::unavailable("peer", message)
 }
 

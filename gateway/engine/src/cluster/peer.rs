@@ -24,7 +24,9 @@ pub struct Peer {
     pub version: String,
     /// The hash of its configuration.
     pub configuration: String,
-    /// Bytes that it owes to destinations.
+    /// Bytes that it has queued for destinations.
+    pub pending_bytes: u64,
+    /// The same under the name that scripts may know it by.
     pub owed_bytes: u64,
     /// Share of its memory budget in use, in percent.
     pub memory_percent: u8,
@@ -74,6 +76,7 @@ impl Peer {
             peer_addr: member.peer.map(|address| address.to_string()),
             version: member.version.clone(),
             configuration: member.configuration.clone(),
+            pending_bytes: member.load.owed_bytes,
             owed_bytes: member.load.owed_bytes,
             memory_percent: member.load.memory_percent,
             work_rate: member.work.rate,

@@ -10,7 +10,9 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use crate::batch::QueueKey;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{batch::QueueKey, telemetry::redact};
 
 /// What the names of the notes begin with. No component's name has such a beginning.
 const NOTE: &str = "endpoint";
@@ -22,6 +24,16 @@ pub struct Endpoint {
     pub key: String,
     /// Whether that is a name, which an operator has given it.
     pub is_named: bool,
+}
+
+impl Endpoint {
+    /// A key without the secrets of its URL. Those that differ in these alone are still told apart.
+    pub fn shown(key: &str) -> String {
+        match redact::text(key) {
+            shown if shown == key => key.to_owned(),
+            shown => format!("{shown}~{:06x}", xxh3_64(key.as_bytes()) >> 40),
+        }
+    }
 }
 
 /// The endpoints of a component.
@@ -60,7 +72,7 @@ impl Endpoints {
         let keys: Vec<String> = endpoints.iter().map(|one| part(&one.key)).collect();
         let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
         if let Some(at) = twice {
-            let key = &endpoints[at].key;
+            let key = redact::text(&endpoints[at].key);
             return Err(format!(
                 "{key:?} is there twice: give each a name of its own"
             ));
@@ -101,7 +113,12 @@ impl Endpoints {
 
     /// Gives the endpoints their queues. These names are there already, and this endpoint had the component's.
     fn share_out(&self, present: &BTreeSet<String>, noted: Option<&str>) -> Owners {
-        let own = |endpoint: &Endpoint| format!("{}#{}", self.component, part(&endpoint.key));
+        let name = |key: &str| format!("{}#{}", self.component, part(key));
+        // A queue that is there keeps its name, also one with a secret in it.
+        let own = |endpoint: &Endpoint| match name(&endpoint.key) {
+            whole if present.contains(&whole) => whole,
+            _ => name(&Endpoint::shown(&endpoint.key)),
+        };
         let has_own = |endpoint: &Endpoint| present.contains(&own(endpoint));
         let mut unnamed = (0..self.endpoints.len()).filter(|at| !self.endpoints[*at].is_named);
         let plain = match noted {
@@ -180,6 +197,21 @@ mod tests {
         };
         let endpoints = keys.iter().map(endpoint).collect();
         Endpoints::new(&"a.b.c".into(), endpoints).unwrap()
+    }
+
+    #[test]
+    fn a_new_queue_has_no_token_in_its_name_and_an_old_one_is_found() {
+        let endpoints = endpoints(&["http://a?token=one", "http://a?token=two"]);
+        let new = endpoints.share_out(&BTreeSet::new(), None).names;
+        assert_ne!(new[0], new[1]);
+        assert!(
+            new.iter()
+                .all(|name| name.starts_with("a.b.c#http:||a?token=(secret)~")),
+            "{new:?}"
+        );
+        let old = "a.b.c#http:||a?token=two";
+        let names = endpoints.share_out(&[old.to_owned()].into(), None).names;
+        assert_eq!(names, [new[0].clone(), old.into()]);
     }
 
     #[test]

@@ -380,7 +380,7 @@ impl Context {
             } => {
                 let items = items.min(piece.items());
                 if !message.is_empty() {
-                    tracing::error!(%component, items, reason, "data given up: {message}");
+                    tracing::error!(%component, items, reason, "data dropped: {message}");
                 }
                 progress.partly(&piece, items, reason);
             }
@@ -441,7 +441,7 @@ impl Context {
                 progress.put_back(piece);
                 let advice = "delivery pauses until the credentials or the endpoint are mended";
                 return Err(Stop::SetBack(Setback {
-                    fault: Some(format!("backend refuses us: {message}; {advice}")),
+                    fault: Some(format!("backend rejects our requests: {message}; {advice}")),
                     message,
                     ..Setback::default()
                 }));

@@ -554,7 +554,7 @@ impl Lane {
             };
             progress.give_up(gathered.items(), reason);
             let component = self.site.id();
-            tracing::error!(%component, items = gathered.items(), reason, "data given up");
+            tracing::error!(%component, items = gathered.items(), reason, "data dropped");
             self.bury(&gathered, &mut progress).await;
             self.settle(&gathered, &progress);
         }
@@ -611,7 +611,7 @@ impl Lane {
             Ok(letters) if letters.is_empty() => return,
             Ok(letters) => letters,
             Err(error) => {
-                tracing::error!(%component, "cannot keep what the backend refused for good: {error}");
+                tracing::error!(%component, "cannot keep the dead letters of a permanent error: {error}");
                 return progress.forget_letters();
             }
         };
@@ -625,7 +625,7 @@ impl Lane {
         for (reason, (items, words)) in refused {
             let (signal, tenant) = (&self.context.key.signal, &self.context.key.tenant);
             tracing::error!(
-                %component, %signal, %tenant, items, reason, "backend refused for good: {words}"
+                %component, %signal, %tenant, items, reason, "permanent error from the backend: {words}"
             );
         }
         let dead_letters = DeadLetters::new(self.site.services().log().clone());

@@ -36,7 +36,7 @@ pub struct Found {
 
 /// A request with spans of a trace that a destination has refused for good.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Buried {
+pub struct DeadLettered {
     /// The destination.
     pub component: String,
     /// How many spans.
@@ -104,7 +104,7 @@ fn add(owing: &mut Vec<Owing>, component: &str, spans: usize, since: SystemTime)
 ///
 /// # Errors
 /// A sentence, if it cannot be read at the moment.
-pub async fn buried(log: &wal::Log, trace: &TraceId) -> Result<Vec<Buried>, String> {
+pub async fn dead_lettered(log: &wal::Log, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
     let selection = Selection {
         signal: Some(Signal::Traces),
         ..Selection::default()
@@ -114,7 +114,7 @@ pub async fn buried(log: &wal::Log, trace: &TraceId) -> Result<Vec<Buried>, Stri
         for letter in kept.letters {
             let spans = letter.plain().map_or(0, |body| count(&body, trace));
             if spans > 0 {
-                found.push(Buried {
+                found.push(DeadLettered {
                     component: kept.component.clone(),
                     spans,
                     words: letter.words,

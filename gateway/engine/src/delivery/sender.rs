@@ -230,7 +230,7 @@ impl Sender {
                 }
                 tracing::info!(
                     component = %self.site.id(), queue = &*owner, items = stats.items,
-                    "sends what is owed to an endpoint that is gone"
+                    "sends what is queued for an endpoint that is gone"
                 );
                 let own = self.pair(&key).await?;
                 own.go_behind(self.pair_of(owner, &key).await?);

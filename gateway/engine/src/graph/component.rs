@@ -35,6 +35,11 @@ pub trait Component: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The targets whose last scrape failed, if it scrapes and there are any. They do not make it unhealthy.
+    fn targets_down(&self) -> Option<TargetsDown> {
+        None
+    }
+
     /// Who takes the batches that arrive at the component's exported input, if it has one.
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
         None
@@ -54,6 +59,17 @@ pub trait Component: Sized + Send + Sync + 'static {
             Ok(())
         }
     }
+}
+
+/// Targets of a component that cannot be scraped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetsDown {
+    /// How many.
+    pub count: usize,
+    /// Of how many that this node scrapes.
+    pub all: usize,
+    /// The first of them, and why.
+    pub first: String,
 }
 
 /// A component whose exports are elsewhere: before they are there, nothing can be made that uses them.

@@ -6,7 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, Fetch, Import, Part, Site,
+    Component, Fetch, Import, Part, Site, TargetsDown,
     import::{self, Read},
     late::Late,
 };
@@ -150,6 +150,11 @@ impl Definition {
 }
 
 impl Definition {
+    /// Whether it has to fetch its exports before a configuration with it can be loaded.
+    pub fn fetches(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// Whether it brings a module.
     pub(super) fn is_import(&self) -> bool {
         self.read.is_some()
@@ -249,6 +254,10 @@ pub(super) trait Instance: Send + Sync {
         stop: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
+    fn targets_down(&self) -> Option<TargetsDown> {
+        None
+    }
+
     /// Whether it stands for a component that could not be made yet.
     fn is_late(&self) -> bool {
         false
@@ -264,6 +273,10 @@ impl<C: Component> Instance for Built<C> {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         self.0.debug_info()
+    }
+
+    fn targets_down(&self) -> Option<TargetsDown> {
+        self.0.targets_down()
     }
 
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {

@@ -45,7 +45,17 @@ impl Consumer for Fanout {
             origin.show_handed_on(&batch);
         }
         match &*self.ports {
-            [] => Box::pin(async { Ok(Staged::nothing()) }),
+            [] => {
+                let mut staged = Staged::nothing();
+                // A source has it in its account already.
+                if let Some(origin) = self.origin.as_ref().filter(|origin| origin.takes()) {
+                    let (tenant, items) = (&batch.context.tenant, batch.items());
+                    staged
+                        .effects
+                        .dropped(origin.id(), batch.signal(), tenant, "no_output", items);
+                }
+                Box::pin(async { Ok(staged) })
+            }
             [only] => only.consume(batch),
             several => Box::pin(async move {
                 let branches = several.iter().map(|port| port.consume(batch.clone()));

@@ -84,6 +84,10 @@ impl<C: Component> Instance for Late<C> {
         made.map_or_else(Vec::new, |component| component.debug_info())
     }
 
+    fn targets_down(&self) -> Option<super::TargetsDown> {
+        self.0.made.get()?.targets_down()
+    }
+
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {
         None
     }

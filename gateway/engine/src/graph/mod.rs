@@ -21,12 +21,13 @@ mod module;
 mod node;
 mod plan;
 mod port;
+mod processor;
 mod rehearsal;
 mod scope;
 mod supervise;
 mod vocabulary;
 
-pub use component::{Component, Fetch, Site};
+pub use component::{Component, Fetch, Site, TargetsDown};
 pub use definition::{Definition, Label, Stability, block, component};
 pub use draft::structural;
 pub use engine::{
@@ -37,5 +38,6 @@ pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{Import, Module};
 pub use port::{ConsumerHandle, Port, Tap};
+pub use processor::{Processing, Processor};
 pub use rehearsal::{Part, Rehearsal};
 pub use vocabulary::{Known, STRUCTURAL, Vocabulary};

@@ -87,7 +87,7 @@ impl Place {
 /// The services that a node is given.
 fn services_of(node: &PlannedNode, services: &Services) -> Services {
     match node.measured {
-        true => services.clone(),
+        true => services.of(&node.id),
         false => services.unmeasured(),
     }
 }

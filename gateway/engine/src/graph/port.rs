@@ -106,6 +106,11 @@ impl Port {
         self.trail.hands_on(&self.id, batch);
     }
 
+    /// Whether others hand batches to the component.
+    pub(super) fn takes(&self) -> bool {
+        self.target.load().is_some()
+    }
+
     /// Whether the component hands on what it takes, or part of it.
     pub(super) fn has_outputs(&self) -> bool {
         self.hands_on.load(Ordering::Relaxed)
@@ -192,6 +197,8 @@ impl fmt::Debug for Port {
 /// The items that passed, by signal and by what became of them.
 struct Flow {
     counters: [[Counter; 2]; Signal::ALL.len()],
+    /// The component's metrics stay for as long as its name does.
+    _metrics: Metrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -219,6 +226,7 @@ impl Flow {
         let of_signal = |signal| ["refused", "taken"].map(|outcome| counter(signal, outcome));
         Self {
             counters: Signal::ALL.map(of_signal),
+            _metrics: metrics.clone(),
         }
     }
 

@@ -22,6 +22,8 @@ pub struct Known {
     pub name: &'static str,
     /// How finished it is in Alloy; none for what its community maintains.
     pub stability: Option<Stability>,
+    /// Why it is left out here, if that is on purpose.
+    pub reason: Option<&'static str>,
 }
 
 /// Blocks that are not in the table of definitions, since they are part of the language: they make
@@ -43,16 +45,31 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 
 impl Known {
+    /// The same for one that is left out on purpose.
+    #[must_use]
+    pub const fn left_out(self, reason: &'static str) -> Self {
+        let reason = Some(reason);
+        Self { reason, ..self }
+    }
+
     /// A block of Alloy's own.
     pub const fn new(name: &'static str, stability: Stability) -> Self {
         let stability = Some(stability);
-        Self { name, stability }
+        Self {
+            name,
+            stability,
+            reason: None,
+        }
     }
 
     /// A component that Alloy's community maintains.
     pub const fn community(name: &'static str) -> Self {
         let stability = None;
-        Self { name, stability }
+        Self {
+            name,
+            stability,
+            reason: None,
+        }
     }
 
     /// The words of Alloy's documentation for how finished it is.
@@ -89,7 +106,8 @@ impl Vocabulary {
             let stability = known.stability();
             let note = (stability != Stability::GenerallyAvailable.as_str())
                 .then(|| format!("note: in Alloy its stability is {stability}"));
-            return (message, note);
+            let reason = known.reason.map(|reason| format!("note: {reason}"));
+            return (message, reason.or(note));
         }
         let here = self.definitions.iter().map(|row| row.name);
         let names = here.chain(self.alloy.iter().map(|known| known.name));

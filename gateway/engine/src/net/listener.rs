@@ -22,8 +22,10 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixListener, UnixStream},
+    task,
     time::{Instant, sleep},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::boxed;
 
@@ -78,6 +80,15 @@ impl Address {
             )),
         }
     }
+
+    fn shares_port(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Tcp(one), Self::Tcp(other)) | (Self::Udp(one), Self::Udp(other)) => {
+                one.rsplit(':').next() == other.rsplit(':').next()
+            }
+            _ => false,
+        }
+    }
 }
 
 /// Whether an endpoint ends with the number of a port.
@@ -120,8 +131,8 @@ impl Default for Listeners {
 enum Slot {
     /// A server listens on it.
     Taken,
-    /// It waits for its next server. The number tells it from later ones.
-    Idle(Socket, u64),
+    /// It waits for its next server, until this task closes it.
+    Idle(Socket, AbortOnDropHandle<()>),
 }
 
 impl Listeners {
@@ -146,8 +157,11 @@ impl Listeners {
             address,
             registry,
         };
-        if listener.socket.is_none() {
-            listener.socket = Some(Socket::bind(&listener.address).await?);
+        while listener.socket.is_none() {
+            match Socket::bind(&listener.address).await {
+                Err(_) if self.make_room(&listener.address, patience) => sleep(LOOK).await,
+                bound => listener.socket = Some(bound?),
+            }
         }
         Ok(listener)
     }
@@ -169,23 +183,36 @@ impl Listeners {
         }
     }
 
+    /// Closes the sockets that wait on the port of an address under another host, as after a reload from `127.0.0.1`
+    /// to `0.0.0.0`. Whether there were some, or may be before patience ends.
+    fn make_room(&self, wanted: &Address, patience: Instant) -> bool {
+        let mut may_work = false;
+        self.lock().retain(|address, slot| {
+            let is_rival = address != wanted && address.shares_port(wanted);
+            let is_idle = matches!(slot, Slot::Idle(..));
+            may_work |= is_rival && (is_idle || Instant::now() < patience);
+            !(is_rival && is_idle)
+        });
+        may_work
+    }
+
     fn give_back(&self, address: Address, socket: Socket) {
         // Outside of a runtime the process is ending, and the socket with it.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
             return self.forget(&address);
         };
-        let number = rand::random();
-        self.lock()
-            .insert(address.clone(), Slot::Idle(socket, number));
-        let registry = self.clone();
-        runtime.spawn(async move {
+        let (registry, waiting) = (self.clone(), address.clone());
+        // Locked first: the task must find its socket there.
+        let mut slots = self.lock();
+        let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
             let mut slots = registry.lock();
-            if matches!(slots.get(&address), Some(Slot::Idle(_, idle)) if *idle == number) {
-                slots.remove(&address);
+            if matches!(slots.get(&waiting), Some(Slot::Idle(_, closer)) if closer.abort_handle().id() == task::id()) {
+                slots.remove(&waiting);
             }
         });
+        slots.insert(address, Slot::Idle(socket, AbortOnDropHandle::new(closer)));
     }
 
     fn forget(&self, address: &Address) {
@@ -564,6 +591,20 @@ mod tests {
         ] {
             let error = Address::new(transport, endpoint).unwrap_err();
             assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_goes_at_once_to_another_host() {
+        let listeners = Listeners::default();
+        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = free.local_addr().unwrap().port();
+        drop(free);
+        for kind in [Address::Tcp, Address::Udp] {
+            for host in ["127.0.0.1", "localhost", "127.0.0.1"] {
+                let listener = listeners.open(&kind(format!("{host}:{port}"))).await;
+                assert_eq!(listener.unwrap().local_address().unwrap().port(), port);
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 //! block without a restart.
 
 use std::{
+    borrow::Cow,
     fmt,
     sync::{
         Arc, OnceLock,
@@ -266,6 +267,11 @@ impl Fields {
     }
 
     fn put_text(&mut self, field: &Field, mut text: String) {
+        if !self.whole
+            && let Cow::Owned(shown) = super::redact::text(&text)
+        {
+            text = shown;
+        }
         if text.len() > VALUE_LENGTH_MAX && field.name() != "message" && !self.whole {
             text.truncate(text.floor_char_boundary(VALUE_LENGTH_MAX));
             text.push_str("...");

@@ -2,11 +2,12 @@
 
 use std::{
     any::Any,
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
+use indexmap::{IndexMap, map::Entry};
 use prometheus_client::{
     collector::Collector,
     encoding::text,
@@ -22,7 +23,7 @@ use super::renamed::with_old_names;
 /// The content type of what [`Metrics::encode`] gives.
 pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// All metrics of the process. Cheap to clone.
+/// Metrics of the process, or of one of its components. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Metrics {
     shared: Arc<Mutex<Shared>>,
@@ -33,9 +34,26 @@ struct Shared {
     registry: Registry,
     /// Families by name, so that each instance of a component gets the same one.
     families: HashMap<&'static str, Box<dyn Any + Send + Sync>>,
+    /// Those of components, by their ids.
+    components: BTreeMap<Arc<str>, Weak<Mutex<Self>>>,
 }
 
 impl Metrics {
+    /// The metrics of a component. They are shown with these for as long as somebody holds them: its instances
+    /// share them, and its rows go when it does.
+    #[must_use]
+    pub fn of(&self, component: &Arc<str>) -> Self {
+        let components = &mut self.lock().components;
+        let shared = components.get(component).and_then(Weak::upgrade);
+        let shared = shared.unwrap_or_default();
+        // Whether or not anybody asks for a page, the names of those that are gone do not pile up.
+        if components.len().is_power_of_two() {
+            components.retain(|_, shared| shared.strong_count() > 0);
+        }
+        components.insert(component.clone(), Arc::downgrade(&shared));
+        Self { shared }
+    }
+
     /// The family of this name, registered at first use. A counter's `_total` is added when it is
     /// shown.
     ///
@@ -124,8 +142,17 @@ impl Metrics {
     /// If a collector fails, which none of ours does.
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
-        text::encode(&mut text, &self.lock().registry)?;
-        Ok(with_old_names(&text))
+        let components: Vec<_> = {
+            let own = self.lock();
+            text::encode_registry(&mut text, &own.registry)?;
+            own.components.values().filter_map(Weak::upgrade).collect()
+        };
+        for shared in components {
+            text::encode_registry(&mut text, &Self { shared }.lock().registry)?;
+        }
+        let mut page = grouped(&text);
+        text::encode_eof(&mut page)?;
+        Ok(with_old_names(&page))
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -134,8 +161,55 @@ impl Metrics {
     }
 }
 
+/// A text in which families stand several times, with each of them once and all its rows behind it.
+fn grouped(text: &str) -> String {
+    let mut families: IndexMap<&str, Vec<&str>> = IndexMap::new();
+    let (mut at, mut is_first) = (0, true);
+    for line in text.split_inclusive('\n') {
+        if let Some(help) = line.strip_prefix("# HELP ") {
+            let family = families.entry(help.split(' ').next().unwrap_or_default());
+            (at, is_first) = (family.index(), matches!(family, Entry::Vacant(_)));
+            family.or_default();
+        }
+        if let Some((_, lines)) = families.get_index_mut(at)
+            && (is_first || !line.starts_with('#'))
+        {
+            lines.push(line);
+        }
+    }
+    families.into_values().flatten().collect()
+}
+
 impl fmt::Debug for Metrics {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Metrics")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn components_share_a_family_and_take_their_rows_with_them() {
+        let process = Metrics::default();
+        let count = |id: &str| {
+            let metrics = process.of(&id.into());
+            let family: Family<[(&str, String); 1], prometheus_client::metrics::counter::Counter> =
+                metrics.family("lines", "Lines");
+            family.get_or_create(&[("id", id.to_owned())]).inc();
+            metrics
+        };
+        let (a, _b, _again) = (count("a"), count("b"), count("b"));
+        let (head, rest) = (
+            "# HELP lines Lines.\n# TYPE lines counter\n",
+            "lines_total{id=\"b\"} 2\n# EOF\n",
+        );
+        assert_eq!(
+            process.encode().unwrap(),
+            format!("{head}lines_total{{id=\"a\"}} 1\n{rest}")
+        );
+        drop(a);
+        assert_eq!(process.encode().unwrap(), format!("{head}{rest}"));
     }
 }

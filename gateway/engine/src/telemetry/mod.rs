@@ -6,6 +6,7 @@ mod lines;
 mod live;
 mod logs;
 mod metrics;
+pub mod redact;
 mod renamed;
 mod spans;
 

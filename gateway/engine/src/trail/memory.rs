@@ -19,7 +19,7 @@ const STEPS_MAX: usize = 16;
 
 /// A component that saw spans of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct Observation {
     /// Its id.
     pub component: Arc<str>,
     /// When it saw one last.
@@ -122,11 +122,11 @@ impl Memory {
     }
 
     /// The components that saw a trace, in the order in which it came to them.
-    pub(super) fn sightings(&self, id: &TraceId) -> Vec<Sighting> {
+    pub(super) fn observations(&self, id: &TraceId) -> Vec<Observation> {
         let steps = self.young.get(id).or_else(|| self.old.get(id));
         let mut steps = steps.cloned().unwrap_or_default();
         steps.sort_by_key(|step| step.first);
-        let sighting = |step: Step| Sighting {
+        let observation = |step: Step| Observation {
             component: self.components[step.component as usize].clone(),
             at: UNIX_EPOCH + Duration::from_secs(step.at.into()),
             taken: step.taken,
@@ -138,7 +138,7 @@ impl Memory {
                 .filter(|_| step.refused > 0)
                 .cloned(),
         };
-        steps.into_iter().map(sighting).collect()
+        steps.into_iter().map(observation).collect()
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
             memory.add(&passing, HashMap::from([(id(number), 1)]));
         }
         assert!(memory.young.len() + memory.old.len() <= 2 * TRACES_MAX);
-        assert_eq!(memory.sightings(&id(2 * TRACES_MAX + 1)).len(), 1);
-        assert!(memory.sightings(&id(0)).is_empty());
+        assert_eq!(memory.observations(&id(2 * TRACES_MAX + 1)).len(), 1);
+        assert!(memory.observations(&id(0)).is_empty());
     }
 }

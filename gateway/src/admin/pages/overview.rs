@@ -1,6 +1,6 @@
 //! The first page, from the ledger, the graph, the log and the cluster.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::response::Response;
 use ui::{Account, Flow, History, Overview, Room, State, Trouble};
@@ -11,7 +11,7 @@ use crate::{
     app::App,
     batch::Signal,
     delivery::DeadLetters,
-    graph::{HealthState, NodeView},
+    graph::{HealthState, NodeView, TargetsDown},
     ledger::{self, Halt, INTERVAL, Row, Totals},
 };
 
@@ -34,6 +34,7 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
     let standing = app.services().tier().standing();
     Overview {
         troubles: troubles(app, &views, &accounts),
+        targets_down: targets_down(app).await,
         components: views.len(),
         members: standing.map(|standing| {
             let works = |peer: &&crate::cluster::Peer| peer.state == "participant";
@@ -117,6 +118,26 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     troubles.extend(paused(app, accounts));
     troubles.sort_by_key(|trouble| std::cmp::Reverse(trouble.state));
     troubles
+}
+
+async fn targets_down(app: &App) -> Vec<Trouble> {
+    let mut down = app.engine().targets_down().await;
+    down.extend(app.remote().targets_down().await);
+    let trouble = |(id, down): (Arc<str>, TargetsDown)| {
+        let TargetsDown { count, all, first } = down;
+        let message = match (count, all) {
+            (1, 1) => format!("its target is down: {first}"),
+            (1, _) => format!("1 of {all} targets is down: {first}"),
+            _ => format!("{count} of {all} targets are down, among them {first}"),
+        };
+        Trouble {
+            state: State::Waiting,
+            component: Some(id.to_string()),
+            message: redact::text(&message).into_owned(),
+            since: None,
+        }
+    };
+    down.into_iter().map(trouble).collect()
 }
 
 /// What an operator has paused, also where nothing has come for it yet.

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use ui::{Clue, State, Traced};
+use ui::{Finding, State, Traced};
 
 use super::cluster::owned;
 use crate::{
     admin::{
-        clues::{self, What},
+        findings::{self, What},
         questions::{self, Answers, Question},
     },
     app::App,
@@ -17,34 +17,36 @@ use crate::{
 pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let Answers { given, silent } =
-        questions::ask::<Vec<clues::Clue>>(app, &Question::Trace(text)).await;
+        questions::ask::<Vec<findings::Finding>>(app, &Question::Trace(text)).await;
     let me = app.services().tier().member().unwrap_or_default();
-    let clues = given.into_iter().flat_map(|(node, clues)| {
+    let findings = given.into_iter().flat_map(|(node, findings)| {
         let node = match node == me {
             true => String::new(),
             false => node,
         };
-        clues.into_iter().map(move |clue| shown(clue, node.clone()))
+        findings
+            .into_iter()
+            .map(move |finding| shown(finding, node.clone()))
     });
     Traced {
-        clues: clues.collect(),
+        findings: findings.collect(),
         owner: owned(app, id),
         silent,
     }
 }
 
-fn shown(clue: clues::Clue, node: String) -> Clue {
-    Clue {
+fn shown(finding: findings::Finding, node: String) -> Finding {
+    Finding {
         node,
-        component: clue.component,
-        state: match clue.what {
+        component: finding.component,
+        state: match finding.what {
             What::Remark => State::Unknown,
             What::Passed => State::Good,
             What::Waits => State::Waiting,
             What::Lost => State::Bad,
         },
-        text: clue.text,
-        at: clue
+        text: finding.text,
+        at: finding
             .at
             .map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds)),
     }

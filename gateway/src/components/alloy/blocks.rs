@@ -6,6 +6,11 @@ use crate::graph::{
     Stability::{Experimental, GenerallyAvailable, PublicPreview},
 };
 
+const PAID: &str = "only a paid service can show whether it is right";
+const WINDOWS: &str = "only Windows has what it reads, and Corten runs on Linux";
+const ORACLE: &str = "Oracle's driver without a proprietary library is a beta, and only Oracle's own server can show \
+                      whether it is right";
+
 /// By name, with the stability that Alloy's source gives each.
 pub(in crate::components) static BLOCKS: &[Known] = &[
     Known::new("argument", GenerallyAvailable),
@@ -79,7 +84,7 @@ pub(in crate::components) static BLOCKS: &[Known] = &[
     Known::new("loki.source.kubernetes_events", GenerallyAvailable),
     Known::new("loki.source.podlogs", GenerallyAvailable),
     Known::new("loki.source.syslog", GenerallyAvailable),
-    Known::new("loki.source.windowsevent", GenerallyAvailable),
+    Known::new("loki.source.windowsevent", GenerallyAvailable).left_out(WINDOWS),
     Known::new("loki.write", GenerallyAvailable),
     Known::new("mimir.alerts.kubernetes", Experimental),
     Known::new("mimir.rules.kubernetes", GenerallyAvailable),
@@ -161,34 +166,34 @@ pub(in crate::components) static BLOCKS: &[Known] = &[
     Known::new("prometheus.echo", GenerallyAvailable),
     Known::new("prometheus.enrich", Experimental),
     Known::new("prometheus.exporter.apache", GenerallyAvailable),
-    Known::new("prometheus.exporter.azure", GenerallyAvailable),
+    Known::new("prometheus.exporter.azure", GenerallyAvailable).left_out(PAID),
     Known::new("prometheus.exporter.blackbox", GenerallyAvailable),
     Known::new("prometheus.exporter.cadvisor", GenerallyAvailable),
-    Known::new("prometheus.exporter.catchpoint", Experimental),
+    Known::new("prometheus.exporter.catchpoint", Experimental).left_out(PAID),
     Known::new("prometheus.exporter.cloudwatch", GenerallyAvailable),
     Known::new("prometheus.exporter.consul", GenerallyAvailable),
-    Known::new("prometheus.exporter.databricks", GenerallyAvailable),
+    Known::new("prometheus.exporter.databricks", GenerallyAvailable).left_out(PAID),
     Known::new("prometheus.exporter.dnsmasq", GenerallyAvailable),
     Known::new("prometheus.exporter.elasticsearch", GenerallyAvailable),
-    Known::new("prometheus.exporter.gcp", GenerallyAvailable),
+    Known::new("prometheus.exporter.gcp", GenerallyAvailable).left_out(PAID),
     Known::new("prometheus.exporter.github", GenerallyAvailable),
     Known::new("prometheus.exporter.kafka", GenerallyAvailable),
     Known::new("prometheus.exporter.memcached", GenerallyAvailable),
     Known::new("prometheus.exporter.mongodb", GenerallyAvailable),
     Known::new("prometheus.exporter.mssql", GenerallyAvailable),
     Known::new("prometheus.exporter.mysql", GenerallyAvailable),
-    Known::new("prometheus.exporter.oracledb", GenerallyAvailable),
+    Known::new("prometheus.exporter.oracledb", GenerallyAvailable).left_out(ORACLE),
     Known::new("prometheus.exporter.postgres", GenerallyAvailable),
     Known::new("prometheus.exporter.process", GenerallyAvailable),
     Known::new("prometheus.exporter.redis", GenerallyAvailable),
     Known::new("prometheus.exporter.self", GenerallyAvailable),
     Known::new("prometheus.exporter.snmp", GenerallyAvailable),
-    Known::new("prometheus.exporter.snowflake", GenerallyAvailable),
+    Known::new("prometheus.exporter.snowflake", GenerallyAvailable).left_out(PAID),
     Known::new("prometheus.exporter.squid", GenerallyAvailable),
     Known::new("prometheus.exporter.static", Experimental),
     Known::new("prometheus.exporter.statsd", GenerallyAvailable),
     Known::new("prometheus.exporter.unix", GenerallyAvailable),
-    Known::new("prometheus.exporter.windows", GenerallyAvailable),
+    Known::new("prometheus.exporter.windows", GenerallyAvailable).left_out(WINDOWS),
     Known::new("prometheus.operator.podmonitors", GenerallyAvailable),
     Known::new("prometheus.operator.probes", GenerallyAvailable),
     Known::new("prometheus.operator.scrapeconfigs", Experimental),

@@ -1,4 +1,10 @@
 //! Imports a module from a file or a folder, and keeps up with its changes.
+//!
+//! ```alloy
+//! import.file "library" {
+//!     filename = "/etc/corten/modules"
+//! }
+//! ```
 
 use std::{path::Path, sync::Arc, time::Duration};
 

@@ -2,6 +2,14 @@
 //!
 //! Only the one commit is fetched, without its history, and its files are put into a folder under
 //! the storage path: that is the module's `module_path`.
+//!
+//! ```alloy
+//! import.git "library" {
+//!     repository = "https://git.example/telemetry/modules.git"
+//!     revision   = "main"
+//!     path       = "modules"
+//! }
+//! ```
 
 mod checkout;
 mod place;

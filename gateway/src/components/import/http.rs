@@ -1,4 +1,10 @@
 //! Imports a module from a web server, and asks again and again whether it is another.
+//!
+//! ```alloy
+//! import.http "library" {
+//!     url = "https://config.example/library.alloy"
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
 //! Imports a module from a text, most often one that another component exports.
+//!
+//! ```alloy
+//! import.string "library" {
+//!     content = `declare "nothing" { }`
+//! }
+//! ```
 
 use syntax::{OptionalSecret, SourceFile};
 

@@ -2,6 +2,21 @@
 //!
 //! Clocks of the kernel take the samples, as `perf` has it; no program is loaded into the kernel. The gateway has
 //! to run as root, or with the capabilities `PERFMON` and `SYS_PTRACE`, and in the machine's PID namespace.
+//!
+//! ```alloy
+//! pyroscope.ebpf "default" {
+//!     targets    = discovery.process.all.targets
+//!     forward_to = [pyroscope.write.default.receiver]
+//! }
+//!
+//! discovery.process "all" { }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
 
 pub mod own;
 mod profiles;

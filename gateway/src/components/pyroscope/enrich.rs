@@ -20,9 +20,9 @@ use common::enrich::Matcher;
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
 use crate::{
-    batch::{Batch, ConsumeFuture, Consumer, Labels, Payload, Profile, Pyroscope},
+    batch::{Batch, Consumer, Effects, Labels, Payload, Profile, Pyroscope, Refusal},
     discovery::Target,
-    graph::{self, Fanout, Site},
+    graph::{Port, Processing, Processor, Site},
 };
 
 /// Where profiles go, and how their targets are found.
@@ -46,17 +46,22 @@ pub struct Arguments {
 }
 
 /// The targets, and the way on.
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Enricher>;
+
+/// The targets, by the label that profiles name them with.
+pub struct Enricher {
     matcher: Matcher,
-    outputs: Fanout,
 }
 
-impl graph::Component for Component {
+impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         let name = match arguments.profiles_match_label.is_empty() {
             true => &arguments.target_match_label,
             false => &arguments.profiles_match_label,
@@ -64,23 +69,27 @@ impl graph::Component for Component {
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         Ok(Self {
             matcher: Matcher::new(&arguments.targets, &match_labels, &arguments.labels_to_copy),
-            outputs: fanout(&arguments.forward_to).of(&site),
-            site,
         })
     }
 
-    fn exports(&self) -> ReceiverExports {
+    fn exports(&self, input: Arc<Port>) -> ReceiverExports {
         ReceiverExports {
-            receiver: ProfilesReceiver(self.site.input()),
+            receiver: ProfilesReceiver(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+        let profiles = batch.payload.pyroscope()?.profiles().iter();
+        let profiles = profiles.map(|profile| Profile {
+            labels: self.enriched(&profile.labels),
+            content: profile.content.clone(),
+        });
+        batch.payload = Payload::Pyroscope(Pyroscope::new(profiles.collect()));
+        Ok(())
     }
 }
 
-impl Component {
+impl Enricher {
     /// Labels with those of the target that they name.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
@@ -92,24 +101,10 @@ impl Component {
     }
 }
 
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let profiles = batch.payload.pyroscope()?.profiles().iter();
-            let profiles = profiles.map(|profile| Profile {
-                labels: self.enriched(&profile.labels),
-                content: profile.content.clone(),
-            });
-            let payload = Payload::Pyroscope(Pyroscope::new(profiles.collect()));
-            self.outputs.consume(Batch { payload, ..batch }).await
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{batch::MemoryBudget, graph::Component as _, services::Services, telemetry::Logs};
+    use crate::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
     #[test]
     fn profiles_get_the_labels_of_their_target() {
@@ -123,7 +118,7 @@ mod tests {
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
             let site = Site::alone("pyroscope.enrich.x", services);
-            let component = Component::build(arguments, site).unwrap();
+            let component = Enricher::new(arguments, &site).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("zone", "old")];
             let labels = labels.into_iter().collect();
             component.enriched(&labels).to_string()

@@ -336,7 +336,9 @@ impl Recorder<'_> {
         };
         // The next recording waits for it, as nothing else keeps this one.
         let taken = self.outlet.hand_on(&batch, length, interval, stop).await;
-        taken.map_err(|refusal| format!("a recording is lost, nobody took it: {refusal}"))?;
+        taken.map_err(|refusal| {
+            format!("a recording is dropped, no component accepted it: {refusal}")
+        })?;
         self.forwarded.inc();
         Ok(())
     }

@@ -5,6 +5,22 @@
 //! speedscope), and goes on as it is. What is pushed has to be in pprof's form, which is checked. The push
 //! API is there over Connect, gRPC and gRPC-Web. Debug information is not taken: it is sent to Pyroscope
 //! itself.
+//!
+//! ```alloy
+//! pyroscope.receive_http "default" {
+//!     forward_to = [pyroscope.write.default.receiver]
+//!
+//!     http {
+//!         listen_port = 4041
+//!     }
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
 
 mod protocol;
 mod push;

@@ -2,6 +2,24 @@
 //!
 //! It sees the labels that stand beside a profile, and not those inside of it. What has no labels passes
 //! as it is.
+//!
+//! ```alloy
+//! pyroscope.relabel "prod" {
+//!     forward_to = [pyroscope.write.default.receiver]
+//!
+//!     rule {
+//!         source_labels = ["env"]
+//!         regex         = "dev"
+//!         action        = "drop"
+//!     }
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 
@@ -13,8 +31,8 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{ProfilesReceiver, fanout};
 use crate::{
-    batch::{Batch, ConsumeFuture, Consumer, Payload, Profile, Pyroscope, Signal, Staged},
-    graph::{self, Fanout, Site},
+    batch::{Batch, Consumer, Effects, Payload, Profile, Pyroscope, Refusal},
+    graph::{Port, Processing, Processor, Site},
     relabel::Rules,
 };
 
@@ -40,22 +58,29 @@ pub struct Exports {
 }
 
 /// The rules, and the way on.
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Relabel>;
+
+/// The rules, and what is counted of them.
+pub struct Relabel {
     relabeller: Relabeller,
-    outputs: Fanout,
     processed: Counter,
     written: Counter,
     dropped: Counter,
     known: Gauge,
 }
 
-impl graph::Component for Component {
+impl Processor for Relabel {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let metric = |name, help| counter(&site, name, help);
+    const DROP_REASON: &'static str = "relabel";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+        let metric = |name, help| counter(site, name, help);
         let cache = [
             metric(
                 "pyroscope_relabel_cache_hits",
@@ -68,7 +93,6 @@ impl graph::Component for Component {
         ];
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,
-            outputs: fanout(&arguments.forward_to).of(&site),
             processed: metric(
                 "pyroscope_relabel_profiles_processed",
                 "Profiles that came in",
@@ -82,27 +106,37 @@ impl graph::Component for Component {
                 "Profiles that were dropped",
             ),
             known: gauge(
-                &site,
+                site,
                 "pyroscope_relabel_cache_size",
                 "Sets of labels that are remembered",
             ),
-            site,
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            receiver: ProfilesReceiver(self.site.input()),
+            receiver: ProfilesReceiver(input),
             rules: self.relabeller.rules().clone(),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &Site,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let kept = self.apply(batch.payload.pyroscope()?);
+        let (came, written) = (batch.items(), kept.len() as u64);
+        effects.add(&self.processed, came);
+        effects.add(&self.written, written);
+        effects.add(&self.dropped, came - written);
+        batch.payload = Payload::Pyroscope(Pyroscope::new(kept));
+        Ok(())
     }
 }
 
-impl Component {
+impl Relabel {
     fn apply(&self, pyroscope: &Pyroscope) -> Vec<Profile> {
         let mut relabelling = self.relabeller.begin();
         let profiles = pyroscope.profiles().iter().filter_map(|profile| {
@@ -117,34 +151,5 @@ impl Component {
         let kept = profiles.collect();
         self.known.set(relabelling.known() as i64);
         kept
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let (came, tenant) = (batch.items(), batch.context.tenant.clone());
-            let kept = self.apply(batch.payload.pyroscope()?);
-            let dropped = came - kept.len() as u64;
-            let mut staged = match kept.is_empty() {
-                true => Staged::nothing(),
-                false => {
-                    let payload = Payload::Pyroscope(Pyroscope::new(kept));
-                    self.outputs.consume(Batch { payload, ..batch }).await?
-                }
-            };
-            let effects = &mut staged.effects;
-            effects.add(&self.processed, came);
-            effects.add(&self.written, came - dropped);
-            effects.add(&self.dropped, dropped);
-            effects.dropped(
-                self.site.id(),
-                Signal::Profiles,
-                &tenant,
-                "relabel",
-                dropped,
-            );
-            Ok(staged)
-        })
     }
 }

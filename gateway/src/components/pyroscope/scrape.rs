@@ -3,6 +3,19 @@
 //! Each kind of profile of each target has a loop of its own. Of what Go counts since a process began
 //! (allocations, and waiting for locks and channels) only what happened since the last profile is handed
 //! on; so the first one is only remembered.
+//!
+//! ```alloy
+//! pyroscope.scrape "shop" {
+//!     targets    = [{__address__ = "shop:6060", service_name = "shop"}]
+//!     forward_to = [pyroscope.write.default.receiver]
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
 
 mod job;
 mod kinds;
@@ -137,6 +150,10 @@ impl graph::Component for Component {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         self.statuses.show(&self.arguments.job_name)
+    }
+
+    fn targets_down(&self) -> Option<graph::TargetsDown> {
+        self.statuses.down()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {

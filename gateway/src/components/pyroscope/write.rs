@@ -3,6 +3,14 @@
 //! Each endpoint has a queue of its own in the log for each tenant, so a Pyroscope that is down costs only
 //! its own lag. Every profile is a request of its own, ready to be sent: what Pyroscope refuses costs no
 //! other, and what it takes is not sent twice on account of another.
+//!
+//! ```alloy
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
 
 mod backend;
 mod metrics;
@@ -66,7 +74,10 @@ impl graph::Component for Component {
         let queues = push_endpoint::endpoints(site.id(), endpoints.iter().map(|one| (one, "")))?;
         let pauses = Arc::default();
         let sender = |(number, endpoint): (usize, &PushEndpoint)| {
-            let metrics = WriteMetrics::new(&site, &endpoint.shown_url());
+            let metrics = WriteMetrics::new(
+                &site,
+                &crate::telemetry::redact::text(&endpoint.shown_url()),
+            );
             let queue = QueueName::Endpoint(queues.clone(), number);
             let settings = Settings {
                 queue: Some(QueueSettings::default()),

@@ -1,4 +1,11 @@
 //! Exposes what a web server answers to other components, and asks again and again whether it is another.
+//!
+//! ```alloy
+//! remote.http "targets" {
+//!     url            = "http://inventory/targets.json"
+//!     poll_frequency = "5m"
+//! }
+//! ```
 
 use std::sync::Arc;
 

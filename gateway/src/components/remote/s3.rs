@@ -5,6 +5,10 @@
 //! remote.s3 "token" {
 //!     path      = "s3://settings/token.txt"
 //!     is_secret = true
+//!
+//!     client {
+//!         region = "eu-central-1"
+//!     }
 //! }
 //! ```
 //!

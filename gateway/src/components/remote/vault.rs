@@ -2,6 +2,18 @@
 //!
 //! It is read from a key-value engine of version 2. The file of certificate authorities that `VAULT_CACERT`
 //! names in the environment is honoured, as by Vault's own clients.
+//!
+//! ```alloy
+//! remote.vault "credentials" {
+//!     server = "https://vault.example:8200"
+//!     path   = "secret"
+//!     key    = "corten/mimir"
+//!
+//!     auth.token {
+//!         token = sys.env("TOKEN")
+//!     }
+//! }
+//! ```
 
 mod auth;
 

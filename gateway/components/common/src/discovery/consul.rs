@@ -1,4 +1,11 @@
 //! Asks Consul for the instances of its services, again and again.
+//!
+//! ```alloy
+//! discovery.consul "services" {
+//!     server   = "consul:8500"
+//!     services = ["web", "api"]
+//! }
+//! ```
 
 use std::{collections::BTreeMap, time::Duration};
 

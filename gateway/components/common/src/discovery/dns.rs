@@ -1,4 +1,10 @@
 //! Looks targets up in DNS, again and again.
+//!
+//! ```alloy
+//! discovery.dns "api" {
+//!     names = ["_metrics._tcp.api.example"]
+//! }
+//! ```
 
 use std::{
     collections::BTreeMap,

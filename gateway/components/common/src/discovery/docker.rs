@@ -1,4 +1,10 @@
 //! Asks a Docker engine for its containers, again and again.
+//!
+//! ```alloy
+//! discovery.docker "containers" {
+//!     host = "unix:///var/run/docker.sock"
+//! }
+//! ```
 
 mod labels;
 

@@ -1,4 +1,11 @@
 //! Asks a Docker engine for what runs in its swarm, again and again.
+//!
+//! ```alloy
+//! discovery.dockerswarm "tasks" {
+//!     host = "unix:///var/run/docker.sock"
+//!     role = "tasks"
+//! }
+//! ```
 
 use std::{
     collections::{BTreeMap, HashMap},

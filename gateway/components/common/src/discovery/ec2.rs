@@ -2,6 +2,18 @@
 //!
 //! The keys need the permission `ec2:DescribeInstances`. With `ec2:DescribeAvailabilityZones` targets have the id
 //! of their zone, too.
+//!
+//! ```alloy
+//! discovery.ec2 "instances" {
+//!     region = "eu-central-1"
+//!     port   = 9100
+//!
+//!     filter {
+//!         name   = "tag:env"
+//!         values = ["prod"]
+//!     }
+//! }
+//! ```
 
 mod xml;
 

@@ -1,4 +1,10 @@
 //! Asks Eureka for the instances of its applications, again and again.
+//!
+//! ```alloy
+//! discovery.eureka "apps" {
+//!     server = "http://eureka:8761/eureka"
+//! }
+//! ```
 
 use std::time::Duration;
 

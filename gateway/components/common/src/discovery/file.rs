@@ -3,6 +3,12 @@
 //! The folders of the files are watched, because files are rarely rewritten in place; besides, all is
 //! read again at each interval. A file that cannot be read keeps the targets that it had; one that is
 //! gone has none.
+//!
+//! ```alloy
+//! discovery.file "hosts" {
+//!     files = ["/etc/corten/targets/*.json"]
+//! }
+//! ```
 
 use std::{
     collections::{BTreeMap, BTreeSet},

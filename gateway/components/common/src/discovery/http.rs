@@ -1,4 +1,11 @@
 //! Asks a web server for targets, again and again.
+//!
+//! ```alloy
+//! discovery.http "inventory" {
+//!     url              = "http://inventory/targets"
+//!     refresh_interval = "1m"
+//! }
+//! ```
 
 use std::time::Duration;
 

@@ -1,4 +1,11 @@
 //! Asks the kubelet of a node for its pods, again and again.
+//!
+//! ```alloy
+//! discovery.kubelet "pods" {
+//!     url        = "https://localhost:10250"
+//!     namespaces = ["shop"]
+//! }
+//! ```
 
 use std::time::Duration;
 

@@ -2,6 +2,16 @@
 //!
 //! Objects are kept as they are, and all targets are made anew when something has changed: an object
 //! may be behind targets of many others, and in a large cluster something changes all the time.
+//!
+//! ```alloy
+//! discovery.kubernetes "pods" {
+//!     role = "pod"
+//!
+//!     namespaces {
+//!         names = ["shop"]
+//!     }
+//! }
+//! ```
 
 mod role;
 mod search;

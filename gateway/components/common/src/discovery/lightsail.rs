@@ -1,6 +1,13 @@
 //! Asks Amazon Lightsail for its instances, again and again.
 //!
 //! The keys need the permission `lightsail:GetInstances`.
+//!
+//! ```alloy
+//! discovery.lightsail "instances" {
+//!     region = "eu-central-1"
+//!     port   = 9100
+//! }
+//! ```
 
 use std::time::Duration;
 

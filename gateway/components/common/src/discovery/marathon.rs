@@ -1,4 +1,10 @@
 //! Asks Marathon for the tasks of its applications, again and again.
+//!
+//! ```alloy
+//! discovery.marathon "apps" {
+//!     servers = ["http://marathon:8080"]
+//! }
+//! ```
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Asks Nomad for the instances of its services, again and again.
+//!
+//! ```alloy
+//! discovery.nomad "services" {
+//!     server = "http://nomad:4646"
+//! }
+//! ```
 
 use std::time::Duration;
 

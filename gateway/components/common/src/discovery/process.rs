@@ -1,6 +1,12 @@
 //! Finds the processes of this machine, again and again.
 //!
 //! With `join`, processes get the labels of the targets that are in the same container.
+//!
+//! ```alloy
+//! discovery.process "all" {
+//!     refresh_interval = "30s"
+//! }
+//! ```
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

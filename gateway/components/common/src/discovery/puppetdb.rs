@@ -1,4 +1,12 @@
 //! Asks PuppetDB for resources, again and again.
+//!
+//! ```alloy
+//! discovery.puppetdb "hosts" {
+//!     url   = "http://puppetdb:8080"
+//!     query = "resources { type = \"Class\" and title = \"Prometheus::Node_exporter\" }"
+//!     port  = 9100
+//! }
+//! ```
 
 use std::time::Duration;
 

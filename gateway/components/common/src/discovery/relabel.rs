@@ -1,4 +1,15 @@
 //! Changes the labels of targets, and drops targets, by rules.
+//!
+//! ```alloy
+//! discovery.relabel "prod" {
+//!     targets = [{__address__ = "web-1:9100", __meta_env = "prod"}]
+//!
+//!     rule {
+//!         source_labels = ["__meta_env"]
+//!         target_label  = "env"
+//!     }
+//! }
+//! ```
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,11 @@
 //! Exposes the content of a file to other components, and keeps up with its changes.
+//!
+//! ```alloy
+//! local.file "token" {
+//!     filename  = "/etc/corten/token"
+//!     is_secret = true
+//! }
+//! ```
 
 use std::{
     io::Read,

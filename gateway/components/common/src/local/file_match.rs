@@ -1,4 +1,10 @@
 //! Finds files by patterns, and makes targets of them.
+//!
+//! ```alloy
+//! local.file_match "logs" {
+//!     path_targets = [{__path__ = "/var/log/shop/**/*.log", job = "shop"}]
+//! }
+//! ```
 
 use std::{
     path::{Path, PathBuf},

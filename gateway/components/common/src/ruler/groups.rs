@@ -103,7 +103,7 @@ impl PrometheusRule {
             #[serde(default)]
             groups: Vec<Group>,
         }
-        let spec = Spec::deserialize(&self.spec).map_err(|error| format!("spec: {error}"))?;
+        let spec = crate::kubernetes::spec::read::<Spec>(&self.spec)?;
         for (at, group) in spec.groups.iter().enumerate() {
             let wrong = |why: String| Err(format!("groups[{at}] {why}"));
             if group.name.is_empty() {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use engine::graph::TargetsDown;
 use syntax::{Object, Value, format_duration};
 
 use super::target::Resolved;
@@ -65,6 +66,23 @@ impl Statuses {
     /// Notes how a scrape went.
     pub(super) fn note(&self, hash: u64, last: Last) {
         self.lock().last.insert(hash, last);
+    }
+
+    /// Those of this node whose last scrape failed, if there are any.
+    pub fn down(&self) -> Option<TargetsDown> {
+        let known = self.lock();
+        let is_here = |target: &&Resolved| !known.elsewhere.contains_key(&target.hash());
+        let here = known.targets.iter().filter(is_here);
+        let mut down = here.clone().filter_map(|target| {
+            let error = known.last.get(&target.hash())?.error.as_ref()?;
+            Some((target, error))
+        });
+        let (target, error) = down.next()?;
+        Some(TargetsDown {
+            first: format!("{}: {error}", target.url),
+            count: 1 + down.count(),
+            all: here.count(),
+        })
     }
 
     /// A `target` block for each target.

@@ -106,13 +106,13 @@ pub fn address(target: &Target) -> Result<&str, String> {
 pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, String> {
     let slash = if path.starts_with('/') { "" } else { "/" };
     let url = format!("{scheme}://{address}{slash}{path}");
-    let url: Uri = url
-        .parse()
-        .map_err(|_| format!("{address}: its URL is none"))?;
+    let url: Uri = url.parse().map_err(|_| format!("{address}: invalid URL"))?;
     let is_web = matches!(url.scheme_str(), Some("http" | "https"));
     match is_web && url.host().is_some_and(|host| !host.is_empty()) {
         true => Ok(url),
-        false => Err(format!("{address}: its URL is none of http or https")),
+        false => Err(format!(
+            "{address}: invalid URL: the scheme is neither http nor https"
+        )),
     }
 }
 

@@ -305,7 +305,7 @@ impl Worker {
                 RefusalKind::Unavailable { retry_after }
                 | RefusalKind::Throttled { retry_after } => {
                     if !std::mem::replace(&mut has_waited, true) {
-                        tracing::debug!(%component, "lines wait in the log: {refusal}");
+                        tracing::debug!(%component, "lines stay queued in the WAL: {refusal}");
                     }
                     tokio::select! {
                         () = stop.cancelled() => return false,
@@ -314,7 +314,7 @@ impl Worker {
                 }
                 _ => {
                     let lines = payload.entries();
-                    tracing::error!(%component, lines, "refused for good and dropped: {refusal}");
+                    tracing::error!(%component, lines, "permanent error, dropped: {refusal}");
                     let (site, reason) = (&self.component.site, refusal.reason);
                     with.effects
                         .dropped(site.id(), Signal::Logs, &context.tenant, reason, lines);

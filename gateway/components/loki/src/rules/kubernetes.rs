@@ -4,6 +4,13 @@
 //! It asks the cluster that Corten runs in, or the one of the file that `KUBECONFIG` names. Of the nodes of a
 //! cluster one writes. A resource that cannot be used costs nothing but its own changes: its last rules stay.
 //! Resources with rules for logs need a label that `rule_selector` tells from others.
+//!
+//! ```alloy
+//! loki.rules.kubernetes "default" {
+//!     address   = "http://loki:3100"
+//!     tenant_id = "shop"
+//! }
+//! ```
 
 use std::time::Duration;
 

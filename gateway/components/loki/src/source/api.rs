@@ -2,6 +2,22 @@
 //!
 //! It has the paths of Loki: `/loki/api/v1/push` for push requests, `/otlp/v1/logs` for OTLP, which Alloy's has
 //! not; and `/loki/api/v1/raw` for lines of text.
+//!
+//! ```alloy
+//! loki.source.api "pushes" {
+//!     forward_to = [loki.write.default.receiver]
+//!
+//!     http {
+//!         listen_port = 3500
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod otlp;
 mod push;

@@ -2,6 +2,23 @@
 //!
 //! Records of CloudWatch's subscriptions become the lines that are in them, all others are lines as they are.
 //! Rules see where a record comes from in labels such as `__aws_cw_log_group`.
+//!
+//! ```alloy
+//! loki.source.awsfirehose "aws" {
+//!     forward_to = [loki.write.default.receiver]
+//!     access_key = sys.env("PASSWORD")
+//!
+//!     http {
+//!         listen_port = 9999
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{
     borrow::Cow,

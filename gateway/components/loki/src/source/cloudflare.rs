@@ -2,7 +2,7 @@
 //!
 //! ```alloy
 //! loki.source.cloudflare "shop" {
-//!     api_token  = sys.env("CLOUDFLARE_TOKEN")
+//!     api_token  = sys.env("TOKEN")
 //!     zone_id    = "023e105f4ecef8ad9ca31a8372d0c353"
 //!     labels     = {job = "cloudflare"}
 //!     forward_to = [loki.write.default.receiver]

@@ -2,6 +2,24 @@
 //!
 //! How far each container was read is on disk with the lines themselves: after a crash, or when a container
 //! comes back, reading goes on with the first line that was not taken.
+//!
+//! ```alloy
+//! loki.source.docker "containers" {
+//!     host       = "unix:///var/run/docker.sock"
+//!     targets    = discovery.docker.containers.targets
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! discovery.docker "containers" {
+//!     host = "unix:///var/run/docker.sock"
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod container;
 mod output;

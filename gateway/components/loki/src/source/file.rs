@@ -2,6 +2,19 @@
 //!
 //! How far a file was read is on disk with the lines themselves: after a crash reading goes on with the
 //! first line that was not taken.
+//!
+//! ```alloy
+//! loki.source.file "shop" {
+//!     targets    = [{__path__ = "/var/log/shop/app.log", job = "shop"}]
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod lines;
 mod metrics;

@@ -2,6 +2,19 @@
 //!
 //! A sender never hears whether a message has arrived. What comes while lines are written to disk waits in the
 //! kernel, as far as that has room.
+//!
+//! ```alloy
+//! loki.source.gelf "default" {
+//!     listen_address = "0.0.0.0:12201"
+//!     forward_to     = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod chunks;
 

@@ -2,6 +2,20 @@
 //!
 //! How far it was read is on disk with the lines themselves: after a crash reading goes on with the first
 //! entry that was not taken.
+//!
+//! ```alloy
+//! loki.source.journal "default" {
+//!     max_age    = "12h"
+//!     labels     = {job = "journal"}
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod cursor;
 mod export;

@@ -2,6 +2,23 @@
 //!
 //! How far each log was read is on disk with the lines themselves. With `clustering` each is read by one
 //! node, and goes on where it was when another node takes it over.
+//!
+//! ```alloy
+//! loki.source.kubernetes "pods" {
+//!     targets    = discovery.kubernetes.pods.targets
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! discovery.kubernetes "pods" {
+//!     role = "pod"
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

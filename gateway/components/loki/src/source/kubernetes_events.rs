@@ -2,6 +2,19 @@
 //!
 //! How far they were read is on disk with the lines themselves, as the version up to which the API server's
 //! changes were taken. After a pause reading goes on there, or with what the server still has.
+//!
+//! ```alloy
+//! loki.source.kubernetes_events "default" {
+//!     namespaces = ["shop"]
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod line;
 mod watch;

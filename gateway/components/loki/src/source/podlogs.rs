@@ -2,6 +2,18 @@
 //!
 //! It is `loki.source.kubernetes` with a discovery of its own: who runs something in the cluster says with a
 //! resource beside it that its logs are wanted, and what labels they get.
+//!
+//! ```alloy
+//! loki.source.podlogs "default" {
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod find;
 mod resource;

@@ -4,6 +4,23 @@
 //! a connection, so a sender has to wait where Corten cannot take them, instead of losing them here. What
 //! is under way when either side goes away is lost, and so are datagrams for which there is no room;
 //! those are counted.
+//!
+//! ```alloy
+//! loki.source.syslog "default" {
+//!     forward_to = [loki.write.default.receiver]
+//!
+//!     listener {
+//!         address = "0.0.0.0:1514"
+//!         labels  = {job = "syslog"}
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod hosts;
 mod reader;

@@ -38,16 +38,16 @@ pub struct Wal {
     )]
     pub enabled: bool,
     /// How long the log is sent when the process ends.
-    #[attr(unused = "what is not sent at the end of the process stays in the log")]
+    #[attr(unused = "what is not sent at the end of the process stays in the WAL")]
     pub drain_timeout: Option<Duration>,
     /// How rarely the log is read.
-    #[attr(unused = "lines are sent as they come, and the log is not read at intervals")]
+    #[attr(unused = "lines are sent as they come, and the WAL is not read at intervals")]
     pub max_read_frequency: Option<Duration>,
     /// How long lines are kept that are not sent.
-    #[attr(unused = "what is not sent stays in the log, whatever its age")]
+    #[attr(unused = "what is not sent stays in the WAL, whatever its age")]
     pub max_segment_age: Option<Duration>,
     /// How often the log is read.
-    #[attr(unused = "lines are sent as they come, and the log is not read at intervals")]
+    #[attr(unused = "lines are sent as they come, and the WAL is not read at intervals")]
     pub min_read_frequency: Option<Duration>,
 }
 
@@ -85,7 +85,7 @@ pub struct QueueConfig {
     #[attr]
     pub capacity: Option<ByteSize>,
     /// How long the queue is sent when the process ends.
-    #[attr(unused = "what is not sent at the end of the process stays in the log")]
+    #[attr(unused = "what is not sent at the end of the process stays in the WAL")]
     pub drain_timeout: Option<Duration>,
     /// Requests under way at once to the endpoint. No two of them have a stream in common, so that
     /// none gets out of order.

@@ -1,4 +1,18 @@
 //! Authenticates by user name and password: adds them to requests, or demands them of clients.
+//!
+//! ```alloy
+//! otelcol.auth.basic "backend" {
+//!     username = "corten"
+//!     password = sys.env("PASSWORD")
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.basic.backend.handler
+//!     }
+//! }
+//! ```
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,17 @@
 //! Authenticates by a bearer token: adds it to requests, or demands it of clients.
+//!
+//! ```alloy
+//! otelcol.auth.bearer "backend" {
+//!     token = sys.env("TOKEN")
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.bearer.backend.handler
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -1,4 +1,17 @@
 //! Authenticates at Google Cloud with its Application Default Credentials.
+//!
+//! ```alloy
+//! otelcol.auth.google "backend" {
+//!     project = "shop"
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.google.backend.handler
+//!     }
+//! }
+//! ```
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

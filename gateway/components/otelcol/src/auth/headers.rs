@@ -1,4 +1,20 @@
 //! Sets headers of requests: to fixed values, or to what the client sent with its data.
+//!
+//! ```alloy
+//! otelcol.auth.headers "tenant" {
+//!     header {
+//!         key   = "X-Scope-OrgID"
+//!         value = "shop"
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.headers.tenant.handler
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -1,4 +1,19 @@
 //! Authenticates by a token that is fetched with client credentials, and renewed before it expires.
+//!
+//! ```alloy
+//! otelcol.auth.oauth2 "backend" {
+//!     client_id     = "corten"
+//!     client_secret = sys.env("PASSWORD")
+//!     token_url     = "https://login.example/token"
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.oauth2.backend.handler
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

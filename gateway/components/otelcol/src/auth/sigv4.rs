@@ -1,4 +1,18 @@
 //! Signs requests for Amazon Web Services.
+//!
+//! ```alloy
+//! otelcol.auth.sigv4 "aws" {
+//!     region  = "eu-central-1"
+//!     service = "xray"
+//! }
+//!
+//! otelcol.exporter.otlphttp "default" {
+//!     client {
+//!         endpoint = "https://otlp.example"
+//!         auth     = otelcol.auth.sigv4.aws.handler
+//!     }
+//! }
+//! ```
 
 use std::{sync::Arc, time::SystemTime};
 

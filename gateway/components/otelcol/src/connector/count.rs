@@ -1,6 +1,20 @@
 //! Counts what passes, by what its attributes are.
 //!
 //! Each request makes points of its own, with how many items there were in it (delta temporality).
+//!
+//! ```alloy
+//! otelcol.connector.count "default" {
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use connectors::measured::{Definition, Kind, Settings, Wanted};
 use ottl::{Level, Measure, Wrong};

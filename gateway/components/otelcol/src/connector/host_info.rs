@@ -1,6 +1,22 @@
 //! Says which hosts there are spans from, as the metric `traces_host_info`.
 //!
 //! Each host is named once with each time that metrics are handed on, if spans of it came since the last one.
+//!
+//! ```alloy
+//! otelcol.connector.host_info "default" {
+//!     host_identifiers = ["host.name"]
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::time::Duration;
 

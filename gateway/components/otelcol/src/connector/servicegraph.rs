@@ -3,6 +3,22 @@
 //! Both spans of a request must come to the same node: in a cluster, `clustering` in the receiver does that. Each
 //! node's series then have its name as the label `collector.instance.id`. Where a side has no spans, it is named by an
 //! attribute of the other, and its duration is 0.
+//!
+//! ```alloy
+//! otelcol.connector.servicegraph "default" {
+//!     dimensions = ["http.method"]
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::time::Duration;
 

@@ -1,6 +1,28 @@
 //! Makes metrics of what expressions say of spans, data points and log records.
 //!
 //! Each request makes points of its own (delta temporality).
+//!
+//! ```alloy
+//! otelcol.connector.signaltometrics "default" {
+//!     logs {
+//!         name = "log.records"
+//!
+//!         sum {
+//!             value = "1"
+//!         }
+//!     }
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use connectors::{
     Buckets,

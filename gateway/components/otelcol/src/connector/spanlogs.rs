@@ -2,6 +2,23 @@
 //!
 //! There is a line for each span (`spans`), for each root of a trace (`roots`), for each trace of a process
 //! (`processes`) and for each event of a span (`events`); without one of these there is none.
+//!
+//! ```alloy
+//! otelcol.connector.spanlogs "default" {
+//!     roots           = true
+//!     span_attributes = ["http.method"]
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -2,6 +2,30 @@
 //!
 //! Spans that a sampler has left count for those that it has dropped, as their `tracestate` says. Spans of
 //! resources without a `service.name` are not counted.
+//!
+//! ```alloy
+//! otelcol.connector.spanmetrics "default" {
+//!     dimension {
+//!         name = "http.route"
+//!     }
+//!
+//!     histogram {
+//!         explicit {
+//!             buckets = ["10ms", "100ms", "1s"]
+//!         }
+//!     }
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{collections::HashSet, time::Duration};
 

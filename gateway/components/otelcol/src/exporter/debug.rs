@@ -4,6 +4,12 @@
 //! queue in which anything could wait. What cannot be written is dropped and counted; the client
 //! hears nothing of it, for a console is nobody's backend. At `basic` verbosity the telemetry is
 //! counted without being decoded.
+//!
+//! ```alloy
+//! otelcol.exporter.debug "default" {
+//!     verbosity = "detailed"
+//! }
+//! ```
 
 mod detailed;
 mod metrics;

@@ -3,6 +3,28 @@
 //! Each backend has a queue of its own in the log. What waits for one that is gone is sent to those who
 //! have its keys now. Nodes of one cluster do not need this: see `clustering` of `otelcol.receiver.otlp`
 //! and of `otelcol.processor.tail_sampling`.
+//!
+//! ```alloy
+//! otelcol.exporter.loadbalancing "samplers" {
+//!     routing_key = "traceID"
+//!
+//!     resolver {
+//!         static {
+//!             hostnames = ["sampler-1:4317", "sampler-2:4317"]
+//!         }
+//!     }
+//!
+//!     protocol {
+//!         otlp {
+//!             client {
+//!                 tls {
+//!                     insecure = true
+//!                 }
+//!             }
+//!         }
+//!     }
+//! }
+//! ```
 
 mod placement;
 mod resolver;

@@ -2,6 +2,18 @@
 //!
 //! Attributes become labels where a hint says so (`loki.attribute.labels`, `loki.resource.labels`); all
 //! else is in the line, as JSON, logfmt or the body alone (`loki.format`).
+//!
+//! ```alloy
+//! otelcol.exporter.loki "default" {
+//!     forward_to = [loki.write.default.receiver]
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,6 +1,18 @@
 //! Sends telemetry to a backend by OTLP over gRPC.
 //!
 //! A request that came in the codec that goes out leaves in the very frame in which it came.
+//!
+//! ```alloy
+//! otelcol.exporter.otlp "tempo" {
+//!     client {
+//!         endpoint = "tempo:4317"
+//!
+//!         tls {
+//!             insecure = true
+//!         }
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 

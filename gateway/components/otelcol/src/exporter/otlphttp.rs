@@ -2,6 +2,14 @@
 //!
 //! A request that came in the codec that goes out leaves in the very frame in which it came, unless
 //! `compression_params` asks for a level of its own.
+//!
+//! ```alloy
+//! otelcol.exporter.otlphttp "loki" {
+//!     client {
+//!         endpoint = "http://loki:3100/otlp"
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 

@@ -2,6 +2,18 @@
 //!
 //! Of samples nothing is remembered from one request to the next. So those that come late are handed on too;
 //! whether they are taken is the backend's to say.
+//!
+//! ```alloy
+//! otelcol.exporter.prometheus "default" {
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 mod cache;
 

@@ -3,6 +3,16 @@
 //! A document says it for each service: the one that Jaeger's collector takes as `--sampling.strategies-file`. Over
 //! HTTP the answer is at `/sampling?service=NAME`, in JSON; over gRPC `jaeger.api_v2.SamplingManager` gives it. While
 //! there is no good document nothing listens, and clients keep to what they were told last.
+//!
+//! ```alloy
+//! otelcol.extension.jaeger_remote_sampling "default" {
+//!     http { }
+//!
+//!     source {
+//!         content = `{"default_strategy": {"type": "probabilistic", "param": 0.1}}`
+//!     }
+//! }
+//! ```
 
 mod source;
 mod strategy;
@@ -217,15 +227,15 @@ impl Component {
             return Ok(());
         };
         let server = grpc.settings.server()?;
-        let desk = Arc::new(Desk {
+        let service = Arc::new(GrpcService {
             identification: grpc.identification()?,
             message_max: grpc.settings.message_max(),
             teller,
         });
         let memory = self.site.services().memory().clone();
         let service = tower::service_fn(move |request: Request<Incoming>| {
-            let (desk, share) = (desk.clone(), Share::new(memory.clone()));
-            async move { Ok::<_, Infallible>(desk.answer(request, share).await) }
+            let (service, share) = (service.clone(), Share::new(memory.clone()));
+            async move { Ok::<_, Infallible>(service.answer(request, share).await) }
         });
         let address = grpc.settings.address(&grpc.endpoint)?;
         let listener = self.site.services().listeners().open(&address).await?;
@@ -308,13 +318,13 @@ async fn tell(head: &Parts, teller: &Teller) -> Answer {
 }
 
 /// The one method of the gRPC server.
-struct Desk {
+struct GrpcService {
     identification: Identification,
     message_max: u64,
     teller: Arc<Teller>,
 }
 
-impl Desk {
+impl GrpcService {
     async fn answer(&self, request: Request<Incoming>, share: Share) -> Response<Reply> {
         if !is_grpc(request.headers()) {
             let mut response = Response::new(Reply::default());

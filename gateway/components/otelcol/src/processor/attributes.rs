@@ -2,14 +2,41 @@
 //!
 //! The encoded request is edited where it changes and copied elsewhere. A request in which nothing
 //! changes goes on as it came, compressed if it was.
+//!
+//! ```alloy
+//! otelcol.processor.attributes "default" {
+//!     action {
+//!         key    = "env"
+//!         value  = "prod"
+//!         action = "insert"
+//!     }
+//!
+//!     action {
+//!         key    = "user.email"
+//!         action = "hash"
+//!     }
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod action;
 
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Context},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Context, Effects, Refusal},
+    graph::{Port, Processing, Processor, Site},
 };
 use protos::{
     Resource, Scope, Signal,
@@ -18,7 +45,7 @@ use protos::{
 
 use self::action::{Action, ActionBlock, Bound};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
     matching::{MatchBlock, Selection},
 };
@@ -75,59 +102,49 @@ pub struct Exports {
 }
 
 /// Edits batches and hands them on.
-#[derive(Debug)]
-pub struct Component {
-    site: Site,
-    editor: Editor,
-    outputs: Outputs,
-}
+pub type Component = Processing<Editor>;
 
-impl graph::Component for Component {
+impl Processor for Editor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self {
-            editor: Editor::new(&arguments)?,
-            outputs: arguments.output.outputs(&site),
-            site,
-        })
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
     }
 
-    fn exports(&self) -> Exports {
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+        Self::compile(&arguments)
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let (items, context) = (batch.items(), batch.context.clone());
-        let edited = rewrite(&mut batch, &self.site, |signal, body| {
-            let body = self.editor.edit(signal, body, &context)?;
+        rewrite(batch, site, |signal, body| {
+            let body = self.edit(signal, body, &context)?;
             Some(Edited { body, items })
-        });
-        match edited {
-            Ok(()) => self.outputs.consume(batch),
-            Err(refusal) => Box::pin(async { Err(refusal) }),
-        }
+        })
     }
 }
 
 /// The actions, and what they are done to.
 #[derive(Debug)]
-struct Editor {
+pub struct Editor {
     actions: Vec<Action>,
     selections: Vec<(Signal, Selection)>,
 }
 
 impl Editor {
-    fn new(arguments: &Arguments) -> Result<Self, String> {
+    fn compile(arguments: &Arguments) -> Result<Self, String> {
         let wrong = |(argument, reason): (&str, String)| format!("{argument} {reason}");
         let actions = arguments.actions.iter().map(ActionBlock::compile);
         Ok(Self {

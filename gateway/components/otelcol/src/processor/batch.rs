@@ -3,6 +3,25 @@
 //! Nothing is held here: a batch goes through at once, marked with what is asked for, and is merged
 //! with its neighbours on the reading side of the log. So unlike the Collector's, this processor
 //! loses nothing when the process ends, and an answer still means that the data is on disk.
+//!
+//! ```alloy
+//! otelcol.processor.batch "default" {
+//!     timeout         = "1s"
+//!     send_batch_size = 1000
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{
     collections::HashSet,

@@ -3,6 +3,22 @@
 //! A total counts as sent when its request is durable. If a request is refused, the next one has what it would
 //! have brought. The last totals are in the log, so that a process that is started again goes on where the one
 //! before has ended.
+//!
+//! ```alloy
+//! otelcol.processor.cumulativetodelta "default" {
+//!     max_staleness = "1h"
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod journal;
 

@@ -2,6 +2,22 @@
 //!
 //! The totals are in memory: they outlive a change of the component, and not the process. After that they begin
 //! anew, as those of a program that was started again.
+//!
+//! ```alloy
+//! otelcol.processor.deltatocumulative "default" {
+//!     max_stale = "10m"
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,11 +1,27 @@
 //! Gives the resources of traces the labels of the targets that sent them.
+//!
+//! ```alloy
+//! otelcol.processor.discovery "hosts" {
+//!     targets = [{__address__ = "192.0.2.7", rack = "a"}]
+//!
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal},
+    batch::{Batch, Consumer, Effects, Refusal},
     discovery::Target,
-    graph::{self, Site},
+    graph::{Port, Processing, Processor, Site},
 };
 use protos::{
     AttributeValue, Signal, count_items,
@@ -13,7 +29,7 @@ use protos::{
 };
 
 use super::{
-    super::{ConsumerHandle, Output, output::Outputs},
+    super::{ConsumerHandle, Output},
     edited::{Edited, rewrite},
 };
 
@@ -79,65 +95,55 @@ pub struct Exports {
 }
 
 /// Adds labels and hands the traces on.
-#[derive(Debug)]
-pub struct Component {
-    site: Site,
-    labels: Labels,
-    outputs: Outputs,
-}
+pub type Component = Processing<Labels>;
 
-impl graph::Component for Component {
+impl Processor for Labels {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self {
-            outputs: arguments.output.outputs(&site),
-            labels: Labels::new(&arguments, site.id()),
-            site,
-        })
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
     }
 
-    fn exports(&self) -> Exports {
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+        Ok(Self::of(&arguments, site.id()))
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", self.site.id(), batch.signal());
-            return Box::pin(async { Err(Refusal::invalid("unsupported", message)) });
+            let message = format!("{} takes traces, and no {}", site.id(), batch.signal());
+            return Err(Refusal::invalid("unsupported", message));
         }
         let client = batch.context.client;
-        let labelled = rewrite(&mut batch, &self.site, |signal, body| {
-            let body = self.labels.add(body, client)?;
+        rewrite(batch, site, |signal, body| {
+            let body = self.add(body, client)?;
             let items = count_items(signal, &body);
             Some(Edited { body, items })
-        });
-        match labelled {
-            Ok(()) => self.outputs.consume(batch),
-            Err(refusal) => Box::pin(async { Err(refusal) }),
-        }
+        })
     }
 }
 
 /// The labels of targets by their hosts.
 #[derive(Debug)]
-struct Labels {
+pub struct Labels {
     targets: HashMap<String, Target>,
     operation: Operation,
     associations: Vec<Association>,
 }
 
 impl Labels {
-    fn new(arguments: &Arguments, component: &str) -> Self {
+    fn of(arguments: &Arguments, component: &str) -> Self {
         let mut targets = HashMap::new();
         for target in &arguments.targets {
             match target.get("__address__") {
@@ -252,7 +258,7 @@ mod tests {
         };
         let body = request.encode_to_vec();
         let client = client.map(|client| client.parse().unwrap());
-        let labelled = Labels::new(&arguments, "x")
+        let labelled = Labels::of(&arguments, "x")
             .add(&body, client)
             .unwrap_or(body);
         let labelled = ExportTraceServiceRequest::decode(&*labelled).unwrap();

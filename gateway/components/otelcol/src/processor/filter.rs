@@ -1,12 +1,36 @@
 //! Drops telemetry that meets conditions of the OpenTelemetry Transformation Language (OTTL).
 //!
 //! Each item is looked at by itself. What is dropped is counted in `corten_ledger_items_total`.
+//!
+//! ```alloy
+//! otelcol.processor.filter "noise" {
+//!     trace_conditions {
+//!         conditions = [`span.attributes["url.path"] == "/healthz"`]
+//!     }
+//!
+//!     log_conditions {
+//!         conditions = [`log.severity_number < SEVERITY_NUMBER_INFO`]
+//!     }
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal, offload},
+    graph::{Port, Processing, Processor, Site},
 };
 use ottl::{Client, Conditions, Failure, Filter, Level, Wrong};
 use protos::{Signal, count_items};
@@ -16,7 +40,6 @@ use super::{
     super::{
         ConsumerHandle, DebugMetrics, Output,
         failures::Failures,
-        output::Outputs,
         statements::{
             ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
             sentence,
@@ -24,9 +47,6 @@ use super::{
     },
     edited::{Edited, replace, request},
 };
-
-/// The reason under which the ledger has what conditions drop.
-const FILTERED: &str = "filtered";
 
 /// What is dropped: everything that meets one of the conditions. What then holds nothing goes with it, as a
 /// metric without data points does; a span stays without its events.
@@ -237,50 +257,48 @@ pub struct Exports {
 }
 
 /// Drops what meets a condition, and hands on the rest.
+pub type Component = Processing<Filterer>;
+
+/// The conditions, which large requests take to another thread.
 #[derive(Debug)]
-pub struct Component {
-    site: Site,
+pub struct Filterer {
     rules: Arc<Rules>,
-    outputs: Outputs,
 }
 
-impl graph::Component for Component {
+impl Processor for Filterer {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    const DROP_REASON: &'static str = "filtered";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
         let rules = Rules::new(&arguments, site.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             rules: Arc::new(rules),
-            outputs: arguments.output.outputs(&site),
-            site,
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
-    }
-}
-
-impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
         if !self.rules.has(signal) {
-            return self.outputs.consume(batch).await;
+            return Ok(());
         }
-        let (_, body) = request(&batch)?;
+        let (_, body) = request(batch)?;
         let (rules, client) = (self.rules.clone(), client(&batch.context));
         let work = offload(body.len(), move || rules.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {
@@ -289,21 +307,11 @@ impl Component {
         })?;
         let left =
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
-        let before = batch.items();
         if let Some(body) = left {
             let items = count_items(signal, &body);
-            replace(&mut batch, &self.site, Edited { body, items })?;
+            replace(batch, site, Edited { body, items })?;
         }
-        let dropped = before.saturating_sub(batch.items());
-        let tenant = batch.context.tenant.clone();
-        let mut staged = match batch.items() {
-            0 => Staged::nothing(),
-            _ => self.outputs.consume(batch).await?,
-        };
-        let component = self.site.id();
-        let effects = &mut staged.effects;
-        effects.dropped(component, signal, &tenant, FILTERED, dropped);
-        Ok(staged)
+        Ok(())
     }
 }
 

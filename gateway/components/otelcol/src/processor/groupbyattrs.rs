@@ -1,18 +1,36 @@
 //! Puts together what has the same attributes, and moves these to the resource.
+//!
+//! ```alloy
+//! otelcol.processor.groupbyattrs "hosts" {
+//!     keys = ["host.name"]
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod groups;
 
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal},
+    graph::{Port, Processing, Processor, Site},
 };
 use protos::count_items;
 
 use self::groups::regroup;
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
 };
 
@@ -40,46 +58,44 @@ pub struct Exports {
 }
 
 /// Regroups requests and hands them on.
+pub type Component = Processing<Grouper>;
+
+/// The attributes by which items are grouped.
 #[derive(Debug)]
-pub struct Component {
-    site: Site,
+pub struct Grouper {
     keys: Vec<String>,
-    outputs: Outputs,
 }
 
-impl graph::Component for Component {
+impl Processor for Grouper {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         Ok(Self {
-            outputs: arguments.output.outputs(&site),
             keys: arguments.keys,
-            site,
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        let regrouped = rewrite(&mut batch, &self.site, |signal, body| {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
+        rewrite(batch, site, |signal, body| {
             let body = regroup(signal, body, &self.keys)?;
             let items = count_items(signal, &body);
             Some(Edited { body, items })
-        });
-        match regrouped {
-            Ok(()) => self.outputs.consume(batch),
-            Err(refusal) => Box::pin(async { Err(refusal) }),
-        }
+        })
     }
 }

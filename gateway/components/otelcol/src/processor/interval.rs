@@ -3,6 +3,22 @@
 //! Only what says by itself how much there is can be left out: gauges, summaries, and cumulative sums and
 //! histograms that never fall. Everything else goes on at once. What waits is in the log, so that a crash
 //! loses none of it.
+//!
+//! ```alloy
+//! otelcol.processor.interval "default" {
+//!     interval = "30s"
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{sync::Arc, time::Duration};
 

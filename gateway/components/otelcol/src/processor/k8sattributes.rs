@@ -7,6 +7,26 @@
 //! What arrives before the pods have been listed waits for that, as long as `wait_for_metadata_timeout` at
 //! most. So does, for two seconds at most, what a pod sends before its cluster knows its address. Another
 //! client who is no pod waits once, too.
+//!
+//! ```alloy
+//! otelcol.processor.k8sattributes "default" {
+//!     extract {
+//!         metadata = ["k8s.namespace.name", "k8s.pod.name"]
+//!     }
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod arguments;
 mod association;
@@ -27,8 +47,8 @@ use std::{
 
 use common::meters;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal},
-    graph::{self, Health, Site},
+    batch::{Batch, Consumer, Effects, Refusal},
+    graph::{Health, Port, Processing, Processor, Site},
 };
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{sync::watch, time::timeout};
@@ -41,7 +61,7 @@ use self::{
     view::Status,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, replace, request},
 };
 
@@ -126,58 +146,63 @@ pub struct Exports {
 }
 
 /// Adds what is known of pods, and hands on.
-pub struct Component {
+pub type Component = Processing<Pods>;
+
+/// What is known of pods.
+pub struct Pods {
     site: Site,
     arguments: Arguments,
     enricher: Enricher,
-    outputs: Outputs,
     state: watch::Sender<State>,
     ways: Gauge,
 }
 
-/// Whether telemetry can be handled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    /// It waits until the pods are known.
-    #[default]
-    Waiting,
-    Ready,
-    /// Nobody will know them any more.
-    Ended,
-}
-
-impl graph::Component for Component {
+impl Processor for Pods {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
         let misses = meters::counter(
-            &site,
+            site,
             "otelcol_otelsvc_k8s_ip_lookup_miss",
             "Resources whose pod is not known",
         );
         let ways = "Addresses, UIDs and the like by which pods are found";
         Ok(Self {
             enricher: Enricher::new(&arguments, misses)?,
-            outputs: arguments.output.outputs(&site),
             state: watch::Sender::default(),
-            ways: meters::gauge(&site, "otelcol_otelsvc_k8s_pod_table_size", ways),
+            ways: meters::gauge(site, "otelcol_otelsvc_k8s_pod_table_size", ways),
             arguments,
-            site,
+            site: site.clone(),
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
+        self.ready().await?;
+        let (items, client) = (batch.items(), batch.context.client);
+        let (signal, body) = request(batch)?;
+        match self.enricher.enrich(signal, &body, client).await {
+            Some(body) => replace(batch, site, Edited { body, items }),
+            None => Ok(()),
+        }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(&self, _: &Site, stop: CancellationToken) -> Result<(), String> {
         let ended = match self.arguments.passthrough {
             true => {
                 self.keep(None);
@@ -200,10 +225,21 @@ impl graph::Component for Component {
     }
 }
 
+/// Whether telemetry can be handled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    /// It waits until the pods are known.
+    #[default]
+    Waiting,
+    Ready,
+    /// Nobody will know them any more.
+    Ended,
+}
+
 /// The cluster that a component looks at. With other arguments it goes on with what is known already.
 type Kept = Mutex<Option<Arc<Cluster>>>;
 
-impl Component {
+impl Pods {
     fn keep(&self, cluster: Option<Arc<Cluster>>) {
         let kept = self.site.keepsake::<Kept>();
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
@@ -264,20 +300,6 @@ impl Component {
         }
         let message = "it is not known yet which pods there are";
         Err(Refusal::unavailable("metadata", message))
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            self.ready().await?;
-            let (items, client) = (batch.items(), batch.context.client);
-            let (signal, body) = request(&batch)?;
-            if let Some(body) = self.enricher.enrich(signal, &body, client).await {
-                replace(&mut batch, &self.site, Edited { body, items })?;
-            }
-            self.outputs.consume(batch).await
-        })
     }
 }
 

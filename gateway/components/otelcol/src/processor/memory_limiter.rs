@@ -2,6 +2,25 @@
 //!
 //! Corten reserves memory before it reads a request, so what is in use is known at every moment:
 //! there is nothing to check at intervals, and no garbage to collect.
+//!
+//! ```alloy
+//! otelcol.processor.memory_limiter "default" {
+//!     check_interval = "1s"
+//!     limit          = "512MiB"
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{sync::Arc, time::Duration};
 

@@ -2,6 +2,22 @@
 //!
 //! When each series has begun is in memory: it outlives a change of the component, and not the process. After that
 //! they begin anew.
+//!
+//! ```alloy
+//! otelcol.processor.metric_start_time "default" {
+//!     strategy = "true_reset_point"
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{
     sync::{Arc, LazyLock},

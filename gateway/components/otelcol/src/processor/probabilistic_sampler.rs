@@ -4,6 +4,22 @@
 //! kept whole, and the same one by every gateway. What is kept says how likely that was, in its
 //! `tracestate` or its attributes, so that backends can count what it stands for. What is dropped is
 //! counted by reason in `corten_ledger_items_total`.
+//!
+//! ```alloy
+//! otelcol.processor.probabilistic_sampler "tenth" {
+//!     sampling_percentage = 10
+//!
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod threshold;
 mod tracestate;
@@ -11,8 +27,8 @@ mod tracestate;
 use std::{borrow::Cow, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal},
+    graph::{Port, Processing, Processor, Site},
 };
 use protos::{
     AttributeValue, LogRecord, Signal, Span,
@@ -25,7 +41,7 @@ use self::{
     tracestate::TraceState,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
 };
 
@@ -134,67 +150,48 @@ pub struct Exports {
 }
 
 /// Decides and hands on what is kept.
-#[derive(Debug)]
-pub struct Component {
-    site: Site,
-    sampler: Sampler,
-    outputs: Outputs,
-}
+pub type Component = Processing<Sampler>;
 
-impl graph::Component for Component {
+impl Processor for Sampler {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self {
-            sampler: Sampler::new(&arguments),
-            outputs: arguments.output.outputs(&site),
-            site,
-        })
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
     }
 
-    fn exports(&self) -> Exports {
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+        Ok(Self::of(&arguments))
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
-    }
-}
-
-impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
         let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
         if signal == Signal::Metrics {
             let message = "metrics cannot be sampled: lead them past the probabilistic_sampler";
             return Err(Refusal::invalid("not_sampled", message));
         }
-        let tenant = batch.context.tenant.clone();
         let mut dropped = Dropped::default();
-        rewrite(&mut batch, &self.site, |signal, body| {
-            let body = self.sampler.edit(signal, body, &mut dropped)?;
+        rewrite(batch, site, |signal, body| {
+            let body = self.edit(signal, body, &mut dropped)?;
             let items = items.saturating_sub(dropped.iter().sum());
             Some(Edited { body, items })
         })?;
-        let mut staged = match batch.items() {
-            0 => Staged::nothing(),
-            _ => self.outputs.consume(batch).await?,
-        };
+        let tenant = &batch.context.tenant;
         for (reason, name) in Reason::ALL {
-            let items = dropped[reason as usize];
-            staged
-                .effects
-                .dropped(self.site.id(), signal, &tenant, name, items);
+            effects.dropped(site.id(), signal, tenant, name, dropped[reason as usize]);
         }
-        Ok(staged)
+        Ok(())
     }
 }
 
@@ -222,7 +219,7 @@ type Dropped = [u64; Reason::ALL.len()];
 
 /// The rules, ready to be applied.
 #[derive(Debug)]
-struct Sampler {
+pub struct Sampler {
     method: Method,
     fail_closed: bool,
     precision: u32,
@@ -263,7 +260,7 @@ struct Item<'a> {
 type Fate = Result<Option<Past>, Reason>;
 
 impl Sampler {
-    fn new(arguments: &Arguments) -> Self {
+    fn of(arguments: &Arguments) -> Self {
         // A share above everything is everything.
         let percentage = arguments.sampling_percentage.min(100.0);
         let share = f64::from(percentage) / 100.0;

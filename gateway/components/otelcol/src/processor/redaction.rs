@@ -43,8 +43,8 @@ mod summary;
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal, offload},
+    graph::{Port, Processing, Processor, Site},
 };
 use syntax::Secret;
 
@@ -54,7 +54,7 @@ use self::{
     summary::Summary,
 };
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, replace, request},
 };
 
@@ -125,47 +125,43 @@ pub struct Exports {
 }
 
 /// Redacts requests and hands them on.
+pub type Component = Processing<Redactor>;
+
+/// The rules, which large requests take to another thread.
 #[derive(Debug)]
-pub struct Component {
-    site: Site,
+pub struct Redactor {
     rules: Arc<Rules>,
-    outputs: Outputs,
 }
 
-impl graph::Component for Component {
+impl Processor for Redactor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         let rules = Rules::new(&arguments);
         let rules = rules.map_err(|(argument, reason)| format!("{argument} {reason}"))?;
         Ok(Self {
             rules: Arc::new(rules),
-            outputs: arguments.output.outputs(&site),
-            site,
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
-    }
-}
-
-impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
-        let (signal, body) = request(&batch)?;
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let (signal, body) = request(batch)?;
         let rules = self.rules.clone();
         let work = offload(body.len(), move || rules.apply(signal, &body));
         let edited = work.await.map_err(|error| {
@@ -174,9 +170,9 @@ impl Component {
         })?;
         if let Some(body) = edited {
             let items = batch.items();
-            replace(&mut batch, &self.site, Edited { body, items })?;
+            replace(batch, site, Edited { body, items })?;
         }
-        self.outputs.consume(batch).await
+        Ok(())
     }
 }
 

@@ -4,6 +4,24 @@
 //! The machine is looked at once, when the component starts. What arrives meanwhile waits, as long as
 //! `timeout` at most. A detector that fails makes the component unhealthy; what the others found is added
 //! all the same.
+//!
+//! ```alloy
+//! otelcol.processor.resourcedetection "default" {
+//!     detectors = ["env", "system"]
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod around;
 mod aws;
@@ -20,8 +38,8 @@ mod toggles;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal},
-    graph::{self, Health, Site},
+    batch::{Batch, Consumer, Effects, Refusal},
+    graph::{Health, Port, Processing, Processor, Site},
 };
 use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
@@ -29,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{around::Around, blocks::Blocks, found::Found};
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
 };
 
@@ -150,51 +168,64 @@ pub struct Exports {
 }
 
 /// Adds what was found, and hands on.
-pub struct Component {
-    site: Site,
+pub type Component = Processing<Detection>;
+
+/// Where to look, and what was found.
+pub struct Detection {
     arguments: Arguments,
     around: Around,
-    outputs: Outputs,
     /// What was found, once it is; nothing if the component ended before.
     found: SetOnce<Option<Found>>,
 }
 
-impl graph::Component for Component {
+impl Processor for Detection {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
         Ok(Self {
             around: Around::new(arguments.timeout)?,
-            outputs: arguments.output.outputs(&site),
             arguments,
-            site,
             found: SetOnce::new(),
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let Some(found) = self.found.wait().await else {
+            let message = "the gateway stops before it knows where it runs";
+            return Err(Refusal::unavailable("detecting", message));
+        };
+        let items = batch.items();
+        rewrite(batch, site, |signal, body| {
+            let body = found.add_to(signal, body, self.arguments.r#override)?;
+            Some(Edited { body, items })
+        })
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(&self, site: &Site, stop: CancellationToken) -> Result<(), String> {
         let looked = stop
             .run_until_cancelled(self.arguments.look(&self.around))
             .await;
         let found = looked.map(|(found, failures)| {
             if !failures.is_empty() {
                 let failures = failures.join("; ");
-                tracing::warn!(
-                    component = &**self.site.id(),
-                    "detectors failed: {failures}"
-                );
-                self.site.report(Health::unhealthy(failures));
+                tracing::warn!(component = &**site.id(), "detectors failed: {failures}");
+                site.report(Health::unhealthy(failures));
             }
             found
         });
@@ -202,23 +233,6 @@ impl graph::Component for Component {
         let _ = self.found.set(found);
         stop.cancelled().await;
         Ok(())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move {
-            let Some(found) = self.found.wait().await else {
-                let message = "the gateway stops before it knows where it runs";
-                return Err(Refusal::unavailable("detecting", message));
-            };
-            let items = batch.items();
-            rewrite(&mut batch, &self.site, |signal, body| {
-                let body = found.add_to(signal, body, self.arguments.r#override)?;
-                Some(Edited { body, items })
-            })?;
-            self.outputs.consume(batch).await
-        })
     }
 }
 

@@ -1,10 +1,29 @@
 //! Renames spans, takes attributes out of their names, and sets their status.
+//!
+//! ```alloy
+//! otelcol.processor.span "routes" {
+//!     name {
+//!         from_attributes = ["http.method", "http.route"]
+//!         separator       = " "
+//!     }
+//!
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{borrow::Cow, sync::Arc};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal},
+    graph::{Port, Processing, Processor, Site},
     relabel::search,
 };
 use protos::{
@@ -15,7 +34,7 @@ use protos::{
 use regex::Regex;
 
 use super::{
-    super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
+    super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
     matching::{MatchBlock, Selection},
 };
@@ -170,60 +189,47 @@ pub struct Exports {
 }
 
 /// Changes spans and hands them on.
-#[derive(Debug)]
-pub struct Component {
-    site: Site,
-    editor: Editor,
-    outputs: Outputs,
-}
+pub type Component = Processing<Editor>;
 
-impl graph::Component for Component {
+impl Processor for Editor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self {
-            outputs: arguments.output.outputs(&site),
-            editor: Editor::new(arguments)?,
-            site,
-        })
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
     }
 
-    fn exports(&self) -> Exports {
+    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+        Self::compile(arguments)
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
+        if batch.payload.otlp()?.signal() != Signal::Traces {
+            let message = "only traces have spans: lead logs and metrics past the processor";
+            return Err(Refusal::invalid("no_spans", message));
+        }
         let items = batch.items();
-        let edited = rewrite(&mut batch, &self.site, |signal, body| match signal {
-            Signal::Traces => {
-                let body = self.editor.edit(body)?;
-                Some(Edited { body, items })
-            }
-            Signal::Logs | Signal::Metrics => None,
-        });
-        match edited {
-            Ok(()) if batch.signal() != Signal::Traces.into() => {
-                let message = "only traces have spans: lead logs and metrics past the processor";
-                Box::pin(async move { Err(Refusal::invalid("no_spans", message)) })
-            }
-            Ok(()) => self.outputs.consume(batch),
-            Err(refusal) => Box::pin(async { Err(refusal) }),
-        }
+        rewrite(batch, site, |_, body| {
+            let body = self.edit(body)?;
+            Some(Edited { body, items })
+        })
     }
 }
 
 /// What is done to spans.
 #[derive(Debug)]
-struct Editor {
+pub struct Editor {
     selection: Selection,
     from_attributes: Vec<String>,
     separator: String,
@@ -234,7 +240,7 @@ struct Editor {
 }
 
 impl Editor {
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn compile(arguments: Arguments) -> Result<Self, String> {
         let wrong = |(argument, reason): (&str, String)| format!("{argument} {reason}");
         let selection = arguments.selection().map_err(wrong)?;
         let name = arguments.name.unwrap_or_default();
@@ -363,7 +369,7 @@ mod tests {
 
     /// A span after it was changed.
     fn changed(text: &str, span: &Value) -> Value {
-        let editor = Editor::new(arguments(text).unwrap()).unwrap();
+        let editor = Editor::compile(arguments(text).unwrap()).unwrap();
         let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Traces, request.as_bytes(), &Budget::default());

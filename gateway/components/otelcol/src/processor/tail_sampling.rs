@@ -2,6 +2,31 @@
 //!
 //! Spans wait in the log and not in memory: their sender is answered when they are on the disk there, and
 //! a process that is killed decides about the same traces when it is back.
+//!
+//! ```alloy
+//! otelcol.processor.tail_sampling "default" {
+//!     decision_wait = "10s"
+//!
+//!     policy {
+//!         name = "errors"
+//!         type = "status_code"
+//!
+//!         status_code {
+//!             status_codes = ["ERROR"]
+//!         }
+//!     }
+//!
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod arguments;
 mod conditions;

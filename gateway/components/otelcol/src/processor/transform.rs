@@ -2,12 +2,33 @@
 //!
 //! Statements are read once, when the configuration loads. A request in which they change nothing goes on
 //! as it came, compressed if it was; in another one only what they change is written anew.
+//!
+//! ```alloy
+//! otelcol.processor.transform "tidy" {
+//!     statements {
+//!         trace  = [`replace_pattern(span.attributes["url.full"], "token=[^&]+", "token=***")`]
+//!         metric = [`aggregate_on_attributes("sum", ["service.name"]) where metric.name == "requests"`]
+//!     }
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
-    graph::{self, Site},
+    batch::{Batch, Consumer, Effects, Refusal, offload},
+    graph::{Port, Processing, Processor, Site},
 };
 use ottl::{Client, Failure, Level, Statements, Wrong};
 use protos::{Signal, count_items};
@@ -17,7 +38,6 @@ use super::{
     super::{
         ConsumerHandle, DebugMetrics, Output,
         failures::Failures,
-        output::Outputs,
         statements::{
             ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
             sentence,
@@ -149,50 +169,48 @@ pub struct Exports {
 }
 
 /// Applies the statements and hands batches on.
+pub type Component = Processing<Transformer>;
+
+/// The statements, which large requests take to another thread.
 #[derive(Debug)]
-pub struct Component {
-    site: Site,
+pub struct Transformer {
     program: Arc<Program>,
-    outputs: Outputs,
 }
 
-impl graph::Component for Component {
+impl Processor for Transformer {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let program = Program::new(&arguments, site.id());
+    const DROP_REASON: &'static str = "transformed";
+
+    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(site))
+    }
+
+    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+        let program = Program::new(&arguments, site.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
-            program: program.map(Arc::new).map_err(|wrong| sentence(&wrong))?,
-            outputs: arguments.output.outputs(&site),
-            site,
+            program: Arc::new(program),
         })
     }
 
-    fn exports(&self) -> Exports {
+    fn exports(&self, input: Arc<Port>) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(input),
         }
     }
 
-    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
-        Some(self.clone())
-    }
-}
-
-impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
-    }
-}
-
-impl Component {
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        site: &Site,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
         if self.program.of(signal).next().is_none() {
-            return self.outputs.consume(batch).await;
+            return Ok(());
         }
-        let (signal, body) = request(&batch)?;
+        let (signal, body) = request(batch)?;
         let (program, client) = (self.program.clone(), client(&batch.context));
         let work = offload(body.len(), move || program.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {
@@ -203,9 +221,9 @@ impl Component {
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
             let items = count_items(signal, &body);
-            replace(&mut batch, &self.site, Edited { body, items })?;
+            replace(batch, site, Edited { body, items })?;
         }
-        self.outputs.consume(batch).await
+        Ok(())
     }
 }
 

@@ -2,6 +2,23 @@
 //!
 //! How far a file was read is on disk with its records: after a crash reading goes on with the first line that was
 //! not taken. An entry of which a part is still to come holds it back.
+//!
+//! ```alloy
+//! otelcol.receiver.filelog "shop" {
+//!     include  = ["/var/log/shop/*.log"]
+//!     start_at = "beginning"
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod order;
 mod owner;

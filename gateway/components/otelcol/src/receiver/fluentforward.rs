@@ -2,6 +2,22 @@
 //!
 //! Senders that want to hear it (`require_ack_response` of Fluentd, `Require_ack_response` of Fluent Bit) are told when
 //! their events are on disk. For the others events are on disk before more is read from a connection.
+//!
+//! ```alloy
+//! otelcol.receiver.fluentforward "default" {
+//!     endpoint = "0.0.0.0:8006"
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

@@ -1,4 +1,20 @@
 //! Receives metrics as InfluxDB does, in its line protocol, and answers when they are on disk.
+//!
+//! ```alloy
+//! otelcol.receiver.influxdb "default" {
+//!     endpoint = "0.0.0.0:8086"
+//!
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::{Arc, OnceLock};
 

@@ -2,6 +2,26 @@
 //!
 //! Who sends datagrams hears nothing: what comes while spans are written to disk waits in the kernel, as far as
 //! that has room.
+//!
+//! ```alloy
+//! otelcol.receiver.jaeger "default" {
+//!     protocols {
+//!         grpc { }
+//!
+//!         thrift_http { }
+//!     }
+//!
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod agent;
 

@@ -219,7 +219,7 @@ pub struct ErrorBackoff {
     #[attr(default = "0s", unused = "whoever does not take them says when")]
     initial_interval: Duration,
     /// When they are given up.
-    #[attr(default = "0s", unused = "they are never given up")]
+    #[attr(default = "0s", unused = "they are never dropped")]
     max_elapsed_time: Duration,
     /// The longest pause.
     #[attr(default = "0s", unused = "whoever does not take them says when")]
@@ -252,7 +252,7 @@ pub struct MessageMarking {
     /// Whether one counts that was not taken.
     #[attr(
         default = false,
-        unused = "records that cannot be read are passed by, and others are offered until they are taken"
+        unused = "records that cannot be read are skipped, and others are offered until they are taken"
     )]
     include_unsuccessful: bool,
 }
@@ -511,7 +511,7 @@ impl Records {
                         topic = &*partition.topic,
                         partition = partition.number,
                         offset = record.offset,
-                        "a record cannot be read and is passed by, as others will be without a word: {refusal}"
+                        "a record cannot be read and is skipped, as others will be without a word: {refusal}"
                     );
                 }
                 let nobody = Tenant::default();
@@ -561,7 +561,7 @@ impl Records {
                     RefusalKind::Unavailable { retry_after }
                     | RefusalKind::Throttled { retry_after } => retry_after,
                     _ => {
-                        tracing::error!("records are refused for good and passed by: {refusal}");
+                        tracing::error!("records are permanent error, dropped: {refusal}");
                         return;
                     }
                 },

@@ -2,6 +2,20 @@
 //!
 //! As in Alloy, each label becomes an attribute of each line's record, with a hint that says which
 //! attributes were labels, and so does structured metadata. The resource stays empty.
+//!
+//! ```alloy
+//! otelcol.receiver.loki "default" {
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

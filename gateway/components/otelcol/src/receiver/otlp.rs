@@ -1,4 +1,24 @@
 //! Receives OTLP over gRPC and HTTP, and answers when the data is on disk.
+//!
+//! ```alloy
+//! otelcol.receiver.otlp "default" {
+//!     grpc { }
+//!
+//!     http { }
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!         traces  = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod arguments;
 mod http;

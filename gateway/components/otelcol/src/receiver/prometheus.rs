@@ -2,6 +2,20 @@
 //!
 //! What a series is (a counter, a part of a histogram) is known from the target that was scraped, or
 //! from the sender's descriptions of its families; without either it is a gauge.
+//!
+//! ```alloy
+//! otelcol.receiver.prometheus "default" {
+//!     output {
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

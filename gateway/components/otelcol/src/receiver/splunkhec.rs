@@ -1,4 +1,21 @@
 //! Receives events as Splunk's HTTP Event Collector (HEC) does, and answers when they are on disk.
+//!
+//! ```alloy
+//! otelcol.receiver.splunkhec "default" {
+//!     endpoint = "0.0.0.0:8088"
+//!
+//!     output {
+//!         logs    = [otelcol.exporter.otlp.default.input]
+//!         metrics = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::{
     Arc, OnceLock,

@@ -2,6 +2,26 @@
 //!
 //! Syslog knows no acknowledgement. Messages are on disk before more is read from a connection, so that a sender has to
 //! wait where they cannot be taken; datagrams for which there is no room are lost and counted.
+//!
+//! ```alloy
+//! otelcol.receiver.syslog "default" {
+//!     protocol = "rfc5424"
+//!
+//!     tcp {
+//!         listen_address = "0.0.0.0:1514"
+//!     }
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -2,6 +2,22 @@
 //!
 //! Such a sender hears no answer. Lines are on disk before more is read from a connection, so that it has to wait where
 //! they cannot be taken; what is under way when either side goes away is lost.
+//!
+//! ```alloy
+//! otelcol.receiver.tcplog "default" {
+//!     listen_address = "0.0.0.0:5170"
+//!
+//!     output {
+//!         logs = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

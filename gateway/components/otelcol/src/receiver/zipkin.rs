@@ -2,6 +2,20 @@
 //!
 //! It takes both versions of the format: the first at paths with `api/v1/spans`, as JSON and as Thrift, the
 //! second at all others, as JSON and as protobuf.
+//!
+//! ```alloy
+//! otelcol.receiver.zipkin "default" {
+//!     output {
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 use std::sync::Arc;
 

@@ -3,6 +3,20 @@
 //! The Collector keeps a queue in a file of its own for each storage. Corten has one log for all, at the path of
 //! `--storage.path`, so that most of what is said about files has no effect. What a Collector or Alloy has not sent is
 //! taken from its files once, by the exporters that name this component.
+//!
+//! ```alloy
+//! otelcol.storage.file "default" { }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//!
+//!     sending_queue {
+//!         storage = otelcol.storage.file.default.handler
+//!     }
+//! }
+//! ```
 
 use std::{path::PathBuf, time::Duration};
 
@@ -18,7 +32,7 @@ use super::super::{
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Whether a missing directory is made.
-    #[attr(default = true, unused = "the log makes its own folder")]
+    #[attr(default = true, unused = "the WAL makes its own folder")]
     create_directory: bool,
     /// The directory in which a Collector may have left what it has not sent; if it is not set, the one that Alloy would
     /// have below `--storage.path`. Corten keeps nothing there.
@@ -27,17 +41,17 @@ pub struct Arguments {
     /// Permissions of a directory that is made.
     #[attr(
         default = "0750",
-        unused = "the log's folder is open to its owner only"
+        unused = "the WAL's folder is open to its owner only"
     )]
     directory_permissions: String,
     /// Whether each write is synced before it counts.
-    #[attr(default = false, unused = "the log always syncs what it acknowledges")]
+    #[attr(default = false, unused = "the WAL always syncs what it acknowledges")]
     fsync: bool,
     /// How long to wait for the file's lock.
     #[attr(default = "1s", unused = "queues have no files that could be locked")]
     timeout: Duration,
     /// How space is given back.
-    #[block(unused = "the log gives space back by itself")]
+    #[block(unused = "the WAL gives space back by itself")]
     compaction: Option<Compaction>,
     /// Metrics of the component.
     #[block]
@@ -141,7 +155,7 @@ mod tests {
         let text = "directory = \"/queue\"\ncreate_directory = true\nfsync = true\ncompaction { }";
         let found = warnings::<Arguments>(text);
         assert_eq!(found.len(), 2, "{found:?}");
-        assert!(found[0].starts_with("fsync has no effect: the log always syncs"));
+        assert!(found[0].starts_with("fsync has no effect: the WAL always syncs"));
         for permissions in ["9", "7777", ""] {
             let text = format!("directory_permissions = \"{permissions}\"");
             let error = decode::<Arguments>(&text).unwrap_err();

@@ -177,7 +177,7 @@ impl Unsent<'_> {
                 }
                 _ => {
                     let (component, items) = (self.site.id(), batch.items());
-                    tracing::error!(%component, items, "a request that was not sent is given up: {refusal}");
+                    tracing::error!(%component, items, "a request that was not sent is dropped: {refusal}");
                     notes.iter().for_each(|(tally, change)| tally.add(*change));
                     return;
                 }

@@ -168,7 +168,7 @@ impl Arguments {
             if keys(list).is_ok_and(|keys| keys.len() < given) {
                 found.push((
                     name,
-                    "has something without a key, which is passed by".to_owned(),
+                    "has something without a key, which is skipped".to_owned(),
                 ));
             }
         }

@@ -1,4 +1,19 @@
 //! Shows Corten's own metrics, those of `/metrics`.
+//!
+//! ```alloy
+//! prometheus.exporter.self "default" { }
+//!
+//! prometheus.scrape "self" {
+//!     targets    = prometheus.exporter.self.default.targets
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{future::ready, sync::Arc};
 

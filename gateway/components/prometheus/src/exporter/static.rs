@@ -1,4 +1,21 @@
 //! Shows metrics that stand in the configuration, in Prometheus's text format.
+//!
+//! ```alloy
+//! prometheus.exporter.static "site" {
+//!     text = `site_info{region="eu"} 1`
+//! }
+//!
+//! prometheus.scrape "site" {
+//!     targets    = prometheus.exporter.static.site.targets
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{future::ready, sync::Arc};
 

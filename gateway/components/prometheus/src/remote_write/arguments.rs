@@ -155,10 +155,10 @@ pub struct Wal {
     #[attr]
     pub(super) max_keepalive_time: Option<Duration>,
     /// Time for which samples stay in Alloy's log after they were sent.
-    #[attr(unused = "samples go from the log as soon as they are sent")]
+    #[attr(unused = "samples leave the WAL as soon as they are sent")]
     pub(super) min_keepalive_time: Option<Duration>,
     /// How often Alloy's log is cleaned.
-    #[attr(unused = "the log gives space back at once")]
+    #[attr(unused = "the WAL gives space back at once")]
     pub(super) truncate_frequency: Option<Duration>,
 }
 
@@ -220,7 +220,7 @@ impl Endpoint {
         (self.address(), rest)
     }
 
-    /// The URL as it may be shown: without a user.
+    /// The URL without a user.
     pub(super) fn address(&self) -> String {
         user::split(&self.url).0
     }

@@ -170,7 +170,7 @@ impl Meters {
             ),
             pending: gauge(
                 "prometheus_remote_storage_samples_pending",
-                "Samples and native histograms that are owed to the endpoint",
+                "Samples and native histograms that are pending for the endpoint",
             ),
             shards: gauge("prometheus_remote_storage_shards", "Requests under way"),
             shards_desired: gauge(
@@ -314,11 +314,11 @@ impl Taken {
             ),
             appended: counter(
                 "prometheus_remote_write_wal_samples_appended",
-                "Samples and native histograms for the log",
+                "Samples and native histograms appended to the WAL",
             ),
             appended_exemplars: counter(
                 "prometheus_remote_write_wal_exemplars_appended",
-                "Exemplars for the log",
+                "Exemplars appended to the WAL",
             ),
             highest: highest.get_or_create(&labels).clone(),
             active_series: meters::gauge(

@@ -159,7 +159,7 @@ impl Job {
             Err(refusal) => {
                 let id = self.site.id();
                 self.meters.lost.inc_by(items);
-                tracing::error!(component = %id, items, "samples are lost, nobody took them: {refusal}");
+                tracing::error!(component = %id, items, "samples are dropped, no component accepted them: {refusal}");
             }
         }
         bytes

@@ -39,7 +39,7 @@ impl Meters {
             forwarded: meters::forwarded(site),
             lost: counter(
                 "corten_scrape_dropped_samples",
-                "Samples that nobody took before the next scrape was due",
+                "Samples that no component accepted before the next scrape was due",
             ),
             body_limit: counter(
                 "prometheus_target_scrapes_exceeded_body_size_limit",

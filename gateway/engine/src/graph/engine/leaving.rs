@@ -152,7 +152,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
         if !std::mem::replace(&mut is_told, true) {
             tracing::info!(
                 component = id,
-                "no longer in the configuration; it stays until what it owes is delivered"
+                "no longer in the configuration; it stays until its queue is delivered"
             );
         }
         pause().await;

@@ -13,7 +13,7 @@ use crate::{
     batch::Signal,
     boxed,
     graph::{
-        Health,
+        Health, TargetsDown,
         definition::Label,
         module::{local, parent},
         node::Node,
@@ -87,6 +87,16 @@ impl NodeView {
 }
 
 impl Engine {
+    /// The components that have targets which cannot be scraped, by their ids.
+    #[boxed]
+    pub async fn targets_down(&self) -> Vec<(Arc<str>, TargetsDown)> {
+        let state = self.state.lock().await;
+        let down = |(id, node): (&Arc<str>, &Node)| {
+            Some((id.clone(), node.work.as_ref()?.instance.targets_down()?))
+        };
+        state.nodes.iter().filter_map(down).collect()
+    }
+
     /// All components, those in modules too, in the order of their ids.
     #[boxed]
     pub async fn view(&self) -> Vec<NodeView> {

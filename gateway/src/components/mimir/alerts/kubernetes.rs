@@ -5,7 +5,15 @@
 //! one writes. A resource that cannot be used is left out, and the others go on. Secrets that resources refer to are
 //! read, which the role has to allow: `get` and `watch` for `secrets` and `configmaps`. Certificates go to Mimir as
 //! texts, since it reads no files.
+//!
+//! ```alloy
+//! mimir.alerts.kubernetes "default" {
+//!     address       = "http://mimir:9009"
+//!     global_config = `{route: {receiver: nobody}, receivers: [{name: nobody}]}`
+//! }
+//! ```
 
+mod check;
 mod merge;
 mod receivers;
 
@@ -256,6 +264,13 @@ impl Component {
             let read: HashSet<&Reference> = merged.read.iter().map(|(it, _)| it).collect();
             references.retain(|reference| read.contains(reference));
             if merged.is_early() {
+                board.changed().await;
+                continue;
+            }
+            // Without the resources that refer to it, Mimir would lose routes that are right.
+            if let Some(why) = references.unanswered() {
+                let why = format!("nothing is written for now: {why}");
+                self.site.report(Health::unhealthy(why));
                 board.changed().await;
                 continue;
             }

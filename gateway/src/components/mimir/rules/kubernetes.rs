@@ -3,6 +3,13 @@
 //!
 //! It asks the cluster that Corten runs in, or the one of the file that `KUBECONFIG` names. Of the nodes of a
 //! cluster one writes. A resource that cannot be used costs nothing but its own changes: its last rules stay.
+//!
+//! ```alloy
+//! mimir.rules.kubernetes "default" {
+//!     address   = "http://mimir:9009"
+//!     tenant_id = "shop"
+//! }
+//! ```
 
 use std::time::Duration;
 

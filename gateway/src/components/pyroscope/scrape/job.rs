@@ -84,7 +84,7 @@ impl Job {
             lost: counter(
                 site,
                 "corten_scrape_dropped_profiles",
-                "Profiles that nobody took before the next was due",
+                "Profiles that no component accepted before the next was due",
             ),
         }
     }
@@ -191,7 +191,7 @@ impl Work for Job {
             Err(refusal) => {
                 self.lost.inc();
                 let (component, url) = (self.site.id(), &target.url);
-                tracing::error!(%component, %url, "a profile is lost, nobody took it: {refusal}");
+                tracing::error!(%component, %url, "a profile is dropped, no component accepted it: {refusal}");
             }
         }
         length

@@ -1,4 +1,11 @@
 //! Exposes the data of a config map of a Kubernetes cluster to other components, and keeps up with its changes.
+//!
+//! ```alloy
+//! remote.kubernetes.configmap "settings" {
+//!     namespace = "monitoring"
+//!     name      = "corten"
+//! }
+//! ```
 
 use std::sync::Arc;
 

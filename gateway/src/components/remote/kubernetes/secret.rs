@@ -1,4 +1,11 @@
 //! Exposes the data of a secret of a Kubernetes cluster to other components, and keeps up with its changes.
+//!
+//! ```alloy
+//! remote.kubernetes.secret "credentials" {
+//!     namespace = "monitoring"
+//!     name      = "mimir"
+//! }
+//! ```
 
 use std::sync::Arc;
 

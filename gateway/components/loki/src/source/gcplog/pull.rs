@@ -125,7 +125,7 @@ pub(super) async fn run(
                 Ok(None) => *drops.entry("relabel").or_default() += 1,
                 Err(why) => {
                     // It would be no better when it comes again.
-                    tracing::warn!("a message is no log entry and is passed by: {why}");
+                    tracing::warn!("a message is no log entry and is skipped: {why}");
                     errors.inc();
                     *drops.entry("malformed").or_default() += 1;
                 }

@@ -41,7 +41,7 @@ fn editor(signal: Signal, arguments: &str) -> Editor {
     .unwrap();
     Editor {
         selections: vec![(signal, selection)],
-        ..Editor::new(&arguments).unwrap()
+        ..Editor::compile(&arguments).unwrap()
     }
 }
 

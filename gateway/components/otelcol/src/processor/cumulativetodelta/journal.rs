@@ -78,7 +78,7 @@ impl Journals {
                 let before = clock::nanoseconds().saturating_sub(age);
                 if let Err(error) = journal.merge(site.services().log(), before).await {
                     let component = site.id();
-                    tracing::warn!(%component, "the totals in the log take more room than they need: {error}");
+                    tracing::warn!(%component, "the totals in the WAL take more room than they need: {error}");
                 }
             }
         }

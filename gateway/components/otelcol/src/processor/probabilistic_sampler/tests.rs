@@ -14,7 +14,7 @@ fn arguments(text: &str) -> Result<Arguments, String> {
 }
 
 fn sampler(text: &str) -> Sampler {
-    Sampler::new(&arguments(text).unwrap())
+    Sampler::of(&arguments(text).unwrap())
 }
 
 fn pair(key: &str, value: Value) -> KeyValue {

@@ -418,13 +418,13 @@ impl Worker {
                 refusal.kind
             else {
                 let component = self.common.site.id();
-                tracing::error!(%component, "sampled spans are refused for good: {refusal}");
+                tracing::error!(%component, "permanent error, sampled spans are dropped: {refusal}");
                 let end = Some(End::Refused(refusal.reason));
                 return Ok(Some(Failure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.site.id();
-                tracing::warn!(%component, "sampled spans wait in the log: {refusal}");
+                tracing::warn!(%component, "sampled spans stay queued in the WAL: {refusal}");
             }
             self.pause(retry_after).await?;
         }

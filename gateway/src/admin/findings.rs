@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::redact;
 use crate::{
     app::App,
-    delivery::search::{self, Buried, Found, Owing},
+    delivery::search::{self, DeadLettered, Found, Owing},
     graph::NodeView,
-    trail::{Decision, Sighting, Trace, TraceId},
+    trail::{Decision, Observation, Trace, TraceId},
 };
 
 /// Something that is known of a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Clue {
+pub(super) struct Finding {
     /// The component that it is about, if it is about one.
     pub(super) component: String,
     pub(super) what: What,
@@ -39,12 +39,12 @@ pub(super) enum What {
 }
 
 /// All that is known, in the order in which it happened as far as that can be told.
-pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Clue> {
+pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
     let services = app.services();
     let log = services.log().clone();
-    let (trace, buried, views) = tokio::join!(
+    let (trace, dead_lettered, views) = tokio::join!(
         services.trail().ask(id),
-        search::buried(&log, id),
+        search::dead_lettered(&log, id),
         app.components()
     );
     let id = *id;
@@ -56,27 +56,27 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Clue> {
         Some((account.component, setback.message))
     });
     let setbacks: Vec<(String, String)> = setbacks.collect();
-    let mut clues = tell(trace, owed, buried, &views, &setbacks);
-    for clue in &mut clues {
-        clue.text = redact::text(&clue.text).into_owned();
+    let mut findings = tell(trace, owed, dead_lettered, &views, &setbacks);
+    for finding in &mut findings {
+        finding.text = redact::text(&finding.text).into_owned();
     }
-    clues
+    findings
 }
 
 fn tell(
     trace: Trace,
     owed: Result<Found, String>,
-    buried: Result<Vec<Buried>, String>,
+    dead_lettered: Result<Vec<DeadLettered>, String>,
     views: &[NodeView],
     setbacks: &[(String, String)],
-) -> Vec<Clue> {
-    let remark = |text: String| Clue {
+) -> Vec<Finding> {
+    let remark = |text: String| Finding {
         component: String::new(),
         what: What::Remark,
         text,
         at: None,
     };
-    let mut clues = vec![remark(format!(
+    let mut findings = vec![remark(format!(
         "Spans are noted since {} UTC, as long as somebody asks at least once an hour.",
         humantime::format_rfc3339_seconds(trace.since)
             .to_string()
@@ -85,47 +85,47 @@ fn tell(
     ))];
     if trace.missed > 0 {
         let text = format!("{} batches came too fast to be noted.", trace.missed);
-        clues.push(remark(text));
+        findings.push(remark(text));
     }
     let owed = owed.unwrap_or_else(|error| {
-        clues.push(remark(format!("Queues cannot be searched: {error}.")));
+        findings.push(remark(format!("Queues cannot be searched: {error}.")));
         Found::default()
     });
-    let buried = buried.unwrap_or_else(|error| {
-        clues.push(remark(format!("Dead letters cannot be searched: {error}.")));
+    let dead_lettered = dead_lettered.unwrap_or_else(|error| {
+        findings.push(remark(format!("Dead letters cannot be searched: {error}.")));
         Vec::new()
     });
     if !owed.is_whole {
-        clues.push(remark("More is queued than was searched.".to_owned()));
+        findings.push(remark("More is queued than was searched.".to_owned()));
     }
     let decides = |id: &str| trace.decisions.iter().any(|(known, _)| **known == *id);
     let is_settled = |id: &str| {
         let is_it = |component: &str| component.split('#').next() == Some(id);
         let waits = owed.owing.iter().any(|owing| is_it(&owing.component));
-        let refused = buried.iter().any(|letter| is_it(&letter.component));
+        let refused = dead_lettered.iter().any(|letter| is_it(&letter.component));
         owed.is_whole && !waits && !refused
     };
-    for seen in &trace.sightings {
+    for seen in &trace.observations {
         let hands_on = views
             .iter()
             .any(|view| *view.id == *seen.component && view.hands_on);
-        clues.push(sighting(
+        findings.push(observation(
             seen,
             hands_on,
             decides(&seen.component),
             is_settled(&seen.component),
         ));
     }
-    clues.extend(trace.decisions.iter().map(decision));
+    findings.extend(trace.decisions.iter().map(decision));
     let owing = owed.owing.into_iter();
     let owing = owing.filter(|owing| !decides(&owing.component));
-    clues.extend(owing.map(|owing| waiting(owing, setbacks)));
-    clues.extend(buried.into_iter().map(letter));
-    clues
+    findings.extend(owing.map(|owing| waiting(owing, setbacks)));
+    findings.extend(dead_lettered.into_iter().map(letter));
+    findings
 }
 
-fn sighting(seen: &Sighting, hands_on: bool, decides: bool, is_settled: bool) -> Clue {
-    let Sighting {
+fn observation(seen: &Observation, hands_on: bool, decides: bool, is_settled: bool) -> Finding {
+    let Observation {
         component,
         at,
         taken,
@@ -152,13 +152,13 @@ fn sighting(seen: &Sighting, hands_on: bool, decides: bool, is_settled: bool) ->
         (None, taken, _) if !hands_on && is_settled => (
             What::Passed,
             format!(
-                "took {} and owes none: its destination has them",
+                "took {} and has none queued: its destination has them",
                 spans(taken)
             ),
         ),
         (None, taken, _) => (What::Passed, format!("took {}", spans(taken))),
     };
-    Clue {
+    Finding {
         component: component.to_string(),
         what,
         text,
@@ -166,7 +166,7 @@ fn sighting(seen: &Sighting, hands_on: bool, decides: bool, is_settled: bool) ->
     }
 }
 
-fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Clue {
+fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Finding {
     let (what, text) = match said {
         Some(Decision::Waits(text)) => (What::Waits, text.clone()),
         Some(Decision::Kept(text)) => (What::Passed, text.clone()),
@@ -176,7 +176,7 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Clue
             "does not say what it has decided: it waits for its outputs".to_owned(),
         ),
     };
-    Clue {
+    Finding {
         component: component.to_string(),
         what,
         text,
@@ -184,7 +184,7 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Clue
     }
 }
 
-fn waiting(owing: Owing, setbacks: &[(String, String)]) -> Clue {
+fn waiting(owing: Owing, setbacks: &[(String, String)]) -> Finding {
     let why = setbacks
         .iter()
         .find(|(component, _)| *component == owing.component);
@@ -192,7 +192,7 @@ fn waiting(owing: Owing, setbacks: &[(String, String)]) -> Clue {
         Some((_, message)) => format!("has {} queued: {message}", spans(owing.spans as u32)),
         None => format!("has {} queued", spans(owing.spans as u32)),
     };
-    Clue {
+    Finding {
         component: owing.component,
         what: What::Waits,
         text,
@@ -200,14 +200,14 @@ fn waiting(owing: Owing, setbacks: &[(String, String)]) -> Clue {
     }
 }
 
-fn letter(letter: Buried) -> Clue {
-    let Buried {
+fn letter(letter: DeadLettered) -> Finding {
+    let DeadLettered {
         component,
         spans: count,
         words,
         at,
     } = letter;
-    Clue {
+    Finding {
         component,
         what: What::Lost,
         text: format!(
@@ -234,8 +234,8 @@ fn seconds(time: SystemTime) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn seen(component: &str, taken: u32, handed_on: u32, refusal: Option<&str>) -> Sighting {
-        Sighting {
+    fn seen(component: &str, taken: u32, handed_on: u32, refusal: Option<&str>) -> Observation {
+        Observation {
             component: component.into(),
             at: UNIX_EPOCH,
             taken,
@@ -292,11 +292,14 @@ mod tests {
                 "has refused 1 span: full",
             ),
         ] {
-            let clue = sighting(&seen, hands_on, decides, false);
-            assert_eq!((clue.what, &*clue.text), (what, text));
+            let finding = observation(&seen, hands_on, decides, false);
+            assert_eq!((finding.what, &*finding.text), (what, text));
         }
-        let clue = sighting(&seen("b", 3, 0, None), false, false, true);
-        assert!(clue.text.ends_with("its destination has them"), "{clue:?}");
+        let finding = observation(&seen("b", 3, 0, None), false, false, true);
+        assert!(
+            finding.text.ends_with("its destination has them"),
+            "{finding:?}"
+        );
     }
 
     #[test]
@@ -304,7 +307,7 @@ mod tests {
         let trace = Trace {
             since: UNIX_EPOCH,
             missed: 2,
-            sightings: vec![seen("b", 3, 0, None)],
+            observations: vec![seen("b", 3, 0, None)],
             decisions: vec![("s".into(), Some(Decision::Waits("waits".to_owned())))],
         };
         let owing = |component: &str| Owing {
@@ -316,15 +319,18 @@ mod tests {
             owing: vec![owing("b#x"), owing("s")],
             is_whole: true,
         };
-        let buried = Buried {
+        let dead_lettered = DeadLettered {
             component: "c".to_owned(),
             spans: 1,
             words: "too old".to_owned(),
             at: UNIX_EPOCH,
         };
         let setbacks = [("b#x".to_owned(), "503".to_owned())];
-        let clues = tell(trace, Ok(owed), Ok(vec![buried]), &[], &setbacks);
-        let told: Vec<_> = clues.iter().map(|clue| (clue.what, &*clue.text)).collect();
+        let findings = tell(trace, Ok(owed), Ok(vec![dead_lettered]), &[], &setbacks);
+        let told: Vec<_> = findings
+            .iter()
+            .map(|finding| (finding.what, &*finding.text))
+            .collect();
         let expected = [
             (
                 What::Remark,

@@ -1,21 +1,23 @@
 //! Takes out of what is shown what looks like a secret where the configuration does not call it one: passwords in
 //! addresses, and headers and parameters that authenticate.
 
-use std::{borrow::Cow, ops::Range};
+use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use serde_json::Value as Json;
-use syntax::{SourceFile, Span, Token, TokenKind, lex};
+use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
 /// What stands in its place, as for arguments that are secrets.
 const HIDDEN: &str = "(secret)";
 
 /// Names of what authenticates. What ends with `_file` names a file.
-const SECRETS: [&str; 9] = [
+const SECRETS: [&str; 11] = [
     "apikey",
     "authorization",
     "bearertoken",
+    "community",
     "cookie",
     "credential",
+    "honeycombteam",
     "passwd",
     "password",
     "secret",
@@ -23,7 +25,7 @@ const SECRETS: [&str; 9] = [
 ];
 
 /// A text without the passwords of the addresses in it, and without their parameters that authenticate.
-pub(super) fn text(text: &str) -> Cow<'_, str> {
+pub fn text(text: &str) -> Cow<'_, str> {
     match text.contains("://") {
         true => Cow::Owned(without_parameters(&without_passwords(text))),
         false => Cow::Borrowed(text),
@@ -78,7 +80,7 @@ fn without_parameters(text: &str) -> String {
 
 /// The same for a text of the configuration language: without the texts in the values of what authenticates, and of
 /// other secrets, which are named here. Its lines stay where they are.
-pub(super) fn source(text: &str, secrets: &[&str]) -> String {
+pub fn source(text: &str, secrets: &[&str]) -> String {
     let is_secret = |name: &str| authenticates(name) || secrets.contains(&name);
     let file = SourceFile::new("", text);
     let (lexed, _) = lex(&file);
@@ -130,7 +132,8 @@ fn texts(
             TokenKind::Assign if within.is_none() => {
                 let name = before.map(|before| file.slice(tokens[before].span));
                 let name = name.unwrap_or_default().trim_matches('"');
-                within = is_secret(name).then_some(depth);
+                within = (is_secret(name) || name == "value" && has_secret_key(file, tokens, at))
+                    .then_some(depth);
             }
             TokenKind::LeftCurly | TokenKind::LeftBracket | TokenKind::LeftParen => depth += 1,
             TokenKind::RightCurly | TokenKind::RightBracket | TokenKind::RightParen => {
@@ -159,6 +162,20 @@ fn texts(
         }
     }
     found
+}
+
+/// Whether the block around a token has a `key` that authenticates, as that of a header may.
+fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
+    let is_border =
+        |token: &Token| matches!(token.kind, TokenKind::LeftCurly | TokenKind::RightCurly);
+    let start = tokens[..at].iter().rposition(is_border).unwrap_or_default();
+    let length = tokens[at..]
+        .iter()
+        .position(is_border)
+        .unwrap_or(tokens.len() - at);
+    let mut statements = tokens[start..at + length].windows(3);
+    statements
+        .any(|words| file.slice(words[0].span) == "key" && authenticates(file.slice(words[2].span)))
 }
 
 /// What ends a value that has no quotes.
@@ -218,7 +235,7 @@ fn last_name(text: &str) -> &str {
 }
 
 /// The same for a value in the form of Alloy's web API, and whatever is in it.
-pub(super) fn json(value: &mut Json) {
+pub fn json(value: &mut Json) {
     match value {
         Json::String(found) => {
             // A sentence may speak of a token, a document has one. Some are shown in quotes.
@@ -234,24 +251,59 @@ pub(super) fn json(value: &mut Json) {
                 *found = shown;
             }
         }
-        Json::Array(items) => items.iter_mut().for_each(json),
+        Json::Array(items) => {
+            // A header may be a block with a `key` and a `value`.
+            let is_key = |item: &Json| {
+                item["name"] == "key" && item["value"]["value"].as_str().is_some_and(authenticates)
+            };
+            if items.iter().any(is_key) {
+                let values = items.iter_mut().filter(|item| item["name"] == "value");
+                values
+                    .filter_map(|item| item.get_mut("value"))
+                    .for_each(hide);
+            }
+            items.iter_mut().for_each(json);
+        }
         Json::Object(fields) => {
             let name = fields.get("name").or_else(|| fields.get("key"));
             let is_secret = name.and_then(Json::as_str).is_some_and(authenticates);
             let value = fields.get_mut("value").filter(|_| is_secret);
-            if let Some(text) = value.and_then(|value| value.get_mut("value"))
-                && text.as_str().is_some_and(|text| !text.is_empty())
-            {
-                *text = HIDDEN.into();
-            }
+            value.into_iter().for_each(hide);
             fields.values_mut().for_each(json);
         }
         _ => {}
     }
 }
 
+/// Hides the texts of a value, and of the list that it may be.
+fn hide(value: &mut Json) {
+    match value.get_mut("value") {
+        Some(Json::String(text)) if !text.is_empty() => HIDDEN.clone_into(text),
+        Some(Json::Array(items)) => items.iter_mut().for_each(hide),
+        _ => {}
+    }
+}
+
+/// Diagnostics with their excerpts, in which there are no secrets. `secrets` names those of a file.
+pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str>) -> String {
+    let mut files: HashMap<&str, String> = HashMap::new();
+    let mut shown = Vec::new();
+    for one in all {
+        let (file, number) = (&one.file, one.file.line_of(one.span.start));
+        let hidden = files.entry(file.name());
+        let hidden = hidden.or_insert_with(|| source(file.text(), &secrets(file.text())));
+        let line = hidden.lines().nth(number as usize - 1).unwrap_or_default();
+        let rendered = match line.trim_end() == file.line_text(number).trim_end() {
+            true => Diagnostics::from(one.clone()).render(),
+            false => one.render_with(line),
+        };
+        shown.push(text(&rendered).into_owned());
+    }
+    shown.join("\n")
+}
+
 /// Whether what has this name authenticates.
-pub(super) fn authenticates(name: &str) -> bool {
+pub fn authenticates(name: &str) -> bool {
     let name: String = name.to_lowercase().replace(['-', '_'], "");
     !name.ends_with("file") && SECRETS.iter().any(|secret| name.contains(secret))
 }
@@ -348,6 +400,41 @@ mod tests {
             json(&mut value);
             assert_eq!(value, json!([expected]));
         }
+    }
+
+    #[test]
+    fn lists_of_parameters_that_authenticate_are_not_shown() {
+        let list =
+            |text: &str| json!({ "type": "array", "value": [{ "type": "string", "value": text }] });
+        let mut value = json!({ "key": "api_key", "value": list("x") });
+        json(&mut value);
+        assert_eq!(value["value"], list(HIDDEN));
+    }
+
+    #[test]
+    fn the_value_of_a_header_that_is_a_block_is_not_shown() {
+        for (key, shown) in [("Authorization", HIDDEN), ("Accept", "x")] {
+            let block = |value: &str| {
+                format!("header {{\nvalue = {value:?}\nkey = {key:?}\n}}\nb {{ value = \"y\" }}")
+            };
+            assert_eq!(source(&block("x"), &[]), block(shown));
+            let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
+            let mut body = json!([attribute("key", key), attribute("value", "x")]);
+            json(&mut body);
+            assert_eq!(body[1], attribute("value", shown));
+        }
+    }
+
+    #[test]
+    fn excerpts_have_no_secrets_and_keep_their_place() {
+        let file = SourceFile::new("f", "a {\n\tdsn = \"x\",\n\tb = c\n}\n");
+        let found = [(14, "comma"), (21, "unknown")];
+        let found =
+            found.map(|(at, why)| syntax::Diagnostic::error(&file, Span::new(at, at + 1), why));
+        let shown = diagnostics(&found.into_iter().collect(), |_| vec!["dsn"]);
+        let expected = "error: comma\n --> f:2:11\n  |\n2 |     dsn = \"(secret)\",\n\n\
+                        error: unknown\n --> f:3:6\n  |\n3 |     b = c\n  |         ^\n";
+        assert_eq!(shown, expected);
     }
 
     #[test]

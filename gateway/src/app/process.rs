@@ -1,0 +1,80 @@
+//! What the process takes of its machine, under the names that Prometheus's clients have for it.
+
+use std::{fmt, fs, time::SystemTime};
+
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+};
+use rustix::{
+    process::{Resource, getrlimit},
+    time::{ClockId, clock_gettime},
+};
+
+/// This process, and when it began in seconds since 1970.
+#[derive(Debug)]
+pub(super) struct Process(f64);
+
+impl Process {
+    pub(super) fn new() -> Self {
+        Self(
+            SystemTime::UNIX_EPOCH
+                .elapsed()
+                .unwrap_or_default()
+                .as_secs_f64(),
+        )
+    }
+}
+
+impl Collector for Process {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let used = clock_gettime(ClockId::ProcessCPUTime);
+        let row = encoder.encode_descriptor(
+            "process_cpu_seconds",
+            "CPU time that the process has used",
+            None,
+            MetricType::Counter,
+        )?;
+        ConstCounter::new(used.tv_sec as f64 + used.tv_nsec as f64 / 1e9).encode(row)?;
+        let files = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
+        let limit = getrlimit(Resource::Nofile).current;
+        for (name, help, value) in [
+            (
+                "process_resident_memory_bytes",
+                "Resident memory of the process",
+                resident_bytes(),
+            ),
+            (
+                "process_open_fds",
+                "Files and sockets that are open",
+                files.map(|files| files as f64),
+            ),
+            (
+                "process_max_fds",
+                "Files and sockets that may be open",
+                limit.map(|limit| limit as f64),
+            ),
+            (
+                "process_start_time_seconds",
+                "When the process began, since 1970",
+                Some(self.0),
+            ),
+        ] {
+            if let Some(value) = value {
+                let row = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                ConstGauge::new(value).encode(row)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn resident_bytes() -> Option<f64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: f64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes * 1024.0)
+}

@@ -1,0 +1,240 @@
+//! Components that take batches: the ledger explains each difference between what goes in and what comes out.
+
+use std::{
+    mem::{Discriminant, discriminant},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use common::clock;
+use corten::{
+    batch::{
+        Batch, ConsumeFuture, Consumer, Content, Context, Entry, Labels, Loki, Otlp, Payload,
+        Profile, Prometheus, Pyroscope, Refusal, Staged, Stream,
+    },
+    delivery::Intake,
+    graph::Site,
+};
+use protos::{
+    Budget, Signal, count_items, json,
+    prometheus::{LabelSet, SeriesWriter},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    example::Example,
+    node::{Node, each, require},
+    sandbox,
+};
+
+/// Stands in for all that the component hands on to.
+#[derive(Default)]
+struct Sink {
+    items: AtomicU64,
+    refuses: AtomicBool,
+    /// Of what came last.
+    family: Mutex<Option<Discriminant<Payload>>>,
+}
+
+impl Consumer for Sink {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            if self.refuses.load(Relaxed) {
+                return Err(Refusal::unavailable("full", "the sink is full"));
+            }
+            *self.family.lock().unwrap() = Some(discriminant(&batch.payload));
+            self.items.fetch_add(batch.items(), Relaxed);
+            Ok(Staged::nothing())
+        })
+    }
+}
+
+#[test]
+fn the_ledger_explains_what_does_not_come_out() {
+    sandbox::run(async |folder| {
+        let (mut taken, mut dropped) = (0, 0);
+        let faults = each(folder, async |node, example| {
+            let exports = &(example.definition.exports)().fields;
+            let takes = |(handle, _): &(&str, _)| {
+                exports.iter().any(|field| field.type_name.contains(handle))
+            };
+            let (own, others): (Vec<_>, Vec<_>) = samples().into_iter().partition(takes);
+            if own.is_empty() {
+                return Ok(());
+            }
+            node.load(example).await?;
+            let sink = Arc::new(Sink::default());
+            for other in node.engine.view().await {
+                if *other.id != example.id {
+                    node.engine.stand_in(&other.id, sink.clone()).await;
+                }
+            }
+            let mut takes_any = false;
+            for (_, payload) in own {
+                sink.refuses.store(true, Relaxed);
+                submit(node, example, &sink, payload.clone()).await?;
+                sink.refuses.store(false, Relaxed);
+                takes_any |= submit(node, example, &sink, payload).await?;
+            }
+            require(takes_any, || "it refuses every batch".into())?;
+            // No configuration brings these about. They may be refused, and must do no harm.
+            for (_, payload) in others {
+                submit(node, example, &sink, payload).await?;
+            }
+            for payload in empty() {
+                submit(node, example, &sink, payload).await?;
+            }
+            taken += 1;
+            let accounts = node.services.ledger().accounts();
+            dropped += u32::from(accounts.iter().any(|account| account.lost() > 0));
+            Ok(())
+        })
+        .await;
+        assert!(
+            !faults.is_empty() || (taken > 40 && dropped > 5),
+            "{taken}, {dropped}"
+        );
+        faults
+    });
+}
+
+/// Hands the component a batch as a source does. Whether it was taken.
+async fn submit(
+    node: &Node,
+    example: &Example,
+    sink: &Sink,
+    payload: Payload,
+) -> Result<bool, String> {
+    // What a component drops, queues or delivers, it has accepted.
+    let accepted = || -> u64 {
+        let accounts = node.services.ledger().accounts().into_iter();
+        let own =
+            accounts.filter(|account| account.component.split('#').next() == Some(&example.id));
+        own.map(|account| account.accepted).sum()
+    };
+    let batch = Batch {
+        context: Context::default(),
+        payload,
+    };
+    let (signal, family, items) = (batch.signal(), discriminant(&batch.payload), batch.items());
+    let before = (accepted(), sink.items.load(Relaxed));
+    let intake = Intake::new(&Site::alone("source", node.services.clone()));
+    let port = node.engine.port(&example.id).await.unwrap();
+    let answer = intake.submit(&*port, batch).await;
+    let (counted, out) = (accepted() - before.0, sink.items.load(Relaxed) - before.1);
+    let came = sink.family.lock().unwrap().take();
+    let is_right = match (&answer, came) {
+        (Err(_), _) => counted == 0,
+        // A connector makes other telemetry of what it sees, in any amount.
+        _ if example.definition.name.contains(".connector.") => true,
+        // In another form there may be more of it, such as `target_info`.
+        (Ok(_), Some(other)) if other != family => counted + out >= items,
+        // What it keeps in a queue of its own may come out at any time.
+        (Ok(_), _) => counted == items || counted + out == items,
+    };
+    require(is_right, || {
+        format!(
+            "of {items} items of {signal} {out} came out and {counted} are in its account: {answer:?}"
+        )
+    })?;
+    Ok(answer.is_ok())
+}
+
+/// Batches, each with the handle that takes it. Of each the examples drop a part.
+fn samples() -> Vec<(&'static str, Payload)> {
+    let now = clock::nanoseconds();
+    let labels = |env| -> Labels {
+        [("env", env), ("service_name", "shop")]
+            .into_iter()
+            .collect()
+    };
+    let streams = ["dev", "prod"].map(|env| Stream {
+        labels: labels(env),
+        entries: ["debug", "info"]
+            .map(|level| Entry {
+                timestamp_nanoseconds: now as i64,
+                line: json!({ "level": level }).to_string(),
+                metadata: Vec::new(),
+            })
+            .into(),
+    });
+    let profiles = ["dev", "prod"].map(|env| Profile {
+        labels: labels(env),
+        content: Content::Ingest {
+            query: "format=folded".to_owned(),
+            content_type: "text/plain".to_owned(),
+            body: Bytes::from_static(b"main;work 1"),
+        },
+    });
+    let mut series = SeriesWriter::new();
+    for name in ["go_threads", "up"] {
+        let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+        labels.push("__name__", name);
+        labels.encode(&mut encoded).unwrap();
+        series.sample(&encoded, 1.0, clock::milliseconds(), None);
+    }
+    let (body, written) = series.take();
+
+    let attributes = |key, text| json!([{ "key": key, "value": { "stringValue": text } }]);
+    let time = now.to_string();
+    let records = [5, 9].map(|severity| json!({ "severityNumber": severity, "timeUnixNano": time, "body": { "stringValue": "a" } }));
+    let spans = [("1", "/healthz"), ("e", "/cart")].map(|(digit, path)| json!({
+        "traceId": digit.repeat(32), "spanId": digit.repeat(16), "name": "GET", "kind": 2,
+        "startTimeUnixNano": time, "endTimeUnixNano": time, "attributes": attributes("url.path", path),
+    }));
+    let points = ["a", "b"].map(
+        |pod| json!({ "asInt": "1", "timeUnixNano": time, "attributes": attributes("pod", pod) }),
+    );
+    let sum = |name, temporality| {
+        json!({
+            "name": name,
+            "sum": { "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": points },
+        })
+    };
+    let metrics = [sum("requests", 2), sum("errors", 1)];
+    let otlp = |signal, request: Value| {
+        let text = request.to_string();
+        let budget = Budget::for_bodies(text.len() as u64);
+        let body = json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
+        let otlp = Otlp::plain(signal, count_items(signal, &body), body.into());
+        ("otelcol.Consumer", otlp.into())
+    };
+    let resource = json!({ "attributes": attributes("service.name", "shop") });
+    vec![
+        ("LogsReceiver", Loki::new(streams.into()).into()),
+        (
+            "MetricsReceiver",
+            Payload::Prometheus(Prometheus::new(body.into(), written)),
+        ),
+        (
+            "ProfilesReceiver",
+            Payload::Pyroscope(Pyroscope::new(profiles.into())),
+        ),
+        otlp(
+            Signal::Logs,
+            json!({ "resourceLogs": [{ "resource": resource, "scopeLogs": [{ "logRecords": records }] }] }),
+        ),
+        otlp(
+            Signal::Metrics,
+            json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": metrics }] }] }),
+        ),
+        otlp(
+            Signal::Traces,
+            json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] }),
+        ),
+    ]
+}
+
+fn empty() -> Vec<Payload> {
+    let (body, written) = SeriesWriter::new().take();
+    let mut empty = vec![
+        Loki::new(Vec::new()).into(),
+        Payload::Prometheus(Prometheus::new(body.into(), written)),
+        Payload::Pyroscope(Pyroscope::new(Vec::new())),
+    ];
+    empty.extend(Signal::ALL.map(|signal| Otlp::plain(signal, 0, Bytes::new()).into()));
+    empty
+}

@@ -1,0 +1,87 @@
+//! Components that are only built, as `corten validate` does it.
+
+use std::fs;
+
+use corten::{app, components::TABLE, graph::Stability};
+use syntax::{FieldKind, Schema, SourceFile, Value};
+use tokio::runtime::Handle;
+
+use crate::{
+    SECRET,
+    example::Example,
+    generated::{DEPTH_MAX, body, is_secret, ways},
+    node::sockets,
+    sandbox,
+};
+
+fn messages(text: &str) -> Vec<String> {
+    let found = app::check(Stability::Experimental, &[SourceFile::new("t.alloy", text)]);
+    let all = found
+        .iter()
+        .flat_map(|one| std::iter::once(&one.message).chain(&one.notes));
+    all.cloned().collect()
+}
+
+#[test]
+fn no_secret_is_shown() {
+    let mut tried = 0;
+    for definition in TABLE.iter() {
+        let schema = (definition.arguments)();
+        for way in ways(schema, is_secret, 0) {
+            for label in ["", "\"x\" "] {
+                let mut text = format!("{} {label}", definition.name);
+                body(schema, &way, SECRET, &mut text);
+                let found = messages(&text);
+                let shown = found.iter().find(|message| message.contains(SECRET));
+                assert_eq!(shown, None, "{text}");
+            }
+            tried += 1;
+        }
+    }
+    assert!(tried > 200, "{tried}");
+}
+
+#[test]
+fn pages_hide_every_secret() {
+    fn go(path: &str, schema: &Schema, depth: usize) {
+        for field in &schema.fields {
+            let path = format!("{path} > {}", field.name);
+            match field.kind {
+                FieldKind::Block { schema, .. } if depth < DEPTH_MAX => {
+                    go(&path, schema(), depth + 1)
+                }
+                FieldKind::Attribute if field.type_name == "secret" => {
+                    let shown = (field.shown)(&Value::from(SECRET));
+                    assert!(!format!("{shown:?}").contains(SECRET), "{path}");
+                }
+                _ => {}
+            }
+        }
+    }
+    TABLE
+        .iter()
+        .for_each(|definition| go(definition.name, (definition.arguments)(), 0));
+}
+
+#[test]
+fn a_component_does_nothing_before_it_runs() {
+    sandbox::run(async |folder| {
+        let effects = || {
+            let tasks = Handle::current().metrics().num_alive_tasks();
+            let entries = |folder| fs::read_dir(folder).unwrap().count();
+            (tasks, sockets(), entries("."), entries("/proc/self/task"))
+        };
+        let mut faults = Vec::new();
+        for example in Example::all(folder) {
+            let before = effects();
+            example.check().unwrap();
+            let (name, after) = (example.definition.name, effects());
+            if after != before {
+                faults.push(format!(
+                    "{name}: tasks, sockets, files and threads were {before:?}, and are {after:?}"
+                ));
+            }
+        }
+        faults
+    });
+}

@@ -1,0 +1,148 @@
+//! The example of a component, as its reference page shows it, and variations of it.
+
+use std::{fs, path::Path};
+
+use corten::{
+    app,
+    components::TABLE,
+    graph::{Definition, Stability},
+    reference,
+};
+use syntax::{Field, FieldKind, Schema, SourceFile, ast::Body};
+
+use crate::generated::{body, value, ways};
+
+/// Where examples have their files.
+const FILES: &str = "/etc/corten";
+
+#[derive(Clone)]
+pub(crate) struct Example {
+    pub(crate) definition: &'static Definition,
+    /// A whole configuration.
+    pub(crate) text: String,
+    /// The id of the component in it.
+    pub(crate) id: String,
+}
+
+impl Example {
+    pub(crate) fn of(definition: &'static Definition) -> Result<Self, String> {
+        let page = reference::component(definition);
+        let (head, _) = page.split_once("\n## Usage\n").unwrap();
+        let text = head.split("```alloy\n").nth(1);
+        let text = text.and_then(|text| text.split("```").next());
+        let text = text.ok_or("there is no example at the head of its file")?;
+        let (file, _) = syntax::parse(&SourceFile::new("example", text));
+        let mut blocks = file.body.blocks();
+        let own = blocks.find(|block| block.name.dotted() == definition.name);
+        Ok(Self {
+            definition,
+            id: own.ok_or("its example does not have it")?.id(),
+            text: text.to_owned(),
+        })
+    }
+
+    /// Those of all components, with their files in this folder.
+    pub(crate) fn all(folder: &Path) -> Vec<Self> {
+        fs::create_dir(folder.join("modules")).unwrap();
+        for (file, text) in [
+            ("modules/a.alloy", "declare \"a\" { }"),
+            ("token", crate::SECRET),
+            ("github-token", crate::SECRET),
+        ] {
+            fs::write(folder.join(file), text).unwrap();
+        }
+        let moved = |example: Self| Self {
+            text: example.text.replace(FILES, folder.to_str().unwrap()),
+            ..example
+        };
+        let all = TABLE.iter().map(|row| Self::of(row).unwrap());
+        all.map(moved).collect()
+    }
+
+    pub(crate) fn files(&self) -> [SourceFile; 1] {
+        [SourceFile::new("example.alloy", &self.text)]
+    }
+
+    /// What `corten validate` finds wrong with it.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let found = app::check(Stability::Experimental, &self.files());
+        match found.has_errors() {
+            true => Err(found.render()),
+            false => Ok(()),
+        }
+    }
+
+    /// Each way in which it is valid with this text in one of the arguments that satisfy a condition.
+    pub(crate) fn with(
+        &self,
+        wanted: fn(&Field) -> bool,
+        text: &str,
+    ) -> impl Iterator<Item = Self> {
+        let schema = (self.definition.arguments)();
+        let (file, _) = syntax::parse(&self.files()[0]);
+        let varied = ways(schema, wanted, 0).into_iter().map(move |way| {
+            let own = file.body.blocks().find(|block| block.id() == self.id);
+            let own = own.unwrap();
+            let mut varied = self.clone();
+            set(
+                &mut varied.text,
+                (&own.body, own.span.end),
+                schema,
+                &way,
+                text,
+            );
+            varied
+        });
+        varied.filter(|varied| varied.text != self.text && varied.check().is_ok())
+    }
+}
+
+/// Sets the argument that a way leads to in a block, which ends at an offset.
+fn set(source: &mut String, block: (&Body, u32), schema: &Schema, way: &[String], text: &str) {
+    let (content, end) = block;
+    let field = schema.field(&way[0]).unwrap();
+    let added = match field.kind {
+        FieldKind::Block { schema, .. } => {
+            let (schema, mut blocks) = (schema(), content.blocks());
+            if let Some(inner) = blocks.find(|inner| inner.name.dotted() == field.name) {
+                let inner = (&inner.body, inner.span.end);
+                return set(source, inner, schema, &way[1..], text);
+            }
+            let label = if schema.has_label() { "\"x\" " } else { "" };
+            let mut added = format!("\n{} {label}", field.name);
+            body(schema, &way[1..], text, &mut added);
+            added
+        }
+        _ => {
+            let value = value(field, text);
+            let mut attributes = content.attributes();
+            if let Some(present) = attributes.find(|present| present.name.text == field.name) {
+                let span = present.value.span();
+                return source.replace_range(span.start as usize..span.end as usize, &value);
+            }
+            format!("\n{} = {value}\n", field.name)
+        }
+    };
+    source.insert_str(end as usize - 1, &added);
+}
+
+#[test]
+fn each_component_has_a_complete_example_in_canonical_form() {
+    let mut faults = Vec::new();
+    for definition in TABLE.iter() {
+        let checked = Example::of(definition).and_then(|example| {
+            example.check()?;
+            let canonical = syntax::print(&syntax::parse(&example.files()[0]).0);
+            match canonical == example.text {
+                true => Ok(()),
+                false => Err(format!("`corten fmt` writes its example as\n{canonical}")),
+            }
+        });
+        faults.extend(
+            checked
+                .map_err(|why| format!("{}: {why}", definition.name))
+                .err(),
+        );
+    }
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}

@@ -1,0 +1,85 @@
+//! Blocks that are written from the description of their arguments alone.
+
+use syntax::{Field, FieldKind, Schema};
+
+/// Levels of blocks that are gone through; no component has more, but some blocks contain themselves.
+pub(crate) const DEPTH_MAX: usize = 6;
+
+pub(crate) fn is_secret(field: &Field) -> bool {
+    field.type_name.contains("secret")
+}
+
+/// The ways to all attributes of a block that satisfy a condition.
+pub(crate) fn ways(schema: &Schema, wanted: fn(&Field) -> bool, depth: usize) -> Vec<Vec<String>> {
+    let mut found = Vec::new();
+    for field in &schema.fields {
+        match field.kind {
+            FieldKind::Block { schema, .. } if depth < DEPTH_MAX => {
+                for mut way in ways(schema(), wanted, depth + 1) {
+                    way.insert(0, field.name.clone());
+                    found.push(way);
+                }
+            }
+            FieldKind::Attribute if wanted(field) => found.push(vec![field.name.clone()]),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Something that an attribute can be and is not by default; a text is `text`.
+pub(crate) fn value(field: &Field, text: &str) -> String {
+    match (&*field.type_name, field.default.as_deref()) {
+        ("bool", default) if default == Some("true") || text == "false" => "false".to_owned(),
+        (type_name, _) => of_type(type_name, &field.name, text),
+    }
+}
+
+fn of_type(type_name: &str, name: &str, text: &str) -> String {
+    let element = |prefix| type_name.strip_prefix(prefix)?.strip_suffix(')');
+    if let Some(element) = element("list(") {
+        return match element.starts_with("capsule") {
+            true => "[]".to_owned(),
+            false => format!("[{}]", of_type(element, name, text)),
+        };
+    }
+    if let Some(element) = element("map(") {
+        return format!("{{ a = {} }}", of_type(element, name, text));
+    }
+    match type_name {
+        "number" => "7".to_owned(),
+        "bool" => "true".to_owned(),
+        "duration" => "\"7m\"".to_owned(),
+        _ if text == crate::SECRET => format!("{text:?}"),
+        _ if name.contains("url") || name.contains("endpoint") => {
+            "\"http://127.0.0.1:1\"".to_owned()
+        }
+        _ => format!("{text:?}"),
+    }
+}
+
+/// The content of a block: what must be there, and `text` where the way leads to.
+pub(crate) fn body(schema: &Schema, way: &[String], text: &str, out: &mut String) {
+    out.push_str("{\n");
+    for field in &schema.fields {
+        let is_on_way = way.first() == Some(&field.name);
+        if !field.required && !is_on_way {
+            continue;
+        }
+        match &field.kind {
+            FieldKind::Label => {}
+            FieldKind::Block { schema, .. } => {
+                let (schema, rest) = (schema(), if is_on_way { &way[1..] } else { &[] });
+                let label = if schema.has_label() { "\"x\" " } else { "" };
+                out.push_str(&format!("{} {label}", field.name));
+                body(schema, rest, text, out);
+            }
+            FieldKind::Attribute => {
+                let usual = field.keywords.first().unwrap_or(&"x");
+                let value = value(field, if is_on_way { text } else { usual });
+                out.push_str(&format!("{} = {value}\n", field.name));
+            }
+        }
+    }
+    out.push_str("}\n");
+}

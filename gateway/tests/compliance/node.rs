@@ -1,0 +1,91 @@
+//! A graph in this process, with a log of its own.
+
+use std::{fs, path::Path, time::Duration};
+
+use corten::{
+    batch::MemoryBudget,
+    components::VOCABULARY,
+    graph::{Engine, Reloaded, Stability},
+    services::Services,
+    telemetry::Logs,
+};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::example::Example;
+
+/// How long a stop may take when nobody answers: far more than it needs.
+const STOP_MAX: Duration = Duration::from_secs(20);
+
+pub(crate) struct Node {
+    pub(crate) engine: Engine,
+    pub(crate) services: Services,
+    _folder: TempDir,
+}
+
+impl Node {
+    pub(crate) fn new() -> Self {
+        // In memory: a sync for each of some thousand logs would be most of the time.
+        let folder = tempfile::tempdir_in("/run").unwrap();
+        let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
+        let log = wal::Options::new(folder.path().join("log"));
+        services.open(wal::Log::open(log).unwrap());
+        services.keep_in(folder.path().to_owned());
+        Self {
+            engine: Engine::new(*VOCABULARY, Stability::Experimental, services.clone()),
+            services,
+            _folder: folder,
+        }
+    }
+
+    /// Runs an example, and waits until its components have started or failed to.
+    pub(crate) async fn load(&self, example: &Example) -> Result<Reloaded, String> {
+        let loaded = self.engine.load(&example.files()).await;
+        let loaded = loaded.map_err(|found| {
+            // Without the lines of the file, in which a secret may stand.
+            let messages = found
+                .iter()
+                .flat_map(|one| [&one.message].into_iter().chain(&one.notes));
+            messages.cloned().collect::<Vec<_>>().join("; ")
+        })?;
+        self.engine.settle().await;
+        Ok(loaded)
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        self.services.metrics().encode().unwrap()
+    }
+
+    pub(crate) async fn stop(self) -> Result<(), String> {
+        let stopped = timeout(STOP_MAX, self.engine.stop()).await;
+        stopped.map_err(|_| format!("it does not stop within {STOP_MAX:?}"))
+    }
+}
+
+/// Sockets that this process has open.
+pub(crate) fn sockets() -> usize {
+    let handles = fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let targets = handles.filter_map(|handle| fs::read_link(handle.path()).ok());
+    let sockets = targets.filter(|target| target.to_string_lossy().starts_with("socket:"));
+    sockets.count()
+}
+
+/// Tries each component's example; what was wrong with which.
+pub(crate) async fn each(
+    folder: &Path,
+    mut test: impl AsyncFnMut(&Node, &Example) -> Result<(), String>,
+) -> Vec<String> {
+    let mut faults = Vec::new();
+    for example in Example::all(folder) {
+        let node = Node::new();
+        let tried = test(&node, &example).await.and(node.stop().await);
+        let name = example.definition.name;
+        faults.extend(tried.map_err(|why| format!("{name}: {why}")).err());
+    }
+    faults
+}
+
+/// An error unless it is so.
+pub(crate) fn require(is_so: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+    is_so.then_some(()).ok_or_else(otherwise)
+}

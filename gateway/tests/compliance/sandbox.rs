@@ -1,0 +1,80 @@
+//! Examples name real hosts, ports and sockets. So they run in namespaces of their own, in which there is loopback and
+//! no other network, no other process, and nothing in `/run`.
+
+use std::{env, fs, io::Write, path::Path, process::Command};
+
+use crate::SECRET;
+
+/// Set for the test program in the namespaces.
+const INSIDE: &str = "CORTEN_SANDBOX";
+
+const NAMESPACES: [&str; 7] = [
+    "--map-root-user",
+    "--net",
+    "--mount",
+    "--pid",
+    "--fork",
+    "--mount-proc",
+    "--kill-child",
+];
+
+/// Brings loopback up by SIOCSIFFLAGS, as `ip` would where it is installed, and hides the machine's sockets.
+const PREPARE: &str = r#"perl -e 'socket(S, 2, 2, 0) && ioctl(S, 0x8914, $up = pack("a16 s x22", "lo", 0x41)) or die $!' &&
+    mount -t tmpfs none /run && exec "$@""#;
+
+/// A cluster that does not answer.
+const KUBECONFIG: &str = "
+apiVersion: v1
+kind: Config
+current-context: none
+clusters: [{name: none, cluster: {server: 'http://127.0.0.1:1'}}]
+users: [{name: none, user: {}}]
+contexts: [{name: none, context: {cluster: none, user: none}}]
+";
+
+/// Runs the test that calls this once more in the namespaces, where it gets a folder and says what it found wrong.
+/// Nothing that it writes may have the secret.
+pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
+    if let Some(folder) = env::var_os(INSIDE) {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let faults = runtime.block_on(test(folder.as_ref()));
+        runtime.shutdown_background();
+        return assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+    }
+    let name = std::thread::current().name().unwrap().to_owned();
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(NAMESPACES).args(["sh", "-c", PREPARE, "sh"]);
+        command
+    };
+    let tried = unshare().arg("true").output();
+    if !tried.as_ref().is_ok_and(|tried| tried.status.success()) {
+        // Past the test's capture: whoever runs the tests shall know.
+        let why = format!("SKIPPED {name}: no namespaces can be made here: {tried:?}");
+        writeln!(std::io::stderr(), "{why}").unwrap();
+        return assert_ne!(env::var("CORTEN_FAULTS").as_deref(), Ok("all"), "{why}");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    fs::write(folder.join("kubeconfig"), KUBECONFIG).unwrap();
+    let output = unshare()
+        .arg(env::current_exe().unwrap())
+        .args(["--exact", &name, "--nocapture"])
+        .current_dir(folder)
+        .env_clear()
+        .envs(env::var_os("PATH").map(|path| ("PATH", path)))
+        .env(INSIDE, folder)
+        .env("HOME", folder)
+        .env("KUBECONFIG", folder.join("kubeconfig"))
+        .env("AWS_ACCESS_KEY_ID", "corten")
+        .envs(["AWS_SECRET_ACCESS_KEY", "PASSWORD", "TOKEN"].map(|name| (name, SECRET)))
+        .output()
+        .unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    let said = String::from_utf8_lossy(&said);
+    let (_, faults) = said.split_once("panicked at").unwrap_or(("", &said));
+    assert!(output.status.success(), "{faults}");
+    assert!(said.contains("1 passed"), "{said}");
+    let shown: Vec<&str> = said.lines().filter(|line| line.contains(SECRET)).collect();
+    assert!(shown.is_empty(), "{shown:#?}");
+}
