@@ -37,6 +37,10 @@ COPY --from=build /out/loadtest /usr/local/bin/loadtest
 ENTRYPOINT ["loadtest"]
 
 FROM base AS corten
+# For manifests that name the entry point of Alloy's image.
+USER root
+RUN ln --symbolic /usr/local/bin/corten /bin/alloy
+USER corten
 COPY --from=build /out/corten /usr/local/bin/corten
 COPY --from=profiler /out /usr/local
 COPY examples/default.alloy /etc/corten/config.alloy

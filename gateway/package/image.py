@@ -186,6 +186,8 @@ def gateway(program: bytes) -> Layer:
     """The program, its configuration and its folder."""
     layer = Layer()
     layer.file("usr/bin/corten", program, 0o755)
+    # For manifests that name the entry point of Alloy's image, /bin/alloy.
+    layer.add("usr/bin/alloy", tarfile.SYMTYPE, 0o777, target="corten")
     layer.file("etc/corten/config.alloy", (ROOT / "examples/default.alloy").read_bytes())
     layer.file("usr/share/doc/corten/copyright", (ROOT / "LICENSE").read_bytes())
     # A volume that is new takes its owner from here.

@@ -1,4 +1,4 @@
-"""Whether the configurations that Grafana's chart `k8s-monitoring` makes start, and all of their components are well.
+"""Whether the configurations that Grafana's charts `k8s-monitoring` and `alloy` make start, and all of their components are well.
 
 Each example of the chart runs in a container of its own, without a network: with the arguments, variables, mounts and
 capabilities that the chart gives Alloy, a small cluster, and somebody who takes what is sent anywhere.
@@ -34,34 +34,64 @@ ADDRESS = "10.0.0.1"
 REGION = "eu-west-1"
 ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
 
-# Alloy refuses its address of a database, too.
-REFUSED = ("features/integrations/mysql/alloy-metrics.alloy",)
+# Alloy refuses the address of a database in the one, too, and a flag of the other.
+REFUSED = ("features/integrations/mysql/alloy-metrics.alloy", "engine-flags-values.yaml")
 DATABASES = (":3306", ":5432")  # which nobody plays here: that they are missing counts as well
 
 
 def main(corten, chart, part=""):
-    examples = f"{chart}/docs/examples"
     with tempfile.TemporaryDirectory() as folder:
-        files = sorted(glob.glob(f"{examples}/**/*.alloy", recursive=True))
-        files = [file for file in files if "windows" not in file and part in file]
-        if not files:
-            raise SystemExit(f"there are no configurations in {examples}")
-        certify(folder, files)
         key = subprocess.run([corten, "cluster", "key"], check=True, capture_output=True, text=True).stdout
-        objects = {place: load(place) for place in {os.path.dirname(file) for file in files}}
-        jobs = [job(file, objects[os.path.dirname(file)], corten, folder, key) for file in files]
+        make = rendered if os.path.isdir(f"{chart}/ci") else documented
+        jobs = make(chart, part, corten, folder, key)
+        if not jobs:
+            raise SystemExit(f"there are no configurations in {chart}")
         with concurrent.futures.ThreadPoolExecutor(AT_ONCE) as pool:
             runs = wrong = 0
-            for file, found in zip(files, pool.map(contained, jobs), strict=True):
-                name = os.path.relpath(file, examples)
+            for name, found in zip(jobs, pool.map(contained, jobs.values()), strict=True):
                 runs += not found
                 if found and name in REFUSED:
                     print(f"{name} is refused, as by Alloy", flush=True)
                 elif found:
                     wrong += 1
                     print(f"{name}\n  " + "\n  ".join(found), flush=True)
-    print(f"{runs} of {len(files)} configurations run, and all of their components are well")
+    print(f"{runs} of {len(jobs)} configurations run, and all of their components are well")
     raise SystemExit(wrong > 0)
+
+
+def documented(chart, part, corten, folder, key):
+    """The examples of `k8s-monitoring` by their names, as its documentation has them."""
+    examples = f"{chart}/docs/examples"
+    files = sorted(glob.glob(f"{examples}/**/*.alloy", recursive=True))
+    files = [file for file in files if "windows" not in file and part in file]
+    certify(folder, files)
+    objects = {place: load(place) for place in {os.path.dirname(file) for file in files}}
+    return {os.path.relpath(file, examples): job(file, objects[os.path.dirname(file)], corten, folder, key) for file in files}
+
+
+def rendered(chart, part, corten, folder, key):
+    """What helm makes of the chart `alloy` with each file of values that it is tested with, where that is a configuration."""
+    certify(folder, [])
+    jobs = {}
+    for values in sorted(glob.glob(f"{chart}/ci/*{part}*-values.yaml")):
+        output = subprocess.check_output(["helm", "template", "alloy", chart, "--values", values], text=True)
+        things = [thing for thing in yaml.load_all(output, LOADER) if thing]
+        pods = (thing["spec"]["template"]["spec"] for thing in things if thing["kind"] in ("DaemonSet", "Deployment", "StatefulSet"))
+        container = next(one for pod in pods for one in pod["containers"] if one["name"] == "alloy")
+        files = {f"/etc/alloy/{name}": text for thing in things if thing["kind"] == "ConfigMap" for name, text in thing["data"].items()}
+        if container["args"][1] not in files:
+            continue
+        is_clustered = "--cluster.enabled=true" in container["args"]
+        jobs[os.path.basename(values)] = {
+            "corten": os.path.realpath(corten),
+            "folder": folder,
+            "arguments": container["args"] + ["--cluster.key-file=/etc/corten/key"] * is_clustered,
+            "environment": {variable["name"]: variable.get("value", "one") for variable in container["env"]},
+            "capabilities": container.get("securityContext", {}).get("capabilities", {}).get("add"),
+            "files": {**files, "/etc/corten/key": key},
+            "secrets": {},
+        }
+    return jobs
 
 
 def load(place):
@@ -201,7 +231,7 @@ def inside(job):
     for kind, thing in cluster(job["secrets"]):
         api.set(kind, thing)
     Standin(("127.0.0.1", 10250), certificate, Everything)
-    text = job["files"]["/etc/alloy/config.alloy"]
+    text = job["files"][job["arguments"][1]]
     taken = set(re.findall(r'endpoint\s*=\s*"0\.0\.0\.0:(\d+)"|listen_port\s*=\s*"?(\d+)', text))
     taken = {port for ports in taken for port in ports}
     for port in {"80", *re.findall(r"https?://[a-z0-9.-]+:(\d+)", text)} - taken - {"443"}:

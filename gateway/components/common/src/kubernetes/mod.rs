@@ -14,6 +14,7 @@ mod refusals;
 mod relabeling;
 mod selector;
 mod server;
+pub mod spec;
 mod store;
 pub mod watch;
 

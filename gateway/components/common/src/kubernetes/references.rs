@@ -154,8 +154,16 @@ pub struct References {
     followed: Mutex<HashMap<Reference, Followed>>,
 }
 
+/// What came of reading an object.
+#[derive(Default)]
+struct Last {
+    known: Known,
+    /// Whether the server has never said anything of the object itself: it did not answer, or failed.
+    is_unanswered: bool,
+}
+
 struct Followed {
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<Last>>,
     /// Ends with it.
     _task: JoinSet<()>,
 }
@@ -176,7 +184,21 @@ impl References {
             .entry(reference.clone())
             .or_insert_with(|| self.follow(reference));
         let known = found.known.lock();
-        known.unwrap_or_else(PoisonError::into_inner).clone()
+        known.unwrap_or_else(PoisonError::into_inner).known.clone()
+    }
+
+    /// Why it is not known of some object whether it is there, if that is so: the server fails, and no resource is
+    /// to blame.
+    pub fn unanswered(&self) -> Option<String> {
+        let followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        followed.values().find_map(|followed| {
+            let last = followed
+                .known
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let data = last.known.as_deref().filter(|_| last.is_unanswered)?;
+            data.as_ref().err().cloned()
+        })
     }
 
     /// Lets go of the objects that nobody refers to.
@@ -186,7 +208,7 @@ impl References {
     }
 
     fn follow(&self, reference: &Reference) -> Followed {
-        let known: Arc<Mutex<Known>> = Arc::default();
+        let known: Arc<Mutex<Last>> = Arc::default();
         let (client, board) = (self.client.clone(), self.board.clone());
         let (reference, kept) = (reference.clone(), known.clone());
         let mut task = JoinSet::new();
@@ -233,13 +255,19 @@ async fn follow<K: HasData>(
     client: Client,
     board: Arc<Board>,
     reference: Reference,
-    known: Arc<Mutex<Known>>,
+    last: Arc<Mutex<Last>>,
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
         let failed = |why: String| format!("cannot read {reference}: {why}");
         let (mut version, mut is_gone) = (None, false);
-        let data = match timeout(ANSWER_LIMIT, objects.get(&reference.name)).await {
+        let answer = timeout(ANSWER_LIMIT, objects.get(&reference.name)).await;
+        let is_answered = match &answer {
+            Ok(Ok(_)) => true,
+            Ok(Err(kube::Error::Api(status))) => !matches!(status.code, 401 | 429 | 500..),
+            _ => false,
+        };
+        let data = match answer {
             Ok(Ok(object)) => {
                 version = object.resource_version();
                 Ok(object.texts())
@@ -252,15 +280,20 @@ async fn follow<K: HasData>(
             Err(_) => Err(failed(format!("no answer within {ANSWER_LIMIT:?}"))),
         };
         {
-            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+            let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
             // What was read before counts until the server says something else.
-            let stays = data.is_err() && !is_gone && known.as_ref().is_some_and(|it| it.is_ok());
-            if !stays && known.as_deref() != Some(&data) {
-                *known = Some(Arc::new(data));
+            let stays =
+                data.is_err() && !is_gone && last.known.as_ref().is_some_and(|it| it.is_ok());
+            if !stays && last.known.as_deref() != Some(&data) {
+                last.is_unanswered = !is_answered && (last.known.is_none() || last.is_unanswered);
+                last.known = Some(Arc::new(data));
                 board.notice();
             }
         }
-        let pause = changed(&objects, &reference.name, version).await;
+        let pause = match is_answered {
+            true => changed(&objects, &reference.name, version).await,
+            false => AFTER_FAILURE,
+        };
         tokio::time::sleep(pause).await;
     }
 }

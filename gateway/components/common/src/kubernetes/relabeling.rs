@@ -4,16 +4,16 @@ use engine::relabel::{Action, Rule, Settings};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
-/// A rule, as Prometheus's operator has it. What is empty is as if it were not there.
+/// A rule, as Prometheus's operator has it. An empty `regex` or `action` is as if it were not there.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Relabeling {
     source_labels: Vec<String>,
-    separator: String,
+    separator: Option<String>,
     target_label: String,
     regex: String,
     modulus: u64,
-    replacement: String,
+    replacement: Option<String>,
     action: String,
 }
 
@@ -29,12 +29,13 @@ impl Relabeling {
             target_label: self.target_label.clone(),
             ..Settings::default()
         };
+        let regex = Some(&self.regex).filter(|regex| !regex.is_empty());
         for (given, setting) in [
-            (&self.separator, &mut settings.separator),
-            (&self.regex, &mut settings.regex),
-            (&self.replacement, &mut settings.replacement),
+            (self.separator.as_ref(), &mut settings.separator),
+            (regex, &mut settings.regex),
+            (self.replacement.as_ref(), &mut settings.replacement),
         ] {
-            if !given.is_empty() {
+            if let Some(given) = given {
                 setting.clone_from(given);
             }
         }
@@ -45,5 +46,25 @@ impl Relabeling {
             settings.action = action.map_err(|error| format!("action {error}"))?;
         }
         Rule::new(settings).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_empty_replacement_or_separator_counts() {
+        let rule = json!({ "targetLabel": "x", "replacement": "", "separator": "", "regex": "" });
+        let expected = Settings {
+            target_label: "x".to_owned(),
+            replacement: String::new(),
+            separator: String::new(),
+            ..Settings::default()
+        };
+        let rule = Relabeling::deserialize(rule).unwrap().compile().unwrap();
+        assert_eq!(rule, Rule::new(expected).unwrap());
     }
 }

@@ -95,6 +95,10 @@ impl<M: Monitor> graph::Component for Operator<M> {
             .collect()
     }
 
+    fn targets_down(&self) -> Option<graph::TargetsDown> {
+        self.statuses.down()
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let common = M::common(&self.arguments);
         let kept: Arc<Kept> = self.site.keepsake();

@@ -2,9 +2,10 @@
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
+pub(super) use common::kubernetes::spec::read;
 use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 
 use super::{
     arguments::Arguments,
@@ -95,14 +96,6 @@ impl fmt::Display for Port {
             Self::Name(name) => name.fmt(formatter),
         }
     }
-}
-
-/// What a resource says.
-///
-/// # Errors
-/// If its fields are not what they should be.
-pub(super) fn read<S: DeserializeOwned>(spec: &serde_json::Value) -> Result<S, String> {
-    S::deserialize(spec).map_err(|error| format!("spec: {error}"))
 }
 
 /// Jobs of which none counts if one is wrong.

@@ -2,6 +2,19 @@
 //!
 //! The resources are those of Prometheus's operator, which need not run itself: only its custom resource
 //! definitions must be there.
+//!
+//! ```alloy
+//! prometheus.operator.probes "default" {
+//!     namespaces = ["shop"]
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,19 @@
 //! (`fileSDConfigs`), or are objects of a cluster (`kubernetesSDConfigs`): of the one that the resource is in,
 //! unless `apiServer` names another. The resources are those of Prometheus's operator, which need not run itself:
 //! only its custom resource definitions must be there.
+//!
+//! ```alloy
+//! prometheus.operator.scrapeconfigs "default" {
+//!     namespaces = ["shop"]
+//!     forward_to = [prometheus.remote_write.default.receiver]
+//! }
+//!
+//! prometheus.remote_write "default" {
+//!     endpoint {
+//!         url = "http://mimir:9009/api/v1/push"
+//!     }
+//! }
+//! ```
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -204,9 +217,6 @@ impl Spec {
         rules.set("__meta_kubernetes_scrapeconfig_namespace", maker.namespace)?;
         rules.set("__meta_kubernetes_scrapeconfig_name", maker.name)?;
         maker.relabel(&mut rules, "relabelings", &self.relabelings)?;
-        if matches!(source, Source::Static(_)) {
-            rules.copy("__address__", "instance")?;
-        }
         Ok(ScrapeJob {
             name: maker.job_name("scrapeConfig", &format!("{kind}/{at}")),
             scrape: maker.scrape(&self.exchange, &self.limits)?,

@@ -480,9 +480,7 @@ fn a_scrape_config_names_targets_and_lists_of_them() {
     ]
     .map(|line| line.replace('@', "__meta_kubernetes_"));
     let from: Vec<&str> = from.iter().map(String::as_str).collect();
-    let instance = ["__address__ > instance"];
-    let listed: Vec<&str> = from.iter().copied().chain(instance).collect();
-    assert_eq!(found[0].rules, all(&listed));
+    assert_eq!(found[0].rules, all(&from));
     assert_eq!(found[1].rules, all(&from));
     let scrape = &found[0].scrape;
     assert_eq!((&*scrape.scheme, &*scrape.metrics_path), ("https", "/m"));
@@ -672,7 +670,7 @@ fn what_is_wrong_costs_the_whole_monitor_and_is_named() {
             "the secret shop/gone is not there",
         ),
         (json!({ "tlsConfig": { "caFile": "/etc/passwd" } }), file),
-        (json!({ "path": 7 }), "spec: "),
+        (json!({ "path": 7 }), "spec.endpoints[1].path: invalid type"),
         (json!({ "scheme": "ftp" }), "scheme must be"),
     ] {
         let spec = json!({ "endpoints": [{ "port": "a" }, endpoint] });

@@ -16,7 +16,7 @@ use kube::Resource;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value as Json};
 
-use super::receivers;
+use super::{check, receivers};
 
 /// The label by which a resource sees the alerts of its own namespace alone.
 const NAMESPACE: &str = "namespace";
@@ -268,7 +268,7 @@ fn part(
     global: Option<&Json>,
     reader: &Reader<'_>,
 ) -> Result<Part, String> {
-    let spec = Spec::deserialize(&resource.spec).map_err(|error| format!("spec: {error}"))?;
+    let spec = common::kubernetes::spec::read::<Spec>(&resource.spec)?;
     let (space, name) = (namespace(&resource.metadata), name(&resource.metadata));
     let own = |inner: &str| match inner {
         "" => String::new(),
@@ -288,6 +288,7 @@ fn part(
     let mut part = Part::default();
     for mut rule in spec.inhibit_rules {
         for matchers in [&mut rule.target, &mut rule.source] {
+            matchers.iter().try_for_each(Matcher::check)?;
             matchers.extend(fence.clone().filter(|fence| !matchers.contains(fence)));
         }
         part.inhibit_rules.push(written(&rule)?);
@@ -305,11 +306,14 @@ fn part(
         }
         let converted = receivers::convert(receiver, own(inner), reader);
         let converted = converted.map_err(|why| format!("receiver {inner:?}: {why}"))?;
-        check_mail(&converted, global).map_err(|why| format!("receiver {inner:?}: {why}"))?;
+        check::receiver(&converted, global).map_err(|why| format!("receiver {inner:?}: {why}"))?;
         part.receivers.push(converted);
     }
     let intervals = spec.mute_time_intervals.iter();
     let intervals: BTreeSet<&str> = intervals.map(|it| it.name.as_str()).collect();
+    if intervals.len() < spec.mute_time_intervals.len() || intervals.contains("") {
+        return Err("each time interval needs a name of its own".to_owned());
+    }
     if route.receiver.is_empty() {
         return Err("the route needs a receiver".to_owned());
     }
@@ -318,6 +322,8 @@ fn part(
     route.r#continue = true;
     part.routes.push(written(&route)?);
     for mut interval in spec.mute_time_intervals {
+        let checked = interval.time_intervals.iter().try_for_each(Times::check);
+        checked.map_err(|why| format!("time interval {:?}: {why}", interval.name))?;
         interval.name = own(&interval.name);
         part.mute_time_intervals.push(written(&interval)?);
     }
@@ -336,6 +342,17 @@ impl Route {
             return Err(format!("there is no receiver {:?}", self.receiver));
         }
         self.receiver = own(&self.receiver);
+        self.matchers.iter().try_for_each(Matcher::check)?;
+        check::group_by(&self.group_by)?;
+        for (name, time) in [
+            ("groupWait", &mut self.group_wait),
+            ("groupInterval", &mut self.group_interval),
+            ("repeatInterval", &mut self.repeat_interval),
+        ] {
+            time.take_if(|time| time.is_empty());
+            time.iter()
+                .try_for_each(|time| check::duration(name, time))?;
+        }
         let both = [
             &mut self.mute_time_intervals,
             &mut self.active_time_intervals,
@@ -351,19 +368,25 @@ impl Route {
     }
 }
 
-/// An Alertmanager refuses all of a configuration for one mail without a server or a sender.
-fn check_mail(receiver: &Json, global: Option<&Json>) -> Result<(), String> {
-    let mails = receiver.get("email_configs").and_then(Json::as_array);
-    for (member, common) in [("smarthost", "smtp_smarthost"), ("from", "smtp_from")] {
-        let is_common = global.is_some_and(|global| global.get(common).is_some());
-        let mut mails = mails.into_iter().flatten();
-        if !is_common && mails.any(|mail| mail.get(member).is_none()) {
-            return Err(format!(
-                "emailConfigs need {member}, or global_config {common}"
-            ));
-        }
+impl Matcher {
+    fn check(&self) -> Result<(), String> {
+        let is_pattern = match self.match_type.as_str() {
+            "" => self.regex,
+            "=" | "!=" => false,
+            "=~" | "!~" => true,
+            other => return Err(format!("matchType is {other:?}, expected =, !=, =~ or !~")),
+        };
+        check::matcher(&self.name, is_pattern.then_some(&self.value))
     }
-    Ok(())
+}
+
+impl Times {
+    fn check(&self) -> Result<(), String> {
+        let (mut times, mut days) = (self.times.iter(), self.days_of_month.iter());
+        times.try_for_each(|range| check::times(&range.start_time, &range.end_time))?;
+        days.try_for_each(|range| check::days(range.start, range.end))?;
+        check::calendar(&self.weekdays, &self.months, &self.years)
+    }
 }
 
 fn written(value: &impl Serialize) -> Result<Json, String> {
@@ -474,6 +497,77 @@ mod tests {
     }
 
     #[test]
+    fn what_an_alertmanager_refuses_is_left_out() {
+        let with = |member: &str, more: Json| {
+            let mut spec = json!({ "route": { "receiver": "a" }, "receivers": [{ "name": "a" }], "muteTimeIntervals": [{ "name": "t", "timeIntervals": [{}] }] });
+            let Json::Object(more) = more else { panic!() };
+            spec.pointer_mut(member)
+                .unwrap()
+                .as_object_mut()
+                .unwrap()
+                .extend(more);
+            spec
+        };
+        let route = |more| with("/route", more);
+        let receiver = |more| with("/receivers/0", more);
+        let times = |more| with("/muteTimeIntervals/0/timeIntervals/0", more);
+        let hidden = json!({ "name": "login", "key": "password" });
+        for (spec, words) in [
+            (
+                receiver(json!({ "slackConfigs": [{ "apiURL": hidden }] })),
+                "api_url is no URL",
+            ),
+            (
+                receiver(json!({ "slackConfigs": [{ "channel": "a" }] })),
+                "slack_configs need api_url",
+            ),
+            (
+                receiver(json!({ "webhookConfigs": [{ "url": "example/x" }] })),
+                "url is no URL",
+            ),
+            (
+                route(json!({ "matchers": [{ "name": "a", "value": "(", "matchType": "=~" }] })),
+                "the matcher of a",
+            ),
+            (
+                route(json!({ "matchers": [{ "value": "b" }] })),
+                "label's name",
+            ),
+            (
+                route(json!({ "routes": [{ "groupWait": "5 minutes" }] })),
+                "groupWait is \"5 minutes\"",
+            ),
+            (
+                route(json!({ "repeatInterval": "0s" })),
+                "repeatInterval must be above zero",
+            ),
+            (route(json!({ "groupBy": ["a", "a"] })), "groupBy"),
+            (route(json!({ "groupBy": ["a", "..."] })), "groupBy"),
+            (
+                times(json!({ "daysOfMonth": [{ "start": 5 }] })),
+                "daysOfMonth",
+            ),
+            (
+                times(json!({ "times": [{ "startTime": "22:00", "endTime": "06:00" }] })),
+                "times",
+            ),
+            (times(json!({ "weekdays": ["friday:monday"] })), "weekdays"),
+            (times(json!({ "months": ["smarch"] })), "months"),
+        ] {
+            let fine = times(
+                json!({ "weekdays": ["Monday:friday"], "months": ["1:march"], "years": ["2026"] }),
+            );
+            let merged = merged(&[("bad", spec), ("fine", fine)], &Strategy::None);
+            let problems: Vec<&String> = merged.problems.values().collect();
+            assert!(
+                merged.count == 1 && problems[0].contains(words),
+                "{words}: {problems:?}"
+            );
+            assert!(!problems[0].contains("hidden"), "{problems:?}");
+        }
+    }
+
+    #[test]
     fn a_broken_resource_costs_itself_alone() {
         let receivers = |configs: Json| {
             let mut receiver = json!({ "name": "a" });
@@ -508,8 +602,8 @@ mod tests {
         assert_eq!(merged.config["route"]["routes"], routes);
         let problems: Vec<&str> = merged.problems.values().map(String::as_str).collect();
         for (problem, words) in problems.iter().zip([
-            "spec: invalid type",
-            "receiver \"a\": emailConfigs need smarthost",
+            "spec.receivers: invalid type",
+            "receiver \"a\": email_configs need smarthost",
             "there is no receiver \"b\"",
             "receiver \"a\": slackConfigs: apiURL: the secret shop/gone is not there",
             "there is no time interval \"x\"",

@@ -1,0 +1,82 @@
+//! What a custom resource says, read so that a mistake is named by its field.
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+
+/// The `spec` of a resource.
+///
+/// # Errors
+/// If its fields are not what they should be: which, and how.
+pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, String> {
+    S::deserialize(spec).map_err(|error| {
+        let error = error.to_string();
+        let is_same =
+            |spec: Json| S::deserialize(&spec).is_err_and(|other| other.to_string() == error);
+        format!("spec{}: {error}", path(spec, &is_same))
+    })
+}
+
+/// The way to the innermost part of a value that fails in the same way when it stands alone. Serde cannot tell it
+/// below a flattened struct.
+fn path(value: &Json, fails: &dyn Fn(Json) -> bool) -> String {
+    let inside =
+        |part: &Json, fails: &dyn Fn(Json) -> bool| fails(part.clone()).then(|| path(part, fails));
+    let found = match value {
+        // An empty one that fails is itself of the wrong type.
+        Json::Object(members) if !fails(json!({})) => members.iter().find_map(|(name, member)| {
+            let rest = inside(member, &|part| fails(json!({ name: part })))?;
+            Some(format!(".{name}{rest}"))
+        }),
+        Json::Array(items) if !fails(json!([])) => {
+            items.iter().enumerate().find_map(|(at, item)| {
+                let rest = inside(item, &|part| fails(json!([part])))?;
+                Some(format!("[{at}]{rest}"))
+            })
+        }
+        _ => None,
+    };
+    found.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, Default, Deserialize, PartialEq)]
+    #[serde(default)]
+    struct Spec {
+        lists: Vec<Self>,
+        #[serde(flatten)]
+        limits: Limits,
+    }
+
+    #[derive(Debug, Default, Deserialize, PartialEq)]
+    #[serde(default)]
+    struct Limits {
+        samples: u64,
+    }
+
+    #[test]
+    fn a_wrong_type_is_named_by_its_field() {
+        for (spec, expected) in [
+            (
+                json!({ "samples": "5" }),
+                "spec.samples: invalid type: string",
+            ),
+            (
+                json!({ "samples": 1, "lists": [{}, { "samples": [1] }] }),
+                "spec.lists[1].samples: invalid type: sequence",
+            ),
+            (
+                json!({ "lists": { "a": 1 } }),
+                "spec.lists: invalid type: map",
+            ),
+            (json!(1), "spec: invalid type"),
+        ] {
+            let error = read::<Spec>(&spec).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}
