@@ -80,6 +80,21 @@ impl<'a> Labels<'a> {
         }
     }
 
+    /// The same where the number 1 is another value than the text `1`.
+    pub(crate) fn write_typed_key(&self, key: &mut Vec<u8>) {
+        self.write_key(key);
+        key.extend(self.0.iter().map(|(_, value)| match value {
+            AttributeValue::Empty => 0,
+            AttributeValue::Text(_) => 1,
+            AttributeValue::Bool(_) => 2,
+            AttributeValue::Int(_) => 3,
+            AttributeValue::Double(_) => 4,
+            AttributeValue::Bytes(_) => 5,
+            AttributeValue::Array(_) => 6,
+            AttributeValue::Map(_) => 7,
+        }));
+    }
+
     /// What tells the series from others. `memory` is to write in.
     pub(crate) fn key(&self, memory: &mut Vec<u8>) -> Key {
         self.write_key(memory);

@@ -159,7 +159,7 @@ pub fn derive(
             return;
         };
         let resource = resource(settings, definition, item);
-        resource.write_key(&mut key);
+        resource.write_typed_key(&mut key);
         let group = *groups.entry_ref(key.as_slice()).or_insert_with(|| {
             made.push(Group {
                 attributes: resource.to_attributes(),
@@ -171,7 +171,7 @@ pub fn derive(
             });
             made.len() - 1
         });
-        labels.write_key(&mut key);
+        labels.write_typed_key(&mut key);
         let points = &mut made[group].metrics[places[place]];
         let at = *points.places.entry_ref(key.as_slice()).or_insert_with(|| {
             points.points.push(Point {

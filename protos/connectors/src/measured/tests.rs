@@ -74,6 +74,10 @@ fn wanted(key: &str, default: Option<&str>) -> Wanted {
 
 /// Resource, attributes and value of each point, as text.
 fn made(definition: Definition, looks_around: bool) -> Vec<String> {
+    made_of(&request(), definition, looks_around)
+}
+
+fn made_of(request: &[u8], definition: Definition, looks_around: bool) -> Vec<String> {
     let settings = Settings {
         definitions: vec![definition],
         scope: "test",
@@ -86,7 +90,7 @@ fn made(definition: Definition, looks_around: bool) -> Vec<String> {
     let (body, points) = derive(
         &settings,
         Signal::Logs,
-        &request(),
+        request,
         &client,
         NOW,
         &mut |_, _| {},
@@ -172,4 +176,20 @@ fn expressions_give_values() {
         made(histogram, false),
         ["a,h,c|[2, 2, 2]|Some(80.0)", "b,h,c|[2, 0, 0]|Some(2.0)"]
     );
+}
+
+#[test]
+fn a_number_and_its_text_are_counted_apart() {
+    let mut request = ExportLogsServiceRequest::decode(&*request()).unwrap();
+    request.resource_logs.truncate(1);
+    let records = &mut request.resource_logs[0].scope_logs[0].log_records;
+    records[1].attributes[1].value = Some(AnyValue {
+        value: Some(any_value::Value::IntValue(3)),
+    });
+    records[2].attributes[1] = pair("took", "3");
+    let mut count = definition(Kind::Count, &[], &[]);
+    count.attributes = vec![wanted("took", None)];
+    let made = made_of(&request.encode_to_vec(), count, true);
+    assert_eq!(made.len(), 2, "{made:?}");
+    assert_eq!(made[0], "a,h,c|3|AsInt(2)|[5, 7]");
 }

@@ -220,6 +220,8 @@ fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) ->
         let mut converted = convert(letter);
         match (converted.next(), converted.next()) {
             (Some(converted), None) => converted,
+            // `İ` becomes a plain `i`, as in Go.
+            (Some('i'), Some('\u{307}')) => 'i',
             _ => letter,
         }
     });
