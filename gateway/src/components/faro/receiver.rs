@@ -1,6 +1,32 @@
 //! Receives what Grafana Faro's Web SDK sends of web applications, and answers when it is on disk.
 //!
 //! Logs, exceptions, measurements and events become lines, spans go to `otelcol` components.
+//!
+//! ```alloy
+//! faro.receiver "browsers" {
+//!     server {
+//!         listen_port          = 12347
+//!         cors_allowed_origins = ["https://shop.example"]
+//!     }
+//!
+//!     output {
+//!         logs   = [loki.write.default.receiver]
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
 
 mod payload;
 mod source_maps;
@@ -48,8 +74,10 @@ use crate::{
 };
 
 /// Headers that pages of other origins may send.
-const HEADERS: [&str; 5] = [
+const HEADERS: [&str; 7] = [
+    "content-encoding",
     "content-type",
+    "idempotency-key",
     "traceparent",
     "x-api-key",
     "x-faro-session-id",
@@ -168,7 +196,9 @@ impl Server {
 
     fn cors(&self) -> Result<Cors, String> {
         let headers = HEADERS.map(str::to_owned);
-        Cors::new(&self.cors_allowed_origins, &headers, &[], 0)
+        // The SDK waits as long as a refusal says, if it may read that.
+        let exposed = ["retry-after".to_owned()];
+        Cors::new(&self.cors_allowed_origins, &headers, &exposed, 0)
     }
 
     fn http(&self) -> HttpServer {
