@@ -230,7 +230,7 @@ fn line(stage: &Stage, start: Instant) -> String {
     for verdict in stage.verdicts() {
         let total = verdict.total();
         text.push_str(&format!(
-            "  {} {:>9} (owed {})",
+            "  {} {:>9} (queued {})",
             verdict.destination, total.delivered, total.missing
         ));
     }

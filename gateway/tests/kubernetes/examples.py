@@ -185,7 +185,7 @@ def contained(job):
     """What is wrong with a configuration, found out in a container."""
     unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
     command = [*unshare, sys.executable, "-B", __file__, "--inside"]
-    done = subprocess.run(command, input=json.dumps(job), capture_output=True, text=True)
+    done = subprocess.run(command, check=False, input=json.dumps(job), capture_output=True, text=True)
     if done.returncode:
         return [f"the test failed: {done.stderr}"]
     return json.loads(done.stdout)

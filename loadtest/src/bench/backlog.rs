@@ -96,7 +96,7 @@ pub async fn backlog(
     fill(&mut stage, bytes, &mut found).await?;
     say(
         progress,
-        &format!("{} MB are owed", found.bytes / 1_000_000),
+        &format!("{} MB are queued", found.bytes / 1_000_000),
     )?;
     stage.system().kill().await?;
     found.filling = stage.usage();

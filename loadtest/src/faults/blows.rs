@@ -298,7 +298,7 @@ async fn strike_again_and_again(
             say(
                 progress,
                 &format!(
-                    "{:>6.0}s  blow {number} of {count}, {} acknowledged, {owed} owed",
+                    "{:>6.0}s  fault {number} of {count}, {} acknowledged, {owed} queued",
                     start.elapsed().as_secs_f64(),
                     sent.acked
                 ),
@@ -322,7 +322,7 @@ async fn relieve(rig: &mut Rig) -> Result<(), Error> {
     match rig.wait_until(RELIEF_LIMIT, less).await? {
         true => Ok(()),
         false => Err(Error::new(format!(
-            "{} items are owed after {RELIEF_LIMIT:?} in peace",
+            "{} items are queued after {RELIEF_LIMIT:?} in peace",
             rig.stage.outstanding()
         ))),
     }

@@ -96,7 +96,7 @@ pub(super) async fn run(
         tally.resumed.last().copied().unwrap_or_default()
     ));
     outcome.require(refused > 0, || "vacuous: the load was never put off".into());
-    outcome.require(tally.drained > 0, || "vacuous: nothing was owed".into());
+    outcome.require(tally.drained > 0, || "vacuous: nothing was queued".into());
     Ok(())
 }
 
@@ -157,7 +157,7 @@ async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     tally.drained += owed;
     outcome.require(drained, || {
         let left = rig.stage.outstanding();
-        format!("of {owed} owed items {left} did not arrive with the disk full")
+        format!("of {owed} queued items {left} did not arrive with the disk full")
     });
     let (answer, _) = ask::answer(rig, 0).await?;
     outcome.require(!matches!(answer, Answer::Acked { .. }), || {

@@ -85,7 +85,7 @@ async fn play(
         let owed = rig.stage.oracle().outstanding(Protocol::Http.as_str());
         say(
             progress,
-            &format!("killed, and ready after {ready:.2?} with {owed} items owed"),
+            &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
         )?;
         // What was asked for while it was away comes at once: that is no lag.
         rig.wait(BEFORE.min(part / 2)).await?;
@@ -133,11 +133,11 @@ fn judge(
     resident: u64,
     (owed, bytes, disk_before): (u64, u64, u64),
 ) {
-    outcome.require(owed > 0, || "vacuous: nothing was owed".into());
+    outcome.require(owed > 0, || "vacuous: nothing was queued".into());
     let grown = seen.disk.saturating_sub(disk_before);
     let amplification = grown as f64 / bytes as f64;
     outcome.figure(format!(
-        "away for {:?}: {owed} items of {} MB owed, {} MB more on disk ({amplification:.2})",
+        "away for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
         options.duration,
         bytes / 1_000_000,
         grown / 1_000_000
@@ -158,7 +158,7 @@ fn judge(
     });
     if bytes >= OWED_MIN {
         outcome.require(amplification <= AMPLIFICATION_MAX, || {
-            format!("{amplification:.2} bytes on disk for each byte owed")
+            format!("{amplification:.2} bytes on disk for each byte queued")
         });
     }
 }

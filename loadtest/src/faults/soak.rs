@@ -100,7 +100,7 @@ async fn play(
             let (acked, owed) = (rig.acked(), rig.stage.outstanding());
             say(
                 progress,
-                &format!("{minute:>4} min  {acked} acknowledged, {owed} owed"),
+                &format!("{minute:>4} min  {acked} acknowledged, {owed} queued"),
             )?;
         }
     }
