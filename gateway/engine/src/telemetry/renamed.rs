@@ -63,6 +63,19 @@ const NAMES: &[(&str, &str)] = &[
     ("corten_wal_reopened", "corten_log_reopened"),
     ("corten_wal_sync_seconds", "corten_log_sync_seconds"),
     ("corten_wal_written_bytes", "corten_log_written_bytes"),
+    (
+        "loki_source_cloudflare_target_entries",
+        "cloudflare_target_entries",
+    ),
+    (
+        "loki_source_cloudflare_target_last_requested_end_timestamp",
+        "cloudflare_target_last_requested_end_timestamp",
+    ),
+    ("loki_source_gelf_target_entries", "gelf_target_entries"),
+    (
+        "loki_source_gelf_target_parsing_errors",
+        "gelf_target_parsing_errors",
+    ),
 ];
 
 static OLD: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| NAMES.iter().copied().collect());

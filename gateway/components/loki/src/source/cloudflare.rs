@@ -227,12 +227,12 @@ impl graph::Component for Component {
             outlet: Outlet::new(&self.site, &self.arguments.forward_to),
             entries: counter(
                 &self.site,
-                "cloudflare_target_entries",
+                "loki_source_cloudflare_target_entries",
                 "Lines that were fetched",
             ),
             last_end: gauge(
                 &self.site,
-                "cloudflare_target_last_requested_end_timestamp",
+                "loki_source_cloudflare_target_last_requested_end_timestamp",
                 "Up to when lines were fetched, in seconds since 1970",
             ),
             component: &self,

@@ -171,10 +171,14 @@ impl Reader {
             times: Times::default(),
             lines: Vec::new(),
             drops: Drops::new(),
-            entries: counter(site, "gelf_target_entries", "Messages that were taken"),
+            entries: counter(
+                site,
+                "loki_source_gelf_target_entries",
+                "Messages that were taken",
+            ),
             errors: counter(
                 site,
-                "gelf_target_parsing_errors",
+                "loki_source_gelf_target_parsing_errors",
                 "Messages that are no JSON, and were taken as text",
             ),
         }
