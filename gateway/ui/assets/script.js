@@ -6,6 +6,7 @@ const REFRESH = 5000;
 // Rows of a table that have all words of a text in them.
 function filter(input) {
   const words = input.value.toLowerCase().split(/\s+/).filter(Boolean);
+  if (words.length) document.querySelector(input.dataset.filter)?.closest("details")?.setAttribute("open", "");
   for (const row of document.querySelectorAll(input.dataset.filter + " tbody tr")) {
     const text = row.textContent.toLowerCase();
     row.hidden = !words.every((word) => text.includes(word));

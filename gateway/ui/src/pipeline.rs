@@ -1,6 +1,6 @@
 //! The components and how data flow through them: as a graph, and as a list.
 
-use std::{collections::HashMap, fmt::Write};
+use std::{collections::HashMap, fmt::Write, ops::Range};
 
 use maud::{Markup, html};
 
@@ -11,6 +11,13 @@ use crate::{
     graph::{self, HEIGHT, Layout, WIDTH},
     units,
 };
+
+/// Components that a browser lays out at once without a delay that one notices.
+const FEW: usize = 100;
+
+/// Of more, it lays out only the bands in sight. Each is so high, and overlaps the next by a node; the style says the same.
+const BAND: f64 = 560.0;
+const OVERLAP: f64 = 64.0;
 
 /// The components of a space: the configuration, or the inside of a module.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +89,11 @@ impl Pipeline {
                     (self.draw(frame))
                 }
                 h2 { "All " (self.nodes.len()) }
-                (self.list(frame))
+                @if found > FEW {
+                    details { summary { "Show the list" } (self.list(frame)) }
+                } @else {
+                    (self.list(frame))
+                }
             }
         };
         frame.page(Tab::Pipeline, "Pipeline", &content)
@@ -126,8 +137,17 @@ impl Pipeline {
             .collect();
         let layout = graph::layout(drawn.len(), &edges);
         let (width, height) = (layout.width + 16.0, layout.height + 16.0);
-        html! {
-            svg.fit[width < WIDTH_FITTED] viewBox=(format!("-8 -8 {width} {height:.0}")) width=(width)
+        let nodes = |tops: Range<f64>| {
+            let nodes = drawn.iter().zip(&layout.nodes);
+            html! {
+                @for (number, (x, y)) in nodes.filter(|(_, (_, y))| tops.contains(y)) {
+                    (self.nodes[*number].draw(frame, *x, *y, &self.search))
+                }
+            }
+        };
+        let is_few = drawn.len() <= FEW;
+        let whole = html! {
+            svg.fit[is_few && width < WIDTH_FITTED] viewBox=(format!("-8 -8 {width} {height:.0}")) width=(width)
                 height=(tenths(height)) {
                 defs {
                     rect #n width=(WIDTH) height=(HEIGHT) rx="7" {}
@@ -135,8 +155,24 @@ impl Pipeline {
                     clipPath #s { rect width=(WIDTH - 54.0) height=(HEIGHT) {} }
                 }
                 @for (class, path) in self.paths(&drawn, &edges, &layout) { path.(class) d=(path) {} }
-                @for (number, (x, y)) in drawn.iter().zip(&layout.nodes) {
-                    (self.nodes[*number].draw(frame, *x, *y, &self.search))
+                @if is_few { (nodes(f64::MIN..f64::MAX)) }
+            }
+        };
+        if is_few {
+            return whole;
+        }
+        let tops = (0..).map(|band| f64::from(band) * BAND);
+        html! {
+            div.bands {
+                (whole)
+                @for top in tops.take_while(|top| *top < layout.height) {
+                    div {
+                        svg viewBox=(format!("-8 {} {width} {}", top - 8.0, BAND + OVERLAP)) width=(width)
+                            height=(BAND + OVERLAP) {
+                            // Rounding can leave the first node just above the edge.
+                            (nodes(if top == 0.0 { f64::MIN } else { top }..top + BAND))
+                        }
+                    }
                 }
             }
         }
@@ -366,5 +402,7 @@ mod tests {
         packer.write_all(page.as_bytes()).unwrap();
         let bytes = packer.finish().unwrap().len();
         assert!(bytes < 50_000, "{bytes} of {}", page.len());
+        assert!(page.contains("class=\"bands\"") && page.contains("<details>"));
+        assert_eq!(page.matches("<use href=\"#n\"").count(), 500);
     }
 }
