@@ -120,12 +120,13 @@ impl Drop for BesideHold {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        if was_last {
+        // Where a configuration is only checked, nobody runs a second one.
+        if was_last && self.shared.run().is_some() {
             let shared = self.shared.clone();
             runtime.spawn(async move {
                 let _changing = shared.changing.lock().await;
                 if !shared.is_held() {
-                    // Nothing is wrong with an empty text, and where nobody runs it, nothing runs.
+                    // Nothing is wrong with an empty text.
                     let _ = shared.change(String::new()).await;
                 }
             });
