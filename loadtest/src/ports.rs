@@ -3,12 +3,13 @@
 use std::{
     fs::{File, OpenOptions},
     io,
-    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
     ops::Range,
     sync::{Mutex, PoisonError},
 };
 
 use rand::Rng;
+use tokio::net::TcpSocket;
 
 use crate::Error;
 
@@ -40,8 +41,17 @@ pub fn free(count: usize) -> Result<Vec<SocketAddr>, Error> {
 }
 
 fn is_free(port: u16) -> bool {
-    let address = (Ipv4Addr::LOCALHOST, port);
-    TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    probe(address).is_ok() && UdpSocket::bind(address).is_ok()
+}
+
+/// Binds and does not listen. A process that another thread starts has a copy of the socket until it runs its program,
+/// and one that listened would keep the port for so long.
+fn probe(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
 }
 
 struct Block {
@@ -97,6 +107,14 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 4 * 8 * 40);
+    }
+
+    #[test]
+    fn a_probe_that_is_still_open_keeps_nobody_from_listening() {
+        let address = free(1).unwrap()[0];
+        let _copy = probe(address).unwrap();
+        let _listener = std::net::TcpListener::bind(address).unwrap();
+        assert!(!is_free(address.port()));
     }
 
     #[test]
