@@ -37,6 +37,9 @@ const FIRST_STARTS: u64 = 20;
 /// A short run has this many if those before came too late to hit one.
 const FIRST_STARTS_MAX: u64 = 8;
 
+/// A run goes on for so many faults at most, to hit the moments that it came too late for on a busy machine.
+const RETRIES_MAX: u64 = 8;
+
 /// How often a backend begins to misbehave or is mended between two blows.
 const MEDDLE: f64 = 0.2;
 
@@ -248,8 +251,14 @@ async fn strike_again_and_again(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let start = Instant::now();
-    for number in 1..=count {
-        let moment = Moment::draw(number, rng);
+    for number in 1..=count + RETRIES_MAX {
+        let mut moments = Moment::ALL.into_iter().map(|(moment, _)| moment);
+        let missed = moments.find(|it| *it != Moment::FirstStart && tally.hits[*it as usize] == 0);
+        let moment = match missed {
+            _ if number <= count => Moment::draw(number, rng),
+            Some(moment) => moment,
+            None => break,
+        };
         let life = Duration::from_millis(rng.random_range(LIFE));
         let short = tally.short(moment, rng);
         let mut is_late = false;
