@@ -52,11 +52,15 @@ const fn malformed<T>(reason: &'static str) -> Result<T, Malformed> {
 /// If a message is cut off, or what every profile has is not there.
 pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
     let (mut has_type, mut has_text, mut time) = (false, false, 0);
-    let mut fields = Fields::new(profile);
-    for field in fields.by_ref() {
-        match (field.number, field.value) {
+    let mut rest = profile;
+    while !rest.is_empty() {
+        let Some((number, value, after)) = next(rest) else {
+            return malformed("is cut off, or is none of pprof's form");
+        };
+        rest = after;
+        match (number, value) {
             (SAMPLE_TYPE | SAMPLE | MAPPING | LOCATION | FUNCTION, Value::Bytes(message)) => {
-                has_type |= field.number == SAMPLE_TYPE;
+                has_type |= number == SAMPLE_TYPE;
                 if !is_whole(message) {
                     return malformed("has a message that is cut off");
                 }
@@ -72,9 +76,6 @@ pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
             _ => {}
         }
     }
-    if fields.finish().is_err() {
-        return malformed("is cut off, or is none of pprof's form");
-    }
     match (has_type, has_text) {
         (false, _) => malformed("says of no value what it is"),
         (_, false) => malformed("has no texts"),
@@ -82,12 +83,27 @@ pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
     }
 }
 
+/// The first field of a profile, and what follows it. Nearly all are short messages or texts.
+fn next(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
+    if let [key @ ..0x80, length @ ..0x80, rest @ ..] = profile
+        && key & 7 == 2
+    {
+        let (bytes, rest) = rest.split_at_checked(usize::from(*length))?;
+        return Some((u32::from(key >> 3), Value::Bytes(bytes), rest));
+    }
+    let field = Fields::new(profile).next()?;
+    Some((field.number, field.value, &profile[field.raw.len()..]))
+}
+
 /// Whether a message ends with its last field. Most of a profile is small numbers, which are stepped over unread.
 fn is_whole(mut message: &[u8]) -> bool {
     loop {
         message = match message {
             [] => return true,
-            [key @ ..0x80, ..0x80, rest @ ..] | [key @ ..0x80, _, ..0x80, rest @ ..]
+            [key @ ..0x80, ..0x80, rest @ ..]
+            | [key @ ..0x80, _, ..0x80, rest @ ..]
+            | [key @ ..0x80, _, _, ..0x80, rest @ ..]
+            | [key @ ..0x80, _, _, _, ..0x80, rest @ ..]
                 if key & 7 == 0 =>
             {
                 rest

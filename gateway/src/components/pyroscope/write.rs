@@ -34,6 +34,10 @@ use crate::{
     graph::{self, Site},
 };
 
+/// Requests of a tenant that may be under way to an endpoint, while it answers as fast as usual. Each is one profile, so
+/// the usual ten would be 500 profiles a second to a Pyroscope that takes 20 ms.
+const REQUESTS_MAX: usize = 32;
+
 /// Where to send profiles.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -80,7 +84,10 @@ impl graph::Component for Component {
             );
             let queue = QueueName::Endpoint(queues.clone(), number);
             let settings = Settings {
-                queue: Some(QueueSettings::default()),
+                queue: Some(QueueSettings {
+                    consumers: REQUESTS_MAX,
+                    ..QueueSettings::default()
+                }),
                 retry: endpoint.retry(),
                 codec: Codec::Identity,
                 context_keys: Vec::new(),
