@@ -19,6 +19,14 @@ pub(crate) fn limited(limit: Duration) -> Duration {
     }
 }
 
+/// Says which cryptography libraries are to use that ask rustls for the process's: Oracle's driver compiles a second one
+/// in, and between two rustls does not choose but panics.
+#[cfg(any(feature = "mysql", feature = "oracledb"))]
+pub(crate) fn install_tls_provider() {
+    // An error means that there is one already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
 /// Bytes that come and go.
 pub trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 

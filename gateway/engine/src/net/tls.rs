@@ -482,6 +482,13 @@ fn version(argument: &str, name: &str, default: u8) -> Result<u8, String> {
     }
 }
 
+/// To be called before a library makes a client of its own: with two providers compiled in, rustls does not choose but
+/// panics.
+pub fn install_provider() {
+    // An error means that there is one already.
+    let _ = ring::default_provider().install_default();
+}
+
 fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
     let mut provider = ring::default_provider();
     if !settings.cipher_suites.is_empty() {

@@ -29,7 +29,7 @@ use serde::Deserialize;
 use syntax::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert};
+use webpki::EndEntityCert;
 
 use super::{
     certificate,
@@ -327,7 +327,7 @@ impl Watcher {
             Err(webpki::Error::UnknownIssuer)
         };
         let _ = parsed.verify_for_usage(
-            ALL_VERIFICATION_ALGS,
+            PROVIDER.signature_verification_algorithms.all,
             roots,
             others,
             now,

@@ -161,6 +161,7 @@ impl Source {
             Place::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
         }
         if is_encrypted {
+            crate::dial::install_tls_provider();
             let tls = match self.encryption {
                 Encryption::Verified => {
                     let found = rustls_native_certs::load_native_certs().certs;

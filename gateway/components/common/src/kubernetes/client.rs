@@ -134,6 +134,7 @@ async fn plugged_in(path: &str, layer: &Noticing) -> Result<Client, String> {
     let mut config = config.map_err(|error| error.to_string())?;
     let agent = header::HeaderValue::from_static(USER_AGENT);
     config.headers.push((header::USER_AGENT, agent));
+    engine::net::tls::install_provider();
     let builder = ClientBuilder::try_from(config).map_err(|error| error.to_string())?;
     Ok(builder.with_layer(layer).build())
 }

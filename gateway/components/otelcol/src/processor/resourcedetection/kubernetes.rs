@@ -66,6 +66,7 @@ impl AuthType {
                 config.map_err(|error| error.to_string())?
             }
         };
+        engine::net::tls::install_provider();
         Client::try_from(config).map_err(|error| error.to_string())
     }
 }

@@ -91,6 +91,7 @@ pub(super) fn dynatrace(around: &Around) -> Detected {
 
 /// The engine that `DOCKER_HOST` or the usual socket leads to.
 pub(super) async fn docker() -> Detected {
+    engine::net::tls::install_provider();
     let engine = Docker::connect_with_defaults().map_err(|error| error.to_string())?;
     let about = engine.info().await.map_err(|error| error.to_string())?;
     let mut found = Found::conventional([]);
