@@ -3,13 +3,14 @@
 //! Link modes come over netlink. The kernel tells the rest only through an `ioctl`, for which there is no safe call,
 //! so the program `ethtool` is asked.
 
-use std::{collections::BTreeMap, io, process::Command, sync::LazyLock};
+use std::{collections::BTreeMap, io, sync::LazyLock};
 
 use regex::Regex;
 
 use super::{
     Fault, Filter, Unix,
     netlink::{Family, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
+    output, wait_for,
 };
 use crate::{
     files::{count, number},
@@ -98,8 +99,7 @@ fn link_modes(family: &Family, device: &str) -> io::Result<Vec<u8>> {
 
 /// What the program prints; nothing if the device's driver does not tell.
 fn ask(option: &str, device: &str) -> Result<Option<String>, Fault> {
-    let output = Command::new("ethtool").args([option, device]).output();
-    let output = output.map_err(|error| Fault::at("the program ethtool", &error))?;
+    let output = wait_for(output("ethtool", &[option, device]))?;
     Ok(output
         .status
         .success()

@@ -52,6 +52,7 @@ use std::{
     fmt::Display,
     io,
     path::PathBuf,
+    process::Output,
     sync::{Mutex, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
@@ -59,6 +60,7 @@ use std::{
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use tokio::{
+    process::Command,
     runtime::Handle,
     time::{Instant, timeout},
 };
@@ -191,6 +193,13 @@ fn wait_for<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Faul
     Handle::try_current()
         .map_err(Fault::failed)?
         .block_on(in_time(answer))
+}
+
+/// What a program says. It is ended if nobody waits for that any more.
+async fn output(program: &str, arguments: &[&str]) -> Result<Output, Fault> {
+    let mut command = Command::new(program);
+    let output = command.args(arguments).kill_on_drop(true).output().await;
+    output.map_err(|error| Fault::at(format_args!("the program {program}"), &error))
 }
 
 async fn in_time<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
@@ -390,6 +399,12 @@ impl Unix {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_program_that_hangs_has_its_time() {
+        let fault = in_time(output("sleep", &["3600"])).await.unwrap_err();
+        assert!(matches!(fault, Fault::Failed(why) if why == "no answer within 4s"));
+    }
 
     #[test]
     fn the_table_is_sorted_and_this_machine_is_seen() {

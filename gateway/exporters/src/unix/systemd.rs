@@ -1,8 +1,8 @@
 //! The units of systemd, as `systemctl` tells them.
 
-use std::{collections::BTreeMap, process::Command};
+use std::collections::BTreeMap;
 
-use super::{Fault, Unix};
+use super::{Fault, Unix, output, wait_for};
 use crate::{
     files::{count, number},
     page::Page,
@@ -173,8 +173,7 @@ fn show<'a>(unix: &Unix, page: &mut Page, name: &str, state: &str, get: impl Fn(
 }
 
 fn ask(arguments: &[&str]) -> Result<String, Fault> {
-    let output = Command::new("systemctl").args(arguments).output();
-    let output = output.map_err(|error| Fault::Failed(format!("systemctl: {error}")))?;
+    let output = wait_for(output("systemctl", arguments))?;
     // `is-system-running` fails when something else does, and says so all the same.
     if output.stdout.is_empty() {
         let why = String::from_utf8_lossy(&output.stderr);
