@@ -21,6 +21,8 @@ pub mod mssql;
 pub mod mysql;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub mod observability;
+#[cfg(feature = "oracledb")]
+pub mod oracledb;
 mod page;
 #[cfg(feature = "postgres")]
 pub mod postgres;

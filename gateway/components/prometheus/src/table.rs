@@ -27,6 +27,8 @@ pub static TABLE: &[Definition] = &[
     exporter::<exporter::mssql::Server>("prometheus.exporter.mssql"),
     #[cfg(feature = "mysql")]
     exporter::<exporter::mysql::Server>("prometheus.exporter.mysql"),
+    #[cfg(feature = "oracledb")]
+    exporter::<exporter::oracledb::Databases>("prometheus.exporter.oracledb"),
     #[cfg(feature = "postgres")]
     exporter::<exporter::postgres::Servers>("prometheus.exporter.postgres"),
     exporter::<exporter::process::Machine>("prometheus.exporter.process"),

@@ -137,6 +137,7 @@ impl Named {
             sql: self.sql.clone(),
             is_foreign: true,
             cache: self.interval,
+            timeout: None,
         }
     }
 

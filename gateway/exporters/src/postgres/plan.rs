@@ -129,6 +129,7 @@ pub(super) fn own(queries: &[OwnQuery], version: Version) -> impl Iterator<Item 
             sql: query.sql.clone(),
             is_foreign: true,
             cache: query.cache,
+            timeout: None,
         },
     })
 }

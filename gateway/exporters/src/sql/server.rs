@@ -44,6 +44,8 @@ pub(crate) struct Query {
     pub is_foreign: bool,
     /// For how long the answer is used again.
     pub cache: Duration,
+    /// How long it may take, if there is as much time.
+    pub timeout: Option<Duration>,
 }
 
 /// Why there is no answer.
@@ -181,6 +183,8 @@ impl<C: Connection> Server<C> {
         if let Some((_, rows)) = cached.filter(|(until, _)| *until > now) {
             return Ok(rows);
         }
+        let own = query.timeout.and_then(|timeout| now.checked_add(timeout));
+        let deadline = own.map_or(deadline, |own| own.min(deadline));
         let rows = connection.query(query, deadline).await?;
         if !query.cache.is_zero() {
             let kept = (now + query.cache, rows.clone());

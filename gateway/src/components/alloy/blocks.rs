@@ -8,8 +8,6 @@ use crate::graph::{
 
 const PAID: &str = "only a paid service can show whether it is right";
 const WINDOWS: &str = "only Windows has what it reads, and Corten runs on Linux";
-const ORACLE: &str = "Oracle's driver without a proprietary library is a beta, and only Oracle's own server can show \
-                      whether it is right";
 
 /// By name, with the stability that Alloy's source gives each.
 pub(in crate::components) static BLOCKS: &[Known] = &[
@@ -182,7 +180,7 @@ pub(in crate::components) static BLOCKS: &[Known] = &[
     Known::new("prometheus.exporter.mongodb", GenerallyAvailable),
     Known::new("prometheus.exporter.mssql", GenerallyAvailable),
     Known::new("prometheus.exporter.mysql", GenerallyAvailable),
-    Known::new("prometheus.exporter.oracledb", GenerallyAvailable).left_out(ORACLE),
+    Known::new("prometheus.exporter.oracledb", GenerallyAvailable),
     Known::new("prometheus.exporter.postgres", GenerallyAvailable),
     Known::new("prometheus.exporter.process", GenerallyAvailable),
     Known::new("prometheus.exporter.redis", GenerallyAvailable),

@@ -3,8 +3,8 @@
 use crate::{
     body::{Block, Body},
     table::{
-        Converter, Field, any, block, blocks, boolean, commas, custom, duration, number, refused,
-        text, texts, within,
+        Converter, Field, any, block, blocks, boolean, commas, custom, duration, map, number,
+        refused, text, texts, within,
     },
     yaml::{self, Node},
 };
@@ -35,6 +35,7 @@ pub(super) const ALL: &[Integration] = &[
     ("mssql", "prometheus.exporter.mssql", MSSQL),
     ("mysqld_exporter", "prometheus.exporter.mysql", MYSQL),
     ("node_exporter", "prometheus.exporter.unix", UNIX),
+    ("oracledb", "prometheus.exporter.oracledb", ORACLEDB),
     (
         "postgres_exporter",
         "prometheus.exporter.postgres",
@@ -497,6 +498,32 @@ const MYSQL: &[Field] = &[
         "mysql.user",
         &[boolean("mysql_user_privileges").named("privileges")],
     ),
+];
+
+const ORACLEDB: &[Field] = &[
+    text("connection_string"),
+    text("username"),
+    text("password"),
+    text("default_metrics"),
+    texts("custom_metrics"),
+    number("query_timeout").default("5"),
+    number("max_idle_connections")
+        .named("max_idle_conns")
+        .default("0"),
+    number("max_open_connections")
+        .named("max_open_conns")
+        .default("10"),
+    blocks(
+        "databases",
+        &[
+            text("name"),
+            text("connection_string"),
+            text("username"),
+            text("password"),
+            map("labels"),
+        ],
+    )
+    .named("database"),
 ];
 
 const POSTGRES: &[Field] = &[

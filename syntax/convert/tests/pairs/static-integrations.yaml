@@ -43,6 +43,9 @@ integrations:
     data_source_name: root@(mysql.example:3306)/
     enable_collectors: [info_schema.tables]
     info_schema_tables_databases: shop
+  oracledb:
+    connection_string: oracle://shop:${ORACLE_PASSWORD}@oracle.example:1521/SHOP
+    query_timeout: 3
   postgres_exporter:
     data_source_names: ['postgresql://shop:${PG_PASSWORD}@pg.example:5432/shop']
     autodiscover_databases: true

@@ -15,6 +15,8 @@ pub mod mongodb;
 pub mod mssql;
 #[cfg(feature = "mysql")]
 pub mod mysql;
+#[cfg(feature = "oracledb")]
+pub mod oracledb;
 #[path = "self.rs"]
 pub mod own;
 #[cfg(feature = "postgres")]

@@ -1,0 +1,91 @@
+//! The files that say what is asked. They are read at each scrape; of one that has become unusable, what it said last
+//! holds.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, LazyLock, Mutex, PoisonError},
+};
+
+use syntax::SourceFile;
+
+use super::metric::{self, Metric};
+use crate::said::Said;
+
+type Metrics = Vec<Arc<Metric>>;
+
+static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
+    let metrics = metric::from_toml(include_str!("standard.toml"));
+    metrics.expect("a test reads the usual metrics")
+});
+
+/// All of them.
+#[derive(Debug)]
+pub(super) struct Files {
+    default: Option<File>,
+    custom: Vec<File>,
+}
+
+#[derive(Debug)]
+struct File {
+    path: PathBuf,
+    /// The last content that could be used.
+    last: Mutex<Option<(Vec<u8>, Metrics)>>,
+    said: Said,
+}
+
+impl Files {
+    pub(super) fn new(default: Option<PathBuf>, custom: Vec<PathBuf>) -> Self {
+        let file = |path| File {
+            path,
+            last: Mutex::default(),
+            said: Said::default(),
+        };
+        Self {
+            default: default.map(file),
+            custom: custom.into_iter().map(file).collect(),
+        }
+    }
+
+    /// What is to be asked now. A metric comes in place of an earlier one with the same context and values.
+    pub(super) async fn metrics(&self) -> Metrics {
+        let default = match &self.default {
+            Some(file) => file.metrics().await,
+            None => None,
+        };
+        let mut all = default.unwrap_or_else(|| STANDARD.clone());
+        for file in &self.custom {
+            all.extend(file.metrics().await.unwrap_or_default());
+        }
+        let mut seen = std::collections::HashSet::new();
+        all.reverse();
+        all.retain(|metric| seen.insert(metric.id()));
+        all.reverse();
+        all
+    }
+}
+
+impl File {
+    async fn metrics(&self) -> Option<Metrics> {
+        let read = tokio::fs::read(&self.path).await;
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = read.map_err(|error| error.to_string()).and_then(|bytes| {
+            if last.as_ref().is_none_or(|(known, _)| *known != bytes) {
+                let metrics = parse(&self.path, &bytes)?;
+                *last = Some((bytes, metrics));
+            }
+            Ok(())
+        });
+        let name = self.path.display().to_string();
+        self.said.failed(&name, taken.as_ref().err());
+        last.as_ref().map(|(_, metrics)| metrics.clone())
+    }
+}
+
+fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, String> {
+    let file = SourceFile::from_bytes("", bytes);
+    let text = file.text().trim_start_matches('\u{feff}');
+    match path.to_string_lossy().to_lowercase().ends_with("toml") {
+        true => metric::from_toml(text),
+        false => metric::from_yaml(text),
+    }
+}

@@ -1,0 +1,195 @@
+//! What Oracle Database tells, as Oracle's own exporter shows it, and what users' own queries find.
+
+mod connection;
+mod files;
+mod metric;
+mod source;
+#[cfg(test)]
+mod tests;
+
+pub use source::{Login, Source};
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use protos::prometheus::exposition::Exposition;
+use tokio::time::Instant;
+
+use crate::{
+    page::Page,
+    sql::{Answer, Ask, Query, Said, Server},
+};
+use connection::{Connection, Dialer};
+use files::Files;
+use metric::{Metric, Written};
+
+/// Which databases are asked, and for what.
+pub struct Options {
+    /// The databases, whose names differ.
+    pub databases: Vec<Database>,
+    /// A file with metrics in place of the usual ones.
+    pub default_metrics: Option<PathBuf>,
+    /// Files with further metrics.
+    pub custom_metrics: Vec<PathBuf>,
+    /// How long a query may take that does not say so itself.
+    pub query_timeout: Duration,
+}
+
+/// One of them.
+pub struct Database {
+    /// Its label `database`.
+    pub name: String,
+    /// Further labels of its metrics.
+    pub labels: BTreeMap<String, String>,
+    /// Where it is, and how to log in there.
+    pub source: Source,
+}
+
+/// Databases that are asked at the same time.
+#[derive(Debug)]
+pub struct Oracle {
+    targets: Vec<Target>,
+    files: Files,
+    query_timeout: Duration,
+    counts: Mutex<Counts>,
+    said: Said,
+}
+
+#[derive(Debug)]
+struct Target {
+    name: String,
+    labels: BTreeMap<String, String>,
+    server: Server<Connection>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    scrapes: u64,
+    /// By context and database.
+    errors: BTreeMap<(String, String), u64>,
+}
+
+/// What a database has answered, or why it lets nobody in.
+type Answers = Result<Vec<Answer<Arc<Metric>>>, String>;
+
+impl Oracle {
+    /// One that has asked nothing yet.
+    pub fn new(options: Options) -> Self {
+        let target = |database: Database| Target {
+            name: database.name,
+            labels: database.labels,
+            server: Server::new(Dialer::new(database.source)),
+        };
+        Self {
+            targets: options.databases.into_iter().map(target).collect(),
+            files: Files::new(options.default_metrics, options.custom_metrics),
+            query_timeout: options.query_timeout,
+            counts: Mutex::default(),
+            said: Said::default(),
+        }
+    }
+
+    /// Asks all that is wanted, and shows what is answered within `limit`.
+    pub async fn collect(&self, limit: Duration, exposition: &mut Exposition) {
+        let begun = Instant::now();
+        let metrics = self.files.metrics().await;
+        let looks = self.targets.iter().map(async |target| {
+            let answers = self.ask(target, &metrics, begun + limit).await;
+            (answers, begun.elapsed())
+        });
+        let looks = join_all(looks).await;
+
+        let mut page = Page::new(exposition);
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = 0;
+        for (target, (answers, took)) in self.targets.iter().zip(looks) {
+            errors += self.show(target, answers, &mut counts, &mut page);
+            page.gauge(
+                "oracledb_exporter_last_database_scrape_duration_seconds",
+                "How long the queries of a database took.",
+                &[("database", &target.name)],
+                took.as_secs_f64(),
+            );
+        }
+        counts.scrapes += 1;
+        counts.show(&mut page);
+        page.gauge(
+            "oracledb_exporter_last_scrape_error",
+            "Logins and queries that have failed in this scrape.",
+            &[],
+            f64::from(errors),
+        );
+        page.gauge(
+            "oracledb_exporter_last_scrape_duration_seconds",
+            "How long this scrape took.",
+            &[],
+            begun.elapsed().as_secs_f64(),
+        );
+    }
+
+    async fn ask(&self, target: &Target, metrics: &[Arc<Metric>], deadline: Instant) -> Answers {
+        let wanted = metrics.iter().filter(|metric| metric.is_for(&target.name));
+        let asks = wanted.map(|metric| Ask {
+            part: metric.clone(),
+            name: metric.id(),
+            query: Query {
+                sql: metric.sql().to_owned(),
+                cache: metric.interval.unwrap_or_default(),
+                timeout: Some(metric.timeout.unwrap_or(self.query_timeout)),
+                ..Query::default()
+            },
+        });
+        let asks = asks.collect();
+        let looked = target.server.look(|_| ((), asks), deadline).await;
+        looked.map(|((), answers)| answers)
+    }
+
+    /// Writes what a database has answered. How much has failed.
+    fn show(&self, target: &Target, answers: Answers, counts: &mut Counts, page: &mut Page) -> u32 {
+        let own = target.labels.iter().filter(|(name, _)| *name != "database");
+        let own = own.map(|(name, value)| (&**name, &**value));
+        let labels: Vec<_> = own.chain([("database", &*target.name)]).collect();
+        let help = "Whether the database lets us in.";
+        page.gauge("oracledb_up", help, &labels, f64::from(answers.is_ok()));
+        let database = format!("{:?} ({})", target.server, target.name);
+        self.said.failed(&database, answers.as_ref().err());
+        let Ok(answers) = answers else {
+            return 1;
+        };
+        let (mut errors, mut written) = (0, Written::default());
+        for Answer {
+            part, name, result, ..
+        } in answers
+        {
+            let shown = result.and_then(|rows| part.write(&rows, &labels, &mut written, page));
+            self.said
+                .failed(&format!("{database}, {name}"), shown.as_ref().err());
+            if shown.is_err() {
+                errors += 1;
+                let key = (part.context.clone(), target.name.clone());
+                *counts.errors.entry(key).or_default() += 1;
+            }
+        }
+        errors
+    }
+}
+
+impl Counts {
+    fn show(&self, page: &mut Page) {
+        let name = "oracledb_exporter_scrapes_total";
+        page.counter(name, "Scrapes so far.", &[], self.scrapes as f64);
+        for ((context, database), errors) in &self.errors {
+            page.counter(
+                "oracledb_exporter_scrape_errors_total",
+                "Queries that have failed, by their context.",
+                &[("collector", context), ("database", database)],
+                *errors as f64,
+            );
+        }
+    }
+}

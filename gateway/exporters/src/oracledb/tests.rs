@@ -1,0 +1,153 @@
+//! Files and rows. Sessions are tested against a stand-in by `gateway/tests/exporters_compare/oracledb.py`.
+
+use std::fs;
+
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::sql::Rows;
+
+fn samples(exposition: Exposition) -> Vec<String> {
+    let text = exposition.finish();
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    lines.map(str::to_owned).collect()
+}
+
+fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, String> {
+    let metrics = metric::from_toml(&format!("[[metric]]\nrequest = 'q'\n{toml}"))?;
+    let mut exposition = Exposition::new();
+    let mut page = Page::new(&mut exposition);
+    let labels = [("database", "d")];
+    metrics[0].write(rows, &labels, &mut Written::default(), &mut page)?;
+    Ok(samples(exposition))
+}
+
+#[test]
+fn rows_become_series_once_each() {
+    let toml = "Context = 'c'\nLabels = ['Kind']\nMetricsDesc = { N = 'h' }";
+    let rows = [&["a", "1.5"][..], &["a", "2"], &["-", "-"], &["b", "many"]];
+    assert_eq!(
+        written(toml, &Rows::of(&["KIND", "N"], &rows)).unwrap(),
+        [
+            r#"oracledb_c_n{kind="a",database="d"} 1.5"#,
+            r#"oracledb_c_n{kind="",database="d"} 0"#
+        ]
+    );
+}
+
+#[test]
+fn a_column_ends_the_name() {
+    let toml = "labels = ['name']\nfieldtoappend = 'NAME'\nmetricsdesc.n = 'h'";
+    let rows = [
+        &["parse count (total)", "1"][..],
+        &["User I/O", "2"],
+        &["SQL*Net a-b\"}", "3"],
+    ];
+    assert_eq!(
+        written(toml, &Rows::of(&["NAME", "N"], &rows)).unwrap(),
+        [
+            r#"oracledb_parse_count_total{database="d"} 1"#,
+            r#"oracledb_sqlnet_a_b__{database="d"} 3"#,
+            r#"oracledb_user_io{database="d"} 2"#
+        ]
+    );
+}
+
+#[test]
+fn a_histogram_has_its_buckets_in_order() {
+    let toml = "metricsdesc.s = 'h'\nmetricstype.s = 'histogram'\nmetricsbuckets.s = { a = '20', b = 0.5 }";
+    let rows = Rows::of(&["S", "COUNT", "A", "B"], &[&["70", "9", "8", "1"]]);
+    assert_eq!(
+        written(toml, &rows).unwrap(),
+        [
+            r#"oracledb_s_bucket{database="d",le="0.5"} 1"#,
+            r#"oracledb_s_bucket{database="d",le="20"} 8"#,
+            r#"oracledb_s_bucket{database="d",le="+Inf"} 9"#,
+            r#"oracledb_s_sum{database="d"} 70"#,
+            r#"oracledb_s_count{database="d"} 9"#
+        ]
+    );
+}
+
+#[test]
+fn what_cannot_be_used_is_named() {
+    let (none, one) = (Rows::of(&["N"], &[]), Rows::of(&["M"], &[&["1"]]));
+    for (toml, rows, words) in [
+        ("", &none, "metric number 1: it needs"),
+        ("= 1", &none, "line 3"),
+        ("metricsdesc.n = 'h'", &none, "set ignorezeroresult"),
+        ("metricsdesc.n = 'h'", &one, "there are M"),
+        ("metricsdesc.m = ''\nlabels = ['database']", &one, "label"),
+        ("metricsdesc.m = ''\nquerytimeout = '5'", &one, "duration"),
+        (
+            "metricsdesc.m = ''\nmetricstype.m = 'histogram'",
+            &one,
+            "metricsbuckets",
+        ),
+    ] {
+        let error = written(toml, rows).unwrap_err();
+        assert!(error.contains(words), "{toml}: {error}");
+    }
+    let toml = "metricsdesc.n = 'h'\nignorezeroresult = true";
+    assert_eq!(written(toml, &none), Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn files_add_and_replace_and_a_broken_one_keeps_what_it_said() {
+    let folder = tempfile::tempdir().unwrap();
+    let [toml, yaml, absent] = ["a.toml", "b.yml", "c.toml"].map(|name| folder.path().join(name));
+    let text = "\u{feff}[[metric]]\r\ncontext = 'process'\r\nrequest = 'mine;'\r\nmetricsdesc.count = 'h'\r\n";
+    let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(&toml, wide).unwrap();
+    let text = "metrics:\n- {context: b, request: more, metricsdesc: {n: h}, databases: [one]}";
+    fs::write(&yaml, text).unwrap();
+    let files = Files::new(Some(absent.clone()), vec![toml.clone(), absent, yaml]);
+    let usual = Files::new(None, Vec::new()).metrics().await.len();
+    for next in ["[[broken", "metrics = 1", ""] {
+        let metrics = files.metrics().await;
+        let [.., mine, more] = &metrics[..] else {
+            panic!("{metrics:?}")
+        };
+        assert_eq!((usual, metrics.len()), (12, 13));
+        assert_eq!((mine.sql(), more.sql()), ("mine", "more"));
+        assert!(more.is_for("one") && !more.is_for("two") && mine.is_for("two"));
+        fs::write(&toml, next).unwrap();
+    }
+    let metrics = files.metrics().await;
+    assert!(metrics.iter().all(|metric| metric.sql() != "mine"));
+}
+
+#[tokio::test]
+async fn a_listener_that_says_nothing_is_down_and_costs_few_threads() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let text = format!("oracle://me:x@{}/s", listener.local_addr().unwrap());
+    let nobody = Login {
+        user: "",
+        password: "",
+    };
+    let oracle = Oracle::new(Options {
+        databases: vec![Database {
+            name: "d".to_owned(),
+            labels: [("site".to_owned(), "a".to_owned())].into(),
+            source: Source::parse(&text, nobody).unwrap(),
+        }],
+        default_metrics: None,
+        custom_metrics: Vec::new(),
+        query_timeout: Duration::from_secs(5),
+    });
+    let limit = Duration::from_millis(50);
+    for _ in 0..4 {
+        let mut exposition = Exposition::new();
+        oracle.collect(limit, &mut exposition).await;
+        let samples = samples(exposition);
+        for sample in [
+            r#"oracledb_up{site="a",database="d"} 0"#,
+            "oracledb_exporter_last_scrape_error 1",
+        ] {
+            assert!(samples.iter().any(|one| one == sample), "{samples:?}");
+        }
+    }
+    let asked = oracle.ask(&oracle.targets[0], &[], Instant::now() + limit);
+    let error = asked.await.unwrap_err();
+    assert!(error.contains("4 logins have had no answer"), "{error}");
+}

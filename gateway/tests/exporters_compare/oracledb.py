@@ -1,0 +1,160 @@
+"""Looks at a stand-in for Oracle Database with Corten, and with Oracle's exporter if there is one.
+
+Usage: oracledb.py CORTEN [EXPORTER]: the programs corten and oracle-db-appdev-monitoring, built with the tag goora. Ends with
+0 if Corten shows what is in the tables, and nothing differs.
+"""
+
+import json
+import sys
+import tempfile
+import time
+from pathlib import Path
+from threading import Thread
+
+from expositions import Exposition, scrape, tell
+from program import compare, corten, original
+from tns import Server
+
+USER, PASSWORD, SERVICE = "c##corten", "p@ss/w#rd%", "shop-1.example"
+
+TABLES = """
+CREATE TABLE gv$session (inst_id, status, type);
+INSERT INTO gv$session VALUES (1, 'ACTIVE', 'USER'), (1, 'ACTIVE', 'USER'), (1, 'INACTIVE', 'USER'), (2, 'ACTIVE', 'BACKGROUND');
+CREATE TABLE gv$process AS SELECT inst_id FROM gv$session;
+CREATE TABLE gv$instance AS SELECT DISTINCT inst_id FROM gv$session;
+CREATE TABLE gv$resource_limit (inst_id, resource_name, current_utilization, limit_value);
+INSERT INTO gv$resource_limit VALUES (1, 'processes', 71, '       300'), (1, 'branches', 0, ' UNLIMITED');
+CREATE TABLE gv$sysstat (inst_id, name, value);
+INSERT INTO gv$sysstat VALUES (1, 'parse count (total)', 123456789012), (1, 'user commits', 40), (1, 'user rollbacks', 1),
+    (1, 'execute count', 900), (1, 'other', 5);
+CREATE TABLE gv$system_wait_class (inst_id, con_id, wait_class, time_waited REAL);
+INSERT INTO gv$system_wait_class VALUES (1, 3, 'User I/O', 1234), (1, 3, 'Commit', 5), (1, 3, 'Idle', 99);
+CREATE TABLE gv$parameter (inst_id, name, value);
+INSERT INTO gv$parameter VALUES (1, 'cpu_count', '2'), (1, 'sga_max_size', '1610612736'), (1, 'db_name', 'SHOP');
+CREATE TABLE gv$database AS SELECT inst_id, 'Linux x86 64-bit' AS platform_name FROM gv$instance;
+CREATE TABLE gv$con_sysmetric (inst_id, metric_name, value);
+INSERT INTO gv$con_sysmetric VALUES (1, 'Buffer Cache Hit Ratio', 99.875), (1, 'Logons Per Sec', 1);
+CREATE TABLE gv$datafile AS SELECT '+DATA/users.dbf' AS name;
+CREATE TABLE gv$asm_diskgroup_stat AS SELECT inst_id, 'DATA' AS name, 4096 AS total_mb, 1024 AS free_mb FROM gv$instance;
+CREATE TABLE dba_tablespaces (tablespace_name, contents, block_size);
+INSERT INTO dba_tablespaces VALUES ('USERS', 'PERMANENT', 8192), ('UNDO', 'UNDO', 8192), ('TEMP', 'TEMPORARY', 8192);
+CREATE TABLE dba_tablespace_usage_metrics AS
+    SELECT tablespace_name, 250 AS used_space, 1000 AS tablespace_size, 25 AS used_percent FROM dba_tablespaces;
+CREATE TABLE dba_temp_free_space AS SELECT 'TEMP' AS tablespace_name, 4096.0 AS tablespace_size, 1024 AS free_space;
+CREATE TABLE numbers AS WITH RECURSIVE c(n) AS (SELECT 1 UNION SELECT n + 1 FROM c WHERE n < 500) SELECT n FROM c;
+CREATE TABLE gv$sqlstats AS SELECT 1 AS inst_id, 'id' || n AS sql_id, n * 250000.0 AS elapsed_time,
+    'SELECT "a\\b" FROM orders_of_many_years_and_countries WHERE sent IS NULL AND n = ' || n AS sql_text FROM numbers;
+"""
+
+CUSTOM = """
+[[metric]]
+context = "many"
+request = "SELECT 'größe ' || n || printf('%300s', '.') AS name, -n / 8.0 AS value, NULL AS absent FROM numbers"
+labels = ["name"]
+metricsdesc = { value = "V", absent = "A" }
+metricstype = { value = "counter" }
+scrapeinterval = "1h"
+
+[[metric]]
+context = "sizes"
+request = "SELECT 7.5 AS bytes, 9 AS count, 1 AS small, 8 AS large FROM dual"
+metricsdesc = { bytes = "B" }
+metricstype = { bytes = "histogram" }
+metricsbuckets = { bytes = { small = "0.5", large = "20" } }
+
+[[metric]]
+context = "forbidden"
+request = "SELECT n FROM nowhere"
+metricsdesc = { n = "N" }
+"""
+
+HANGS = '[[metric]]\ncontext = "hangs"\nrequest = "SELECT pause FROM dual"\nmetricsdesc.pause = "P"\nquerytimeout = "300ms"\n'
+
+# The original's own process, and how often and how long each has looked.
+KNOWN = (r"missing: (go|process|promhttp)_", "build_info", r"value of oracledb_exporter_(\w+_seconds|\w+_total)")
+
+
+def value(shown: Exposition, metric: str, /, database: str = "default", **labels: str) -> float | None:
+    """The value of a series."""
+    return shown.values.get((f"oracledb_{metric}", frozenset({**labels, "database": database}.items())))
+
+
+def check_values(shown: Exposition) -> None:
+    """What is in the tables is shown."""
+    for metric, labels, expected in [
+        ("up", {}, 1),
+        ("dbtype", {}, 3),
+        ("sessions_value", {"inst_id": "1", "status": "ACTIVE", "type": "USER"}, 2),
+        ("process_count", {"inst_id": "1"}, 3),
+        ("resource_limit_value", {"inst_id": "1", "resource_name": "branches"}, -1),
+        ("activity_parse_count_total", {"inst_id": "1"}, 123456789012),
+        ("wait_time_user_io", {"inst_id": "1", "con_id": "3"}, 12.34),
+        ("db_system_value", {"inst_id": "1", "name": "cpu_count"}, 2),
+        ("db_platform_value", {"inst_id": "2", "platform_name": "Linux x86 64-bit"}, 1),
+        ("cache_hit_ratio_value", {"inst_id": "1", "cache_hit_type": "Buffer Cache Hit Ratio"}, 99.875),
+        ("asm_diskgroup_free", {"inst_id": "2", "name": "DATA"}, 2**30),
+        ("tablespace_free", {"tablespace": "USERS", "type": "PERMANENT"}, 750 * 8192),
+        ("tablespace_used_percent", {"tablespace": "TEMP", "type": "TEMPORARY"}, 0.75),
+        ("many_value", {"name": "größe 500" + ".".rjust(300)}, -62.5),
+        ("sizes_bytes_bucket", {"le": "20"}, 8),
+    ]:
+        assert value(shown, metric, **labels) == expected, (metric, value(shown, metric, **labels))
+    names = [name for name, _ in shown.values]
+    assert (names.count("oracledb_top_sql_elapsed"), names.count("oracledb_many_value")) == (15, 500)
+    assert shown.values["oracledb_exporter_last_scrape_error", frozenset()] == 1
+
+
+def check_troubles(program: str, server: Server, place: str, file: Path) -> None:
+    """A query that hangs, a wrong password and a wrong service cost nobody else."""
+    file.write_text(HANGS)
+    logins = [("good", place, PASSWORD), ("denied", place, "wrong"), ("unknown", f"{place}x", PASSWORD)]
+    blocks = "".join(
+        f'database {{\nname = "{name}"\nconnection_string = "{text}"\nusername = "{USER}"\npassword = "{password}"\n}}\n'
+        for name, text, password in logins
+    )
+    with corten(program, "oracledb", {"custom_metrics": [str(file)]}, blocks) as ours:
+        shown = [scrape(ours.url) for _ in range(3)][-1]
+    assert [value(shown, "up", name) for name, _, _ in logins] == [1, 0, 0]
+    assert value(shown, "dbtype", "good") == 3
+    assert value(shown, "exporter_scrape_errors_total", "good", collector="hangs") == 4
+    assert server.denied == 1, "a wrong password is not tried until the account is locked"
+    assert server.cancelled >= 3, "what hangs is ended in the server"
+
+
+def main(program: str, exporter: str = "") -> int:
+    """Checks, compares, and prints what differs."""
+    server = Server(SERVICE, USER, PASSWORD, TABLES)
+    Thread(target=server.serve_forever, daemon=True).start()
+    place = f"127.0.0.1:{server.server_address[1]}/{SERVICE}"
+    found: list[str] = []
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "custom.toml")
+        file.write_text(CUSTOM)
+        arguments = {"connection_string": f"oracle://{USER}:{PASSWORD}@{place}", "custom_metrics": [str(file)]}
+        with corten(program, "oracledb", arguments) as ours:
+            shown = scrape(ours.url)
+            check_values(shown)
+            assert server.logins == 1, "the session is kept"
+            assert sum("printf" in sql for sql in server.asked) == 1, "scrapeinterval holds"
+            if exporter:
+                settings = Path(folder, "exporter.yaml")
+                database = {"url": place, "username": USER, "password": PASSWORD, "maxOpenConns": 2}
+                metrics, web = {"custom": [str(file)]}, {"listenAddresses": ["${ADDRESS}"]}
+                settings.write_text(json.dumps({"databases": {"default": database}, "metrics": metrics, "web": web, "log": {"disable": 1}}))
+                address = {"ADDRESS": "127.0.0.1:{port}"}
+                with original(exporter, f"--config.file={settings}", listen="", environment=address) as theirs:
+                    # It logs in after it has begun to listen.
+                    for _ in range(50):
+                        if value(scrape(theirs.url), "dbtype") is not None:
+                            break
+                        time.sleep(0.2)
+                    found, shown = compare(ours, theirs, slack=0)
+        check_troubles(program, server, place, file)
+    server.shutdown()
+    return tell(found, KNOWN, shown)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) not in (2, 3):
+        sys.exit(__doc__)
+    sys.exit(main(*sys.argv[1:]))
