@@ -21,6 +21,9 @@ const FOLDERS: [(&str, &str, &str); 5] = [
     ("components/prometheus/src", "prometheus.", "table.rs"),
 ];
 
+/// How the names of the functions begin that nearly every gateway runs; `order.py` beside it writes the list.
+const ORDER: &str = "package/order.txt";
+
 fn main() -> io::Result<()> {
     let mut comments = BTreeMap::new();
     for (folder, prefix, table) in FOLDERS {
@@ -41,9 +44,9 @@ fn main() -> io::Result<()> {
         // Writing to a string cannot fail.
         let _ = writeln!(rows, "    ({name:?}, {comment:?}),");
     }
-    let out = env::var("OUT_DIR").map_err(io::Error::other)?;
+    let out = PathBuf::from(env::var("OUT_DIR").map_err(io::Error::other)?);
     fs::write(
-        PathBuf::from(out).join("comments.rs"),
+        out.join("comments.rs"),
         format!("pub(super) const COMMENTS: &[(&str, &str)] = &[\n{rows}];\n"),
     )?;
     let mut cargo = io::stdout();
@@ -62,12 +65,25 @@ fn main() -> io::Result<()> {
             cargo,
             "cargo::rustc-link-arg-bins=-Wl,-z,keep-text-section-prefix"
         )?;
+        if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+            let script = out.join("order.ld");
+            fs::write(&script, linker_script(&fs::read_to_string(ORDER)?))?;
+            writeln!(cargo, "cargo::rustc-link-arg-bins=-T{}", script.display())?;
+            writeln!(cargo, "cargo::rerun-if-changed={ORDER}")?;
+        }
     }
     writeln!(cargo, "cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR")?;
     for (folder, ..) in FOLDERS {
         writeln!(cargo, "cargo::rerun-if-changed={folder}")?;
     }
     writeln!(cargo, "cargo::rerun-if-changed=build.rs")
+}
+
+/// Has these functions, and those that run before `main`, put beside each other, so that few pages of code are resident.
+fn linker_script(names: &str) -> String {
+    let sections = |name| format!(".text.{name}* .text.unlikely.{name}*\n");
+    let sections: String = names.lines().map(sections).collect();
+    format!("SECTIONS {{ .text.hot : {{ *(.text.startup*\n{sections}) }} }} INSERT BEFORE .text;\n")
 }
 
 /// Whether the program is for this system, and that has glibc 2.36 or later. Relocations that are not packed are

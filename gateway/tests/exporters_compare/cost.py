@@ -8,8 +8,8 @@ import os
 import sys
 import time
 import urllib.request
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from statistics import median
@@ -51,8 +51,26 @@ class Sink(BaseHTTPRequestHandler):
         self.send_response(204)
         self.end_headers()
 
+    def do_GET(self) -> None:  # noqa: N802
+        """Shows a series, as a target does."""
+        page = b'# TYPE seen_total counter\nseen_total{by="sink"} 1\n'
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.send_header("Content-Length", str(len(page)))
+        self.end_headers()
+        self.wfile.write(page)
+
     def log_message(self, *_: object) -> None:
         """Says nothing."""
+
+
+@contextmanager
+def sink() -> Iterator[int]:
+    """The port of one."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), Sink) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
 
 
 def cpu_seconds(pid: int) -> float:
@@ -100,17 +118,11 @@ def compare(what: str, ours: Exporter, theirs: Exporter, measure: Callable[[Expo
 
 def idle(program: str) -> None:
     """Prints what the whole program has in memory while it looks at the machine now and then."""
-    # As after a boot: of a file that was just written the kernel maps larger pieces, used or not.
-    with open(program, "rb") as file:
-        os.fsync(file.fileno())
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    sink = ThreadingHTTPServer(("127.0.0.1", 0), Sink)
-    Thread(target=sink.serve_forever, daemon=True).start()
-    pipeline = PIPELINE.replace("PORT", str(sink.server_port)).replace("INTERVAL", str(INTERVAL))
-    with corten(program, "unix", {}, more=pipeline) as ours:
-        time.sleep(10 * INTERVAL)
-        all_of_it, own = memory(ours.pid, "VmRSS"), memory(ours.pid, "RssAnon")
-    sink.shutdown()
+    with sink() as port:
+        pipeline = PIPELINE.replace("PORT", str(port)).replace("INTERVAL", str(INTERVAL))
+        with corten(program, "unix", {}, more=pipeline) as ours:
+            time.sleep(10 * INTERVAL)
+            all_of_it, own = memory(ours.pid, "VmRSS"), memory(ours.pid, "RssAnon")
     print(
         f"resident after {10 * INTERVAL} s with a scrape every {INTERVAL} s: {all_of_it:.1f} MiB, {own:.1f} MiB without the program's file"
     )

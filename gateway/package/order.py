@@ -1,0 +1,78 @@
+#!/usr/bin/env python3
+"""Writes order.txt: the functions that a gateway runs to start, to scrape and to forward OTLP.
+
+Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind, and takes some minutes.
+
+build.rs has the linker put these functions beside each other. The kernel maps a program in pieces of 64 KiB and more, so
+a few megabytes of code that are strewn over all of it make most of it resident. A list that has become old costs only memory.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "exporters_compare"))
+
+from cost import PIPELINE, sink  # noqa: E402
+from program import corten  # noqa: E402
+
+# Long enough for what the WAL does only now and then.
+SECONDS = 45
+
+# Letters of a name that are kept: the linker takes each function that begins with them.
+NAME_MAX = 100
+
+# A scrape through a connection: of what the sink says to a GET.
+OVER_HTTP = """
+prometheus.scrape "other" {
+	targets         = [{"__address__" = "127.0.0.1:PORT"}]
+	scrape_interval = "INTERVALs"
+	scrape_timeout  = "INTERVALs"
+	forward_to      = [prometheus.remote_write.here.receiver]
+}
+"""
+
+
+def traced(program: str, folder: Path) -> str:
+    """A program that runs this one, and notes in the folder what it calls."""
+    script = folder / "corten"
+    tool = f"valgrind --quiet --tool=callgrind --demangle=no --show-below-main=yes --callgrind-out-file='{folder}/calls.%p'"
+    script.write_text(f"#!/bin/sh\nexec {tool} '{Path(program).resolve()}' \"$@\"\n")
+    script.chmod(0o755)
+    return str(script)
+
+
+def stable(symbol: str) -> str:
+    """What of a name is the same in each build: not Rust's hash, nor the number of a clone."""
+    return re.sub(r"(17h[0-9a-f]{16}E|\.(llvm|cold|isra|part|constprop)\b|'\d+$).*", "", symbol)[:NAME_MAX]
+
+
+def called(folder: Path) -> set[str]:
+    """The functions that the runs in a folder have called."""
+    texts = (file.read_text() for file in folder.glob("calls.*"))
+    return {stable(name) for text in texts for name in re.findall(r"(?m)^c?fn=\(\d+\) (\S+)$", text)}
+
+
+def main(program: str, loadtest: str) -> None:
+    """Runs, and writes the list."""
+    with tempfile.TemporaryDirectory() as name, sink() as port:
+        folder = Path(name)
+        gateway = traced(program, folder)
+        pipeline = (PIPELINE + OVER_HTTP).replace("PORT", str(port)).replace("INTERVAL", "10")
+        with corten(gateway, "unix", {}, more=pipeline):
+            time.sleep(SECONDS)
+        load = ["--no-tonic", "--items=10", "--repeats=1", "--duration=1s", "--rate=2000"]
+        subprocess.run([loadtest, "bench", f"--gateway={gateway}", *load], check=True)
+        functions = called(folder)
+    symbols = subprocess.run(["nm", "--defined-only", "--just-symbols", program], capture_output=True, text=True, check=True)
+    own = functions & set(map(stable, symbols.stdout.split()))
+    Path(__file__).with_name("order.txt").write_text("".join(f"{function}\n" for function in sorted(own)))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
