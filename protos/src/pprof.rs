@@ -51,36 +51,59 @@ const fn malformed<T>(reason: &'static str) -> Result<T, Malformed> {
 /// # Errors
 /// If a message is cut off, or what every profile has is not there.
 pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
-    let (mut has_type, mut has_text, mut time) = (false, false, 0);
-    let mut rest = profile;
-    while !rest.is_empty() {
-        let Some((number, value, after)) = next(rest) else {
-            return malformed("is cut off, or is none of pprof's form");
-        };
-        rest = after;
+    let seen = walk(profile)?;
+    match seen {
+        Seen { rest: 1.., .. } => malformed("is cut off, or is none of pprof's form"),
+        Seen {
+            has_type: false, ..
+        } => malformed("says of no value what it is"),
+        Seen {
+            has_text: false, ..
+        } => malformed("has no texts"),
+        Seen { time, .. } => Ok(time),
+    }
+}
+
+/// Whether the first bytes of a longer text are those of a profile: most of them are whole fields, and one says what a
+/// value is. A profile may also begin otherwise.
+pub fn begins_well(head: &[u8]) -> bool {
+    walk(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
+}
+
+/// What the fields of a profile say, up to one that cannot be read.
+#[derive(Default)]
+struct Seen {
+    has_type: bool,
+    has_text: bool,
+    time: u64,
+    /// Bytes from that one on.
+    rest: usize,
+}
+
+fn walk(mut profile: &[u8]) -> Result<Seen, Malformed> {
+    let mut seen = Seen::default();
+    while let Some((number, value, rest)) = next(profile) {
+        profile = rest;
         match (number, value) {
             (SAMPLE_TYPE | SAMPLE | MAPPING | LOCATION | FUNCTION, Value::Bytes(message)) => {
-                has_type |= number == SAMPLE_TYPE;
+                seen.has_type |= number == SAMPLE_TYPE;
                 if !is_whole(message) {
                     return malformed("has a message that is cut off");
                 }
             }
             (TEXT, Value::Bytes(text)) => {
-                if !has_text && !text.is_empty() {
+                if !seen.has_text && !text.is_empty() {
                     return malformed("has a first text that is not empty");
                 }
-                has_text = true;
+                seen.has_text = true;
             }
-            (TIME, Value::Varint(value)) => time = value,
+            (TIME, Value::Varint(value)) => seen.time = value,
             (SAMPLE_TYPE..=TEXT, _) => return malformed("has a number where a message must be"),
             _ => {}
         }
     }
-    match (has_type, has_text) {
-        (false, _) => malformed("says of no value what it is"),
-        (_, false) => malformed("has no texts"),
-        (true, true) => Ok(time),
-    }
+    seen.rest = profile.len();
+    Ok(seen)
 }
 
 /// The first field of a profile, and what follows it. Nearly all are short messages or texts.

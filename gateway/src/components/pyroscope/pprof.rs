@@ -1,6 +1,9 @@
 //! Profiles in pprof's form that have to be looked into.
 
+use std::io::Read;
+
 use bytes::Bytes;
+use flate2::bufread::GzDecoder;
 
 use crate::{
     batch::{Codec, MemoryBudget, Refusal},
@@ -12,6 +15,16 @@ const BYTES_MAX: u64 = 64 << 20;
 
 /// How compressed profiles begin.
 const GZIP: &[u8] = b"\x1f\x8b";
+
+/// Bytes that are inflated of a profile whose beginning is looked at.
+const HEAD_BYTES: usize = 2 << 10;
+
+/// Bytes of a compressed profile below which all of it is looked at: that costs little more.
+const PEEKED_MIN: usize = 4 << 10;
+
+/// How many times its own length a profile may say that it becomes, and be believed. Profiles reach 3 to 10. The last
+/// bytes of one that is cut off say any number, which is seldom so small.
+const RATIO_MAX: u64 = 20;
 
 /// A profile that was looked at.
 pub(super) struct Plain {
@@ -42,4 +55,54 @@ pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refu
         time,
         _share: share,
     })
+}
+
+/// Whether a large compressed profile begins as one, and ends with a length that it may have. To inflate all of it would
+/// be two fifths of what it costs to pass it on. If not, [`open`] tells whether something is wrong, and what.
+pub(super) fn seems_whole(profile: &[u8]) -> bool {
+    let packed = profile.len() as u64;
+    let said = profile.last_chunk().map(|bytes| u32::from_le_bytes(*bytes));
+    let believed = packed..=BYTES_MAX.min(packed * RATIO_MAX);
+    let mut head = [0; HEAD_BYTES];
+    profile.len() >= PEEKED_MIN
+        && said.is_some_and(|said| believed.contains(&said.into()))
+        && GzDecoder::new(profile).read_exact(&mut head).is_ok()
+        && protos::pprof::begins_well(&head)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A profile of 60 kB with the time 7, which stands at its end.
+    pub(in super::super) fn large() -> Vec<u8> {
+        let mut profile = b"\x0a\x00\x32\x00".to_vec();
+        for number in 0..6000_u32 {
+            profile.extend(format!("\x32\x08{:08x}", number.wrapping_mul(2_654_435_761)).bytes());
+        }
+        [&profile[..], b"\x48\x07"].concat()
+    }
+
+    #[test]
+    fn a_profile_that_is_cut_off_hardly_ever_seems_whole() {
+        let packed = Codec::Gzip.compress(&large());
+        assert!(seems_whole(&packed));
+        let cuts = (0..packed.len()).filter(|end| seems_whole(&packed[..*end]));
+        assert!(cuts.count() < packed.len() / 1000);
+    }
+
+    #[test]
+    fn other_bytes_do_not_seem_a_profile() {
+        let lines = (0..5000).map(|number| format!("main;work{number} 1\n"));
+        let padded = [large(), vec![0; 4 << 20]].concat();
+        for plain in [
+            lines.collect::<String>().into_bytes(),
+            padded,
+            large()[2..].to_vec(),
+        ] {
+            let packed = Codec::Gzip.compress(&plain);
+            assert!(packed.len() >= PEEKED_MIN && !seems_whole(&packed));
+        }
+        assert!(!seems_whole(&large()));
+    }
 }

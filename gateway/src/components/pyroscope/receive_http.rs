@@ -2,9 +2,12 @@
 //! disk.
 //!
 //! What comes by `/ingest` may be in any of its forms (pprof, JFR, folded stacks, tree, trie, lines,
-//! speedscope), and goes on as it is. What is pushed has to be in pprof's form, which is checked. The push
-//! API is there over Connect, gRPC and gRPC-Web. Debug information is not taken: it is sent to Pyroscope
-//! itself.
+//! speedscope), and goes on as it is. The push API is there over Connect, gRPC and gRPC-Web. Debug
+//! information is not taken: it is sent to Pyroscope itself.
+//!
+//! What is pushed has to be in pprof's form. Of a compressed profile of 4 KiB or more, the beginning and the
+//! length are checked, and all of it with `--storage.deduplication-window`. One that is damaged further in is
+//! refused by Pyroscope, and becomes a dead letter.
 //!
 //! ```alloy
 //! pyroscope.receive_http "default" {
@@ -34,6 +37,7 @@ use common::{
     entrance::Entrance,
     tenant::Tenant,
 };
+use push::Depth;
 use service::Service;
 use tokio_util::sync::CancellationToken;
 
@@ -89,6 +93,11 @@ impl graph::Component for Component {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.site);
         let entrance = Entrance::new(&self.site, Signal::Profiles, http, tenant, outputs)?;
-        http.serve(&self.site, Service(entrance), stop).await
+        let depth = match self.site.services().remembers_requests() {
+            true => Depth::Whole,
+            false => Depth::Ends,
+        };
+        http.serve(&self.site, Service { entrance, depth }, stop)
+            .await
     }
 }

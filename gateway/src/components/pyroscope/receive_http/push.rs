@@ -39,11 +39,20 @@ pub(super) enum Form {
     Json,
 }
 
+/// How much of a large compressed profile is looked at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Its beginning and its length.
+    Ends,
+    /// All of it, for the time at which it was taken.
+    Whole,
+}
+
 /// What a request holds.
 pub(super) struct Push {
     /// The profiles, and why others are refused.
     pub(super) profiles: Vec<Result<Profile, Refusal>>,
-    /// Whether each of them says when it was taken.
+    /// Whether each of them is known to say when it was taken.
     pub(super) has_times: bool,
     /// The memory that they hold.
     pub(super) share: Share,
@@ -56,6 +65,7 @@ pub(super) struct Push {
 pub(super) fn read(
     form: Form,
     codec: Codec,
+    depth: Depth,
     body: &Bytes,
     mut share: Share,
     memory: &MemoryBudget,
@@ -64,6 +74,7 @@ pub(super) fn read(
     let plain = plain.map_err(|error| share.undo(&error))?.bytes;
     let mut reader = Reader {
         memory,
+        depth,
         push: Push {
             profiles: Vec::new(),
             has_times: true,
@@ -79,6 +90,7 @@ pub(super) fn read(
 
 struct Reader<'m> {
     memory: &'m MemoryBudget,
+    depth: Depth,
     push: Push,
 }
 
@@ -135,7 +147,7 @@ impl Reader<'_> {
         let checked = check_size(labels.clone())
             .map_err(|message| Refusal::invalid("invalid_labels", message))
             // What goes on is the profile as it came.
-            .and_then(|()| Ok(pprof::open(&bytes, self.memory)?.time));
+            .and_then(|()| self.check(&bytes));
         let profile = match checked {
             Ok(time) => {
                 self.push.has_times &= time > 0;
@@ -157,6 +169,14 @@ impl Reader<'_> {
         };
         self.push.profiles.push(profile);
         Ok(())
+    }
+
+    /// When a profile was taken; 0 if that is not known.
+    fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
+        match self.depth == Depth::Ends && pprof::seems_whole(profile) {
+            true => Ok(0),
+            false => Ok(pprof::open(profile, self.memory)?.time),
+        }
     }
 
     fn hold(&mut self, bytes: u64) -> Result<(), Refusal> {
@@ -216,10 +236,14 @@ mod tests {
     const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
 
     fn push(form: Form, body: &[u8]) -> Result<Push, Refusal> {
+        push_to(Depth::Ends, form, body)
+    }
+
+    fn push_to(depth: Depth, form: Form, body: &[u8]) -> Result<Push, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
         let share = Share::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
-        read(form, Codec::Identity, &body, share, &memory)
+        read(form, Codec::Identity, depth, &body, share, &memory)
     }
 
     fn request(profile: &[u8]) -> Vec<u8> {
@@ -261,6 +285,17 @@ mod tests {
                 (id.as_str(), &bytes[..], push.has_times),
                 ("7f", PROFILE, true)
             );
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_large_profile_is_looked_for_only_where_it_is_needed() {
+        let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
+        for (depth, has_times) in [(Depth::Ends, false), (Depth::Whole, true)] {
+            let push = push_to(depth, Form::Protobuf, &body);
+            let push = push.unwrap_or_else(|refusal| panic!("{refusal}"));
+            assert!(matches!(&push.profiles[..], [Ok(_)]));
+            assert_eq!(push.has_times, has_times);
         }
     }
 

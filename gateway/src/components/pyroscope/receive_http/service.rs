@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 
 use super::{
     protocol::{Body, Protocol},
-    push::{self, Form, Push},
+    push::{self, Depth, Form, Push},
     query,
 };
 use crate::{
@@ -29,7 +29,10 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 
 /// What answers requests.
 #[derive(Debug)]
-pub(super) struct Service(pub(super) Entrance);
+pub(super) struct Service {
+    pub(super) entrance: Entrance,
+    pub(super) depth: Depth,
+}
 
 impl Receiver<Body> for Service {
     async fn answer(&self, head: &Parts, body: Incoming) -> Response<Body> {
@@ -50,7 +53,7 @@ impl Service {
     /// # Errors
     /// If one of them is refused; the others are taken all the same, as in Pyroscope.
     async fn take(&self, head: &Parts, protocol: Protocol, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.0.tenant(&head.headers)?;
+        let tenant = self.entrance.tenant(&head.headers)?;
         let read = match protocol {
             Protocol::Ingest => self.ingest(head, body).await,
             Protocol::Connect(form) => self.connect(form, &head.headers, body).await,
@@ -60,13 +63,13 @@ impl Service {
             profiles,
             has_times,
             share,
-        } = read.map_err(|refusal| self.0.refused(&tenant, refusal))?;
+        } = read.map_err(|refusal| self.entrance.refused(&tenant, refusal))?;
         let (mut good, mut fault) = (Vec::with_capacity(profiles.len()), None);
         for profile in profiles {
             match profile {
                 Ok(profile) => good.push(profile),
                 Err(refusal) => {
-                    let refusal = self.0.refused(&tenant, refusal);
+                    let refusal = self.entrance.refused(&tenant, refusal);
                     fault.get_or_insert(refusal.message.into_owned());
                 }
             }
@@ -80,10 +83,10 @@ impl Service {
                 ..Context::default()
             };
             let payload = Payload::Pyroscope(Pyroscope::new(good));
-            accepted = self.0.submit(Batch { context, payload }).await?;
+            accepted = self.entrance.submit(Batch { context, payload }).await?;
         } else if fault.is_none() {
             let refusal = Refusal::invalid("empty", "the push request has no profiles");
-            return Err(self.0.refused(&tenant, refusal));
+            return Err(self.entrance.refused(&tenant, refusal));
         }
         match fault.or(accepted.message) {
             None => Ok(()),
@@ -98,13 +101,13 @@ impl Service {
         body: Incoming,
     ) -> Result<Push, Refusal> {
         let codec = codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
-        let (body, share) = self.0.read(body, BODY_BYTES_MAX).await?;
+        let (body, share) = self.entrance.read(body, BODY_BYTES_MAX).await?;
         self.push(form, codec, body, share).await
     }
 
     async fn grpc(&self, headers: &HeaderMap, body: Incoming) -> Result<Push, Refusal> {
         let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
-        let (mut pace, mut share) = self.0.open(body);
+        let (mut pace, mut share) = self.entrance.open(body);
         let (codec, message) = grpc::take(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
         self.push(Form::Protobuf, codec, message, share).await
     }
@@ -117,9 +120,9 @@ impl Service {
         body: Bytes,
         share: Share,
     ) -> Result<Push, Refusal> {
-        let memory = self.0.memory().clone();
+        let (memory, depth) = (self.entrance.memory().clone(), self.depth);
         let read = offload(body.len(), move || {
-            push::read(form, codec, &body, share, &memory)
+            push::read(form, codec, depth, &body, share, &memory)
         });
         let not_read = |error| {
             let message = format!("the push request was not read: {error}");
@@ -143,7 +146,7 @@ impl Service {
         let content_type = head.headers.get(CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
-        let (body, share) = self.0.read(body, BODY_BYTES_MAX).await?;
+        let (body, share) = self.entrance.read(body, BODY_BYTES_MAX).await?;
         let profile = Profile {
             labels: with_service(labels),
             content: Content::Ingest {
