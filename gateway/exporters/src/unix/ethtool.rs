@@ -182,9 +182,8 @@ fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
     let lines = text
         .lines()
         .filter_map(|line| line.strip_prefix("     ")?.rsplit_once(": "));
-    let statistics: BTreeMap<&str, &str> = lines.collect();
     let mut metrics: BTreeMap<String, Option<f64>> = BTreeMap::new();
-    for (statistic, value) in statistics {
+    for (statistic, value) in lines {
         let statistic = ILLEGAL.replace_all(statistic, "_");
         if filter.takes(&statistic) {
             // Of two that get the same name, nobody could tell which is shown.
@@ -265,7 +264,7 @@ mod tests {
     #[test]
     fn statistics_get_legal_names_and_namesakes_are_left_out() {
         let printed = "NIC statistics:\n     rx_bytes: 5\n     [0]: tx_ucast: 6\n       LRO pkts rx: 7\n     \
-                       a.b: 1\n     a-b: 2\n     secret: 3\n";
+                       a.b: 1\n     a-b: 2\n     secret: 3\n     twice tx: 100\n     twice tx: 7\n";
         let filter = Filter {
             exclude: None,
             include: Regex::new("x|a_b").ok(),
@@ -290,6 +289,8 @@ mod tests {
             text.contains(r#"bus_info="0000:00:03.0",driver="e1000""#),
             "{text}"
         );
-        assert!(!text.contains("a_b") && !text.contains("secret"), "{text}");
+        for absent in ["a_b", "secret", "twice"] {
+            assert!(!text.contains(absent), "{text}");
+        }
     }
 }
