@@ -107,12 +107,15 @@ def check_values(shown: Exposition) -> None:
 def check_troubles(program: str, server: Server, place: str, file: Path) -> None:
     """A query that hangs, a wrong password and a wrong service cost nobody else."""
     file.write_text(HANGS)
+    # Longer than a login is waited for.
+    server.denial_seconds = 5
     logins = [("good", place, PASSWORD), ("denied", place, "wrong"), ("unknown", f"{place}x", PASSWORD)]
     blocks = "".join(
         f'database {{\nname = "{name}"\nconnection_string = "{text}"\nusername = "{USER}"\npassword = "{password}"\n}}\n'
         for name, text, password in logins
     )
     with corten(program, "oracledb", {"custom_metrics": [str(file)]}, blocks) as ours:
+        time.sleep(2)
         shown = [scrape(ours.url) for _ in range(3)][-1]
     assert [value(shown, "up", name) for name, _, _ in logins] == [1, 0, 0]
     assert value(shown, "dbtype", "good") == 3

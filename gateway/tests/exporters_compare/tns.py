@@ -9,6 +9,7 @@ import re
 import sqlite3
 import struct
 import subprocess
+import time
 from decimal import Decimal
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
@@ -116,6 +117,7 @@ class Server(ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), Session)
         self.service, self.user, self.password, self.tables = service, user, password, tables
         self.logins = self.denied = self.cancelled = 0
+        self.denial_seconds = 0.0
         self.asked: list[str] = []
 
 
@@ -231,6 +233,7 @@ class Session(StreamRequestHandler):
         padded = aes(key, call.value_of("AUTH_PASSWORD"), "-d")
         if padded[16 : -padded[-1]] != self.server.password.encode() or self.server.user.encode() not in call.rest:
             self.server.denied += 1
+            time.sleep(self.server.denial_seconds)
             return end(error=(1017, "invalid username/password; logon denied"))
         self.server.logins += 1
         proof = aes(key, bytes(16) + b"SERVER_TO_CLIENT" + bytes([16] * 16), "-e").hex().upper()

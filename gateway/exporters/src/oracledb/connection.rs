@@ -9,18 +9,27 @@ use std::{
 
 use oracledb::{ErrorKind, OracleNumber, OracleTimestamp, Row};
 use tokio::{
-    sync::{Semaphore, oneshot},
+    sync::oneshot,
     time::{Instant, timeout_at},
 };
 
 use super::Source;
 use crate::{
-    dial::{self, install_tls_provider},
+    dial::install_tls_provider,
     sql::{self, Fault, PING, Query, Rows},
 };
 
-/// Threads for one database: the driver cannot end a login that gets no answer.
-const THREADS_MAX: usize = 4;
+/// Threads of a database from which on logins are few: the driver cannot end one that gets no answer.
+const THREADS_MANY: usize = 4;
+
+/// The time between two logins then.
+const LOGIN_PAUSE: Duration = Duration::from_secs(60);
+
+/// Threads of a database at most.
+const THREADS_MAX: usize = 256;
+
+/// How long a host may take to accept a connection, before the next one is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rows of an answer: more are not metrics, but a mistake in a query.
 const ROWS_MAX: usize = 100_000;
@@ -34,9 +43,15 @@ const DENIED_PAUSE: Duration = Duration::from_secs(300);
 /// Opens the sessions of a database.
 pub(super) struct Dialer {
     source: Source,
-    threads: Arc<Semaphore>,
-    /// Until when nobody logs in, and why.
-    denied: Mutex<Option<(Instant, String)>>,
+    /// Each thread holds it, too.
+    pause: Arc<Mutex<Option<Pause>>>,
+}
+
+/// Until when nobody logs in, and why.
+#[derive(Clone)]
+struct Pause {
+    until: Instant,
+    why: String,
 }
 
 /// The way to a session's thread, which ends when this is dropped.
@@ -58,13 +73,28 @@ impl Dialer {
     pub(super) fn new(source: Source) -> Self {
         Self {
             source,
-            threads: Arc::new(Semaphore::new(THREADS_MAX)),
-            denied: Mutex::default(),
+            pause: Arc::default(),
         }
     }
 
-    fn denied<T>(&self, action: impl FnOnce(&mut Option<(Instant, String)>) -> T) -> T {
-        action(&mut self.denied.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Whether a login may begin now.
+    fn admit(&self) -> Result<(), String> {
+        let mut pause = self.pause.lock().unwrap_or_else(PoisonError::into_inner);
+        let (now, threads) = (Instant::now(), Arc::strong_count(&self.pause) - 1);
+        if let Some(pause) = pause.as_ref().filter(|pause| pause.until > now) {
+            return Err(pause.why.clone());
+        }
+        if threads >= THREADS_MAX {
+            return Err(format!(
+                "{THREADS_MAX} logins wait for an answer: restart the listener, or Corten"
+            ));
+        }
+        if threads + 1 >= THREADS_MANY {
+            let why = "several logins have had no answer; it is tried every minute".to_owned();
+            let until = now + LOGIN_PAUSE;
+            *pause = Some(Pause { until, why });
+        }
+        Ok(())
     }
 }
 
@@ -78,24 +108,29 @@ impl sql::Connection for Connection {
     type Source = Dialer;
 
     async fn open(dialer: &Dialer, deadline: Instant) -> Result<Self, String> {
-        let denied = dialer.denied(|denied| denied.clone());
-        if let Some((_, why)) = denied.filter(|(until, _)| *until > Instant::now()) {
-            return Err(why);
-        }
-        let permit = dialer.threads.clone().try_acquire_owned().map_err(|_| {
-            format!("{THREADS_MAX} logins have had no answer, and there is no other before one of them ends")
-        })?;
+        dialer.admit()?;
         let (calls, inbox) = mpsc::channel();
         let (opened, is_open) = oneshot::channel();
-        let source = dialer.source.clone();
+        let (source, pause) = (dialer.source.clone(), dialer.pause.clone());
         let session = move || {
-            let _permit = permit;
+            // Here, for a server answers wrong passwords ever more slowly, and the scrape may have ended.
+            let set = |to| *pause.lock().unwrap_or_else(PoisonError::into_inner) = to;
             match log_in(&source) {
                 Ok(session) => {
+                    set(None);
                     let _ = opened.send(Ok(()));
                     serve(&session, &inbox);
                 }
-                Err(why) => drop(opened.send(Err(why))),
+                Err(NoSession::Failed(why)) => drop(opened.send(Err(why))),
+                Err(NoSession::Denied(why)) => {
+                    let why = format!("{why}; it is tried every five minutes");
+                    let until = Instant::now() + DENIED_PAUSE;
+                    set(Some(Pause {
+                        until,
+                        why: why.clone(),
+                    }));
+                    let _ = opened.send(Err(why));
+                }
             }
         };
         let thread = thread::Builder::new().name("oracledb".to_owned());
@@ -103,15 +138,7 @@ impl sql::Connection for Connection {
             .spawn(session)
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         match timeout_at(deadline, is_open).await {
-            Ok(Ok(Ok(()))) => Ok(Self(calls)),
-            Ok(Ok(Err(NoSession::Failed(why)))) => Err(why),
-            Ok(Ok(Err(NoSession::Denied(why)))) => {
-                let minutes = DENIED_PAUSE.as_secs() / 60;
-                let why = format!("{why}; it is tried every {minutes} minutes");
-                let until = Instant::now() + DENIED_PAUSE;
-                dialer.denied(|denied| *denied = Some((until, why.clone())));
-                Err(why)
-            }
+            Ok(Ok(opened)) => opened.map(|()| Self(calls)),
             // The driver panics at what it does not know.
             Ok(Err(_)) => {
                 let why = "the driver cannot log in there: it needs Oracle 12 or later, a password that was set \
@@ -139,7 +166,7 @@ impl sql::Connection for Connection {
 fn log_in(source: &Source) -> Result<oracledb::Connection, NoSession> {
     install_tls_provider();
     let config = source.config().map_err(NoSession::Failed)?;
-    let config = config.set_transport_connect_timeout(Some(dial::LIMIT));
+    let config = config.set_transport_connect_timeout(Some(CONNECT_TIMEOUT));
     oracledb::connect(config).map_err(|error| match error.kind() {
         ErrorKind::DbError(said) if DENIED.contains(&said.code()) => NoSession::Denied(line(said)),
         ErrorKind::CallTimeoutExceeded => NoSession::Failed("nobody answers".to_owned()),

@@ -13,7 +13,7 @@ use syntax::parse_duration;
 
 use crate::{
     page::{Labels, Page, number_label},
-    sql::{Rows, number},
+    sql::{Rows, Said, number},
 };
 
 /// A query and its metrics.
@@ -29,6 +29,7 @@ pub(super) struct Metric {
     databases: Option<Vec<String>>,
     pub(super) timeout: Option<Duration>,
     pub(super) interval: Option<Duration>,
+    said: Said,
 }
 
 /// A column with values.
@@ -96,7 +97,17 @@ fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, String> {
         let metric = entry.and_then(Metric::new).map(Arc::new);
         metric.map_err(|why| format!("metric number {}: {why}", at + 1))
     };
-    entries.into_iter().enumerate().map(metric).collect()
+    let metrics = entries.into_iter().enumerate().map(metric);
+    let metrics: Vec<_> = metrics.collect::<Result<_, _>>()?;
+    let mut ids = HashSet::new();
+    for id in metrics.iter().map(|metric| metric.id()) {
+        if let Some(id) = ids.replace(id) {
+            tracing::warn!(
+                "a file has the metric {id} twice, and the later one counts: give each a context of its own"
+            );
+        }
+    }
+    Ok(metrics)
 }
 
 /// Keys are names of settings and of columns, and people write both in any case.
@@ -144,6 +155,7 @@ impl Metric {
             values,
             may_be_empty: entry.ignorezeroresult,
             databases: entry.databases,
+            said: Said::default(),
         })
     }
 
@@ -192,6 +204,11 @@ impl Metric {
             .iter()
             .filter(|one| is_there(&one.name))
             .collect();
+        let absent = self.labels.iter().find(|label| !is_there(label));
+        let why = absent.map(|label| {
+            format!("it has no column for the label {label}, so rows may be taken for the same")
+        });
+        self.said.failed(&self.id(), why.as_ref());
         let mut has_samples = false;
         for row in &rows.rows {
             let text = |name: &str| rows.value(row, name).unwrap_or_default();
@@ -292,7 +309,8 @@ impl Column {
 }
 
 impl Written {
-    fn is_first(&mut self, name: &str, labels: Labels) -> bool {
+    /// Notes a series. Whether it is new.
+    pub(super) fn is_first(&mut self, name: &str, labels: Labels) -> bool {
         let labels = labels.iter().filter(|(_, value)| !value.is_empty());
         let labels = labels.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         self.0.insert((name.to_owned(), labels.collect()))

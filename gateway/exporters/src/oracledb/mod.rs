@@ -6,6 +6,7 @@ mod metric;
 mod source;
 #[cfg(test)]
 mod tests;
+mod tnsnames;
 
 pub use source::{Login, Source};
 
@@ -27,6 +28,8 @@ use crate::{
 use connection::{Connection, Dialer};
 use files::Files;
 use metric::{Metric, Written};
+
+const UP: &str = "oracledb_up";
 
 /// Which databases are asked, and for what.
 pub struct Options {
@@ -155,13 +158,14 @@ impl Oracle {
         let own = own.map(|(name, value)| (&**name, &**value));
         let labels: Vec<_> = own.chain([("database", &*target.name)]).collect();
         let help = "Whether the database lets us in.";
-        page.gauge("oracledb_up", help, &labels, f64::from(answers.is_ok()));
+        page.gauge(UP, help, &labels, f64::from(answers.is_ok()));
         let database = format!("{:?} ({})", target.server, target.name);
         self.said.failed(&database, answers.as_ref().err());
         let Ok(answers) = answers else {
             return 1;
         };
         let (mut errors, mut written) = (0, Written::default());
+        written.is_first(UP, &labels);
         for Answer {
             part, name, result, ..
         } in answers

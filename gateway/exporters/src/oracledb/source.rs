@@ -4,11 +4,14 @@
 //! Easy Connect is made a descriptor here: the driver ends a service's name at its first hyphen, and passes options by.
 //! A string may have a password in it, so no error repeats any part of it.
 
-use std::fmt;
+use std::{env, fmt, path::PathBuf, sync::LazyLock};
 
 use oracledb::Config;
 use percent_encoding::percent_decode_str;
+use regex::Regex;
 use syntax::Secret;
+
+use super::tnsnames;
 
 const SCHEME: &str = "oracle://";
 
@@ -17,6 +20,16 @@ const PORT: u16 = 1521;
 
 /// The file of a wallet that the driver reads.
 const WALLET: &str = "ewallet.pem";
+
+/// An option whose value may have an `@`, as a login may.
+static WALLET_OPTION: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new("(?i)[?&]wallet[^=&@]*=").expect("it is a pattern"));
+
+/// The wallet that a descriptor names, which the driver passes by.
+static WALLET_FOLDER: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?i)\(\s*(?:my_wallet_directory|wallet_location)\s*=\s*"?([^()"]*[^()"\s])"#)
+        .expect("it is a pattern")
+});
 
 /// Who logs in, where the string does not say so.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +43,7 @@ pub struct Login<'a> {
 /// A database and how to log in there.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Source {
-    /// The string up to its first slash, without the login.
+    /// Its hosts; a descriptor up to its first slash.
     place: String,
     /// A descriptor, or a name in `tnsnames.ora`.
     address: String,
@@ -50,7 +63,9 @@ impl Source {
     pub fn parse(text: &str, login: Login) -> Result<Self, String> {
         let (user, password, rest) = split_login(text.trim(), login)?;
         let (rest, options) = match rest.starts_with('(') {
-            true => (rest, ""),
+            true => rest
+                .find(")?")
+                .map_or((rest, ""), |at| (&rest[..=at], &rest[at + 2..])),
             false => rest.split_once('?').unwrap_or((rest, "")),
         };
         if rest.contains('@') && !rest.starts_with('(') {
@@ -68,8 +83,12 @@ impl Source {
                        passwords in a wallet are not there";
             return Err(why.to_owned());
         }
+        let hosts = match rest.split_once("//") {
+            Some((_, hosts)) if !rest.starts_with('(') => hosts,
+            _ => rest,
+        };
         let mut source = Self {
-            place: rest.split('/').next().unwrap_or_default().to_owned(),
+            place: hosts.split('/').next().unwrap_or_default().to_owned(),
             address: rest.to_owned(),
             user,
             password: Secret::new(password),
@@ -88,18 +107,20 @@ impl Source {
                 "as" | "dba_privilege" => source.role = self::role(&value)?,
                 "wallet" | "wallet_location" => source.wallet = Some(value),
                 "wallet_password" => source.wallet_password = Secret::new(value),
-                "ssl" => is_encrypted = matches!(&*value.to_lowercase(), "true" | "enable" | "1"),
+                "ssl" => is_encrypted = is_on(&value)?,
                 "sid" => sid = Some(value),
                 _ => source.ignored.push(name),
             }
         }
-        if rest.starts_with('(') {
-            let read = Config::default().set_connect_string(rest);
-            read.map_err(
-                |_| "is a descriptor that cannot be read: see whether its brackets match",
-            )?;
-        } else if rest.is_empty() || rest.contains(['/', ':']) || sid.is_some() {
+        if !rest.starts_with('(') && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
             source.address = descriptor(rest, is_encrypted, sid.as_deref())?;
+        } else if is_encrypted || sid.is_some() {
+            let why = "has ssl or sid behind a descriptor or its name: write PROTOCOL=TCPS or SID into the descriptor";
+            return Err(why.to_owned());
+        } else if rest.starts_with('(') && Config::default().set_connect_string(rest).is_err() {
+            return Err(
+                "is a descriptor that cannot be read: see whether its brackets match".to_owned(),
+            );
         }
         Ok(source)
     }
@@ -116,20 +137,22 @@ impl Source {
 
     /// What the driver is told. It may read `tnsnames.ora` for that.
     pub(super) fn config(&self) -> Result<Config, String> {
-        let config = Config::default().set_connect_string(&self.address);
-        let mut config = config
-            .map_err(|error| {
-                format!("{error}; write host:1521/service, or let TNS_ADMIN name the folder of tnsnames.ora")
-            })?
+        let address = match self.address.starts_with('(') {
+            true => self.address.clone(),
+            false => look_up(&self.address)?,
+        };
+        let mut config = Config::default()
+            .set_connect_string(&address)
+            .map_err(|error| error.to_string())?
             .set_credentials(&self.user, self.password.expose())
             .set_auth_mode(self.role)
             .set_wallet_password(self.wallet_password.expose());
-        let of_environment = || {
-            let folder = std::env::var("TNS_ADMIN").ok()?;
-            let has_wallet = std::path::Path::new(&folder).join(WALLET).exists();
-            has_wallet.then_some(folder)
+        let named = || Some(WALLET_FOLDER.captures(&address)?[1].to_owned());
+        let usual = || {
+            let folder = admin_folder().filter(|folder| folder.join(WALLET).exists());
+            Some(folder?.to_str()?.to_owned())
         };
-        if let Some(wallet) = self.wallet.clone().or_else(of_environment) {
+        if let Some(wallet) = self.wallet.clone().or_else(named).or_else(usual) {
             config = config.set_wallet_location(wallet);
         }
         Ok(config)
@@ -153,9 +176,46 @@ fn split_login<'t>(text: &'t str, login: Login) -> Result<(String, String, &'t s
             "must not begin with {SCHEME} if username or password is set"
         ));
     }
-    let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let end = WALLET_OPTION
+        .find(rest)
+        .map_or(rest.len(), |option| option.start());
+    let at = rest[..end].rfind('@');
+    let (login, rest) = at.map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     Ok((decoded(user), decoded(password), rest))
+}
+
+fn is_easy(address: &str) -> bool {
+    address.contains(['/', ':'])
+}
+
+/// Where Oracle's clients look for their files.
+fn admin_folder() -> Option<PathBuf> {
+    let folder = |name| {
+        env::var_os(name)
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+    };
+    folder("TNS_ADMIN").or_else(|| Some(folder("ORACLE_HOME")?.join("network/admin")))
+}
+
+/// The descriptor that a name stands for.
+fn look_up(name: &str) -> Result<String, String> {
+    let folder = admin_folder()
+        .ok_or("write host:1521/service, or let TNS_ADMIN name the folder of tnsnames.ora")?;
+    match tnsnames::find(&folder, name)? {
+        found if found.starts_with('(') => Ok(found),
+        found => descriptor(&found, false, None)
+            .map_err(|why| format!("its entry in tnsnames.ora {why}")),
+    }
+}
+
+fn is_on(word: &str) -> Result<bool, &'static str> {
+    match &*word.to_lowercase() {
+        "true" | "enable" | "yes" | "on" | "1" => Ok(true),
+        "false" | "disable" | "no" | "off" | "0" => Ok(false),
+        _ => Err("has an ssl that is neither true nor false"),
+    }
 }
 
 fn role(name: &str) -> Result<u8, &'static str> {
@@ -184,6 +244,11 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
     let (service, server) = service.split_once(':').unwrap_or((service, ""));
     if service.is_empty() && sid.is_none() {
         return Err("lacks the service: write host:1521/service");
+    }
+    if rest.contains(',') {
+        return Err(
+            "has several services: write one,two:1521/service, or a block database for each",
+        );
     }
     // A host without a port has that of the next one which has one.
     let (mut addresses, mut port) = (String::new(), PORT);
@@ -280,6 +345,32 @@ mod tests {
     }
 
     #[test]
+    fn the_place_is_the_hosts_and_has_no_secret() {
+        let descriptor =
+            "(DESCRIPTION=(ADDRESS=(PROTOCOL=tcps)(HOST=db)(PORT=1))(CONNECT_DATA=(SID=s)))";
+        for (address, place) in [
+            ("tcps://db:1/s", "db:1"),
+            ("//db/s", "db"),
+            ("name", "name"),
+            (descriptor, descriptor),
+        ] {
+            let text = format!("oracle://me:x@{address}?wallet_password=a@b&wallet=/w");
+            let source = Source::parse(&text, NOBODY).unwrap();
+            assert_eq!(
+                (source.place(), source.wallet_password.expose()),
+                (place, "a@b")
+            );
+            assert_eq!(source.wallet.as_deref(), Some("/w"));
+        }
+        let text = descriptor.replace(
+            "(CONNECT_DATA",
+            "(SECURITY=(MY_WALLET_DIRECTORY = \"/a b\" ))(CONNECT_DATA",
+        );
+        let config = Source::parse(&text, ME).unwrap().config().unwrap();
+        assert_eq!(config.wallet_location(), Some("/a b"));
+    }
+
+    #[test]
     fn roles_are_read_and_other_options_are_named() {
         let source = Source::parse("db/s?as=sysdba&TRACE+FILE=x", ME).unwrap();
         assert_eq!(source.role, oracledb::AUTH_MODE_SYSDBA);
@@ -301,6 +392,9 @@ mod tests {
             (":1521/s", ME, "lacks the host"),
             ("db:x/s", ME, "no number"),
             ("db/s)(SID=hunter2", ME, "a bracket"),
+            ("a:1/s,b:1/s", ME, "several services"),
+            ("db/s?ssl=maybe", ME, "neither"),
+            ("name?ssl=yes", ME, "PROTOCOL=TCPS"),
             ("ldap://db/s", ME, "a protocol"),
             ("db/s?as=hunter2", ME, "a role"),
             ("(DESCRIPTION=(hunter2", ME, "brackets match"),

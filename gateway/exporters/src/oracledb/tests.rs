@@ -118,7 +118,7 @@ async fn files_add_and_replace_and_a_broken_one_keeps_what_it_said() {
 }
 
 #[tokio::test]
-async fn a_listener_that_says_nothing_is_down_and_costs_few_threads() {
+async fn a_listener_that_says_nothing_is_down_and_is_asked_every_minute() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let text = format!("oracle://me:x@{}/s", listener.local_addr().unwrap());
     let nobody = Login {
@@ -147,7 +147,13 @@ async fn a_listener_that_says_nothing_is_down_and_costs_few_threads() {
             assert!(samples.iter().any(|one| one == sample), "{samples:?}");
         }
     }
-    let asked = oracle.ask(&oracle.targets[0], &[], Instant::now() + limit);
-    let error = asked.await.unwrap_err();
-    assert!(error.contains("4 logins have had no answer"), "{error}");
+    let why = async || {
+        let asked = oracle.ask(&oracle.targets[0], &[], Instant::now() + limit);
+        asked.await.unwrap_err()
+    };
+    assert!(why().await.contains("tried every minute"));
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(61)).await;
+    assert_eq!(why().await, "the login took too long");
+    assert!(why().await.contains("tried every minute"));
 }

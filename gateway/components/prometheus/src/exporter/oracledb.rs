@@ -32,7 +32,9 @@
 //!
 //! A connection string is `[tcps://]host[:port]/service`, a descriptor, or a name in the `tnsnames.ora` of the folder
 //! `TNS_ADMIN`; `oracle://user:password@` may stand before it. Its options are `as=sysdba`, `sid`, `ssl=true`,
-//! `wallet_location` (a folder with `ewallet.pem`, which is `TNS_ADMIN` otherwise) and `wallet_password`.
+//! `wallet_location` (a folder with `ewallet.pem`, which is `TNS_ADMIN` otherwise) and `wallet_password`. A server's
+//! certificate needs its name as a subject alternative name, and a public authority or one in the wallet; a wallet that also
+//! has a client's key is good for public authorities alone, which is a limit of the driver.
 //!
 //! Files with metrics have the form of Oracle's exporter, in TOML, or in YAML as a list `metrics`. What changes in them
 //! counts from the next scrape on. This one gives `oracledb_shop_orders`:

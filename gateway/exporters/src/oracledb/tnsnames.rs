@@ -1,0 +1,109 @@
+//! `tnsnames.ora`: names for databases. The driver's own reader loses the letter behind each comment.
+
+use std::{fs, path::Path};
+
+use syntax::SourceFile;
+
+const FILE: &str = "tnsnames.ora";
+
+/// Files that may include each other, as in Oracle's clients.
+const DEPTH_MAX: usize = 4;
+
+/// What a name stands for in the file of this folder: a descriptor, or Easy Connect.
+pub(super) fn find(folder: &Path, name: &str) -> Result<String, String> {
+    let file = folder.join(FILE);
+    let found = find_in(&file, name, 0)?;
+    found.ok_or_else(|| format!("{} does not have this name", file.display()))
+}
+
+/// Of several entries with one name the last counts.
+fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, String> {
+    let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
+    if depth > DEPTH_MAX {
+        return Err(failed(&"files include each other without end"));
+    }
+    let bytes = fs::read(file).map_err(|error| failed(&error))?;
+    let source = SourceFile::from_bytes("", &bytes);
+    let lines = source.text().trim_start_matches('\u{feff}').lines();
+    let text = lines.map(without_comment).collect::<Vec<_>>().join("\n");
+    let (mut rest, mut found) = (&*text, None);
+    while let Some((names, after)) = rest.split_once('=') {
+        let value;
+        (value, rest) = split_value(after.trim_start())
+            .ok_or_else(|| failed(&format!("a bracket of {} is not closed", names.trim())))?;
+        // People leave a bracket too many behind the entry before.
+        let is_called = |name: &str| {
+            let mut names = names.split(',').map(|one| one.trim_matches(is_filler));
+            names.any(|one| one.eq_ignore_ascii_case(name))
+        };
+        if is_called("ifile") {
+            let included = file.with_file_name(value.trim_matches(['"', '\'']));
+            found = find_in(&included, name, depth + 1)?.or(found);
+        } else if is_called(name) {
+            found = Some(value.to_owned());
+        }
+    }
+    Ok(found)
+}
+
+fn is_filler(letter: char) -> bool {
+    letter.is_whitespace() || letter == ')'
+}
+
+/// `#` begins a comment, unless it is in a word, as in the name of a service.
+fn without_comment(line: &str) -> &str {
+    let mut marks = line.match_indices('#').map(|(at, _)| &line[..at]);
+    let before = marks.find(|before| !before.ends_with(|letter: char| letter.is_alphanumeric()));
+    before.unwrap_or(line)
+}
+
+/// What is in brackets, or else on the line, and what follows.
+fn split_value(text: &str) -> Option<(&str, &str)> {
+    if !text.starts_with('(') {
+        let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
+        return Some((line.trim(), rest));
+    }
+    let (mut open, mut is_quoted) = (0_usize, false);
+    let end = text.bytes().position(|byte| {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'(' if !is_quoted => open += 1,
+            b')' if !is_quoted => open -= 1,
+            _ => {}
+        }
+        open == 0
+    })?;
+    Some(text.split_at(end + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_read_as_tools_and_people_write_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = b"# tnsnames.ora Network Configuration File\r\n# f\xfcr alle\r\n\r\nORCL, other.world =\r\n  (A=\r\n\
+            # (gone\r\n  (B=s#1)) # (\r\n)\nIFILE=\"more.ora\"\n# last\nquoted=(DN=\"a)\")\nshort = db/s";
+        fs::write(folder.path().join(FILE), text).unwrap();
+        fs::write(folder.path().join("more.ora"), "more=(C=1)\nshort=(D=2)").unwrap();
+        let find = |name| find(folder.path(), name);
+        for (name, value) in [
+            ("orcl", "(A=\n\n  (B=s#1))"),
+            ("OTHER.WORLD", "(A=\n\n  (B=s#1))"),
+            ("more", "(C=1)"),
+            ("quoted", "(DN=\"a)\")"),
+            ("short", "db/s"),
+        ] {
+            assert_eq!(find(name).as_deref(), Ok(value));
+        }
+        assert!(find("none").unwrap_err().contains("does not have"));
+        for (text, words) in [
+            ("a=(B=(C=1)", "of a is not closed"),
+            ("ifile=more.ora", "without end"),
+        ] {
+            fs::write(folder.path().join("more.ora"), text).unwrap();
+            assert!(find("orcl").unwrap_err().contains(words), "{text}");
+        }
+    }
+}
