@@ -80,8 +80,12 @@ fn main() -> io::Result<()> {
 }
 
 /// Has these functions, and those that run before `main`, put beside each other, so that few pages of code are resident.
+/// An empty line begins a group that lies behind the one before.
 fn linker_script(names: &str) -> String {
-    let sections = |name| format!(".text.{name}* .text.unlikely.{name}*\n");
+    let sections = |name: &str| match name {
+        "" => ") *(\n".to_owned(),
+        name => format!(".text.{name}* .text.unlikely.{name}*\n"),
+    };
     let sections: String = names.lines().map(sections).collect();
     format!("SECTIONS {{ .text.hot : {{ *(.text.startup*\n{sections}) }} }} INSERT BEFORE .text;\n")
 }

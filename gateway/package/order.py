@@ -5,6 +5,9 @@ Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind, and 
 
 build.rs has the linker put these functions beside each other. The kernel maps a program in pieces of 64 KiB and more, so
 a few megabytes of code that are strewn over all of it make most of it resident. A list that has become old costs only memory.
+
+Of a generic function with many instances, those that ran come first, by their hashes. Another compiler gives other hashes;
+then all instances are taken, by the name.
 """
 
 import re
@@ -12,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "exporters_compare"))
@@ -24,6 +28,9 @@ SECONDS = 45
 
 # Letters of a name that are kept: the linker takes each function that begins with them.
 NAME_MAX = 100
+
+# Instances of a generic function from which on they are told apart.
+INSTANCES_MANY = 4
 
 # A scrape through a connection: of what the sink says to a GET.
 OVER_HTTP = """
@@ -45,15 +52,29 @@ def traced(program: str, folder: Path) -> str:
     return str(script)
 
 
+def whole(symbol: str) -> str:
+    """A name without the number of a clone, or of a recursion."""
+    return re.sub(r"(\.(llvm|cold|isra|part|constprop)\b|'\d+$).*", "", symbol)
+
+
 def stable(symbol: str) -> str:
-    """What of a name is the same in each build: not Rust's hash, nor the number of a clone."""
-    return re.sub(r"(17h[0-9a-f]{16}E|\.(llvm|cold|isra|part|constprop)\b|'\d+$).*", "", symbol)[:NAME_MAX]
+    """The beginning of a name, without Rust's hash."""
+    return re.sub(r"17h[0-9a-f]{16}E$", "", symbol)[:NAME_MAX]
 
 
 def called(folder: Path) -> set[str]:
     """The functions that the runs in a folder have called."""
     texts = (file.read_text() for file in folder.glob("calls.*"))
-    return {stable(name) for text in texts for name in re.findall(r"(?m)^c?fn=\(\d+\) (\S+)$", text)}
+    return {whole(name) for text in texts for name in re.findall(r"(?m)^c?fn=\(\d+\) (\S+)$", text)}
+
+
+def ordered(functions: set[str], symbols: set[str]) -> list[list[str]]:
+    """What lies together: what has run, and then the other instances of its generic functions."""
+    instances = Counter(map(stable, symbols))
+    own = functions & symbols
+    generic = {function for function in own if instances[stable(function)] >= INSTANCES_MANY and "17h" in function}
+    first = {stable(function) for function in own - generic} | {f"{stable(function)[:40]}*{function[-17:]}" for function in generic}
+    return [sorted(first), sorted(set(map(stable, generic)))]
 
 
 def main(program: str, loadtest: str) -> None:
@@ -68,8 +89,8 @@ def main(program: str, loadtest: str) -> None:
         subprocess.run([loadtest, "bench", f"--gateway={gateway}", *load], check=True)
         functions = called(folder)
     symbols = subprocess.run(["nm", "--defined-only", "--just-symbols", program], capture_output=True, text=True, check=True)
-    own = functions & set(map(stable, symbols.stdout.split()))
-    Path(__file__).with_name("order.txt").write_text("".join(f"{function}\n" for function in sorted(own)))
+    groups = ordered(functions, set(map(whole, symbols.stdout.split())))
+    Path(__file__).with_name("order.txt").write_text("\n\n".join(map("\n".join, groups)) + "\n")
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ Usage: cost.py CORTEN NODE_EXPORTER [CADVISOR]: the programs corten, node_export
 for it gets control groups to look at. Prints a table, with medians of several rounds.
 """
 
+import gzip
 import os
 import sys
 import time
@@ -53,9 +54,10 @@ class Sink(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:  # noqa: N802
         """Shows a series, as a target does."""
-        page = b'# TYPE seen_total counter\nseen_total{by="sink"} 1\n'
+        page = gzip.compress(b'# HELP seen_total Seen.\n# TYPE seen_total counter\nseen_total{by="sink"} 1.5\n')
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.send_header("Content-Encoding", "gzip")
         self.send_header("Content-Length", str(len(page)))
         self.end_headers()
         self.wfile.write(page)
