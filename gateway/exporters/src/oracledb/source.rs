@@ -122,10 +122,14 @@ impl Source {
                 "is a descriptor that cannot be read: see whether its brackets match".to_owned(),
             );
         }
+        if !source.address.starts_with('(') && look_up(&source.address).is_err() {
+            // A word that is no database's name may be a password in the wrong place.
+            source.place.clear();
+        }
         Ok(source)
     }
 
-    /// What the label `instance` says.
+    /// What the label `instance` says; empty for a name that `tnsnames.ora` does not have.
     pub fn place(&self) -> &str {
         &self.place
     }
@@ -161,7 +165,10 @@ impl Source {
 
 impl fmt::Debug for Source {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Oracle Database at {}", self.place)
+        match &*self.place {
+            "" => formatter.write_str("Oracle Database"),
+            place => write!(formatter, "Oracle Database at {place}"),
+        }
     }
 }
 
@@ -351,7 +358,7 @@ mod tests {
         for (address, place) in [
             ("tcps://db:1/s", "db:1"),
             ("//db/s", "db"),
-            ("name", "name"),
+            ("hunter2", ""),
             (descriptor, descriptor),
         ] {
             let text = format!("oracle://me:x@{address}?wallet_password=a@b&wallet=/w");

@@ -224,7 +224,7 @@ impl MetricsSource for Databases {
         let databases = arguments.databases();
         let databases = databases.map_err(|(name, why)| format!("{name} {why}"))?;
         let instance = match &*databases {
-            [only] => only.source.place().to_owned(),
+            [only] if !only.source.place().is_empty() => only.source.place().to_owned(),
             _ => site.id().to_string(),
         };
         let path = |path: String| (!path.is_empty()).then(|| path.into());
