@@ -190,7 +190,9 @@ def compare(prometheus, target, job):
             if same(number, after[key]) and not OF_CONNECTIONS.search(dict(key)["__name__"])
         }
         wrong = [key for key, number in steady.items() if key in found and not same(found[key], number)]
-        other = [key for key in found if key not in before and key not in after]
+        # Whether Prometheus was asked before it was ready is chance, in each of its lives.
+        is_of_start = lambda key: {("handler", "/-/ready"), ("code", "503")} <= key
+        other = [key for key in found if key not in before and key not in after and not is_of_start(key)]
         if lasting and not missing and not wrong and not other:
             return len(lasting), types
     raise SystemExit(f"{job}: missing {missing[:5]}, wrong {wrong[:5]}, not exposed {other[:5]}")

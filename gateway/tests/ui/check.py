@@ -290,7 +290,9 @@ def use(page, origin, otlp, profiles, see):
     attempt(page, origin, see)
     pause(page, origin, see)
     page.open(origin + "/queues")
-    page.run("document.querySelector('form[action*=\"/queues/remove?id\"] button').click()")
+    button = "document.querySelector('form[action*=\"/queues/remove?id\"] button')"
+    page.until(f"{button} !== null")
+    page.run(f"{button}.click()")
     page.until("document.querySelector('[role=status]')?.textContent.includes('was deleted')")
 
 
