@@ -2,6 +2,7 @@
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
+use percent_encoding::percent_decode_str;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::timeout,
@@ -17,6 +18,11 @@ pub(crate) fn limited(limit: Duration) -> Duration {
         Duration::ZERO => LIMIT,
         limit => limit.min(LIMIT),
     }
+}
+
+/// A part of a server's address, with what its percent signs stand for.
+pub(crate) fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// Says which cryptography libraries are to use that ask rustls for the process's: Oracle's driver compiles a second one

@@ -1,10 +1,10 @@
 //! Where servers are, and how they are asked: `mongodb://name:password@host:27017/?tls=true`.
 
 use hickory_resolver::{TokioResolver, proto::rr::RData};
-use percent_encoding::percent_decode_str;
 use syntax::Secret;
 
 use super::auth::Account;
+use crate::dial::decoded;
 
 /// MongoDB's port.
 const PORT: u16 = 27017;
@@ -202,10 +202,6 @@ fn place(host: &str, is_service: bool) -> String {
         true => host,
         false => format!("{host}:{PORT}"),
     }
-}
-
-fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

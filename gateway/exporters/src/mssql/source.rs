@@ -4,8 +4,9 @@
 
 use std::fmt;
 
-use percent_encoding::percent_decode_str;
 use syntax::Secret;
+
+use crate::dial::decoded;
 
 /// The port of a server's first instance.
 const PORT: u16 = 1433;
@@ -156,10 +157,6 @@ impl fmt::Debug for Source {
             (instance, _) => write!(formatter, "/{instance}"),
         }
     }
-}
-
-fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

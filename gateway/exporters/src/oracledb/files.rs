@@ -2,6 +2,7 @@
 //! holds.
 
 use std::{
+    collections::HashSet,
     path::{Path, PathBuf},
     sync::{Arc, LazyLock, Mutex, PoisonError},
 };
@@ -56,7 +57,7 @@ impl Files {
         for file in &self.custom {
             all.extend(file.metrics().await.unwrap_or_default());
         }
-        let mut seen = std::collections::HashSet::new();
+        let mut seen = HashSet::new();
         all.reverse();
         all.retain(|metric| seen.insert(metric.id()));
         all.reverse();

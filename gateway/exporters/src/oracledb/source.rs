@@ -7,11 +7,11 @@
 use std::{env, fmt, path::PathBuf, sync::LazyLock};
 
 use oracledb::Config;
-use percent_encoding::percent_decode_str;
 use regex::Regex;
 use syntax::Secret;
 
 use super::tnsnames;
+use crate::dial::decoded;
 
 const SCHEME: &str = "oracle://";
 
@@ -62,13 +62,14 @@ impl Source {
     /// A sentence, to be read behind the argument's name.
     pub fn parse(text: &str, login: Login) -> Result<Self, String> {
         let (user, password, rest) = split_login(text.trim(), login)?;
-        let (rest, options) = match rest.starts_with('(') {
+        let is_descriptor = rest.starts_with('(');
+        let (rest, options) = match is_descriptor {
             true => rest
                 .find(")?")
                 .map_or((rest, ""), |at| (&rest[..=at], &rest[at + 2..])),
             false => rest.split_once('?').unwrap_or((rest, "")),
         };
-        if rest.contains('@') && !rest.starts_with('(') {
+        if rest.contains('@') && !is_descriptor {
             return Err(format!(
                 "has a login without {SCHEME} before it: write {SCHEME}user:password@host:1521/service, or set \
                  username and password"
@@ -84,7 +85,7 @@ impl Source {
             return Err(why.to_owned());
         }
         let hosts = match rest.split_once("//") {
-            Some((_, hosts)) if !rest.starts_with('(') => hosts,
+            Some((_, hosts)) if !is_descriptor => hosts,
             _ => rest,
         };
         let mut source = Self {
@@ -112,12 +113,12 @@ impl Source {
                 _ => source.ignored.push(name),
             }
         }
-        if !rest.starts_with('(') && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
+        if !is_descriptor && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
             source.address = descriptor(rest, is_encrypted, sid.as_deref())?;
         } else if is_encrypted || sid.is_some() {
             let why = "has ssl or sid behind a descriptor or its name: write PROTOCOL=TCPS or SID into the descriptor";
             return Err(why.to_owned());
-        } else if rest.starts_with('(') && Config::default().set_connect_string(rest).is_err() {
+        } else if is_descriptor && Config::default().set_connect_string(rest).is_err() {
             return Err(
                 "is a descriptor that cannot be read: see whether its brackets match".to_owned(),
             );
@@ -295,10 +296,6 @@ fn plain(name: &str) -> Result<&str, &'static str> {
         true => Err("has a bracket, a quote, a space or = in the name of a host or a service"),
         false => Ok(name),
     }
-}
-
-fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

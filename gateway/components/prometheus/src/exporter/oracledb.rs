@@ -135,9 +135,10 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<Wrong> {
-        let (argument, has_blocks) = match &*self.databases {
-            [] => ("connection_string", false),
-            _ => ("database", true),
+        let has_blocks = !self.databases.is_empty();
+        let argument = match has_blocks {
+            true => "database",
+            false => "connection_string",
         };
         let mut warnings = Vec::new();
         for database in self.databases().unwrap_or_default() {
