@@ -24,6 +24,7 @@ mod delivery;
 mod disk;
 mod error;
 mod fetch;
+mod fields;
 mod format;
 mod group;
 mod handed;

@@ -1,10 +1,10 @@
 //! What the log remembers about itself beside the records: its format, its queues and streams, and
 //! how far each has come. Written in the same batch as the records they speak of.
 //!
-//! Numbers are little endian, strings and lists carry their length. A note that cannot be read is
-//! an error in opening, never a guess.
+//! A note that cannot be read is an error in opening, never a guess.
 
 use crate::counts::Counts;
+use crate::fields::{Reader, Writer};
 use crate::ledger::Ledger;
 
 /// The format of everything on disk. Raised when an older program could misread what a newer one
@@ -126,60 +126,6 @@ pub(crate) struct Progress {
     pub(crate) below: Vec<(u32, Counts)>,
 }
 
-/// Writes the fields of a note one after the other.
-#[derive(Default)]
-struct Writer(Vec<u8>);
-
-impl Writer {
-    fn u32(&mut self, number: u32) -> &mut Self {
-        self.0.extend_from_slice(&number.to_le_bytes());
-        self
-    }
-
-    fn u64(&mut self, number: u64) -> &mut Self {
-        self.0.extend_from_slice(&number.to_le_bytes());
-        self
-    }
-
-    fn counts(&mut self, counts: Counts) -> &mut Self {
-        self.u64(counts.records).u64(counts.items).u64(counts.bytes)
-    }
-}
-
-/// Reads them back; `None` when the note is too short.
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (head, rest) = self.0.split_first_chunk::<N>()?;
-        self.0 = rest;
-        Some(*head)
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        self.take().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        self.take().map(u64::from_le_bytes)
-    }
-
-    fn counts(&mut self) -> Option<Counts> {
-        Some(Counts {
-            records: self.u64()?,
-            items: self.u64()?,
-            bytes: self.u64()?,
-        })
-    }
-
-    fn text(&mut self) -> Option<&str> {
-        let length = self.u32()? as usize;
-        let (text, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        std::str::from_utf8(text).ok()
-    }
-}
-
 impl Clock {
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut writer = Writer::default();
@@ -220,9 +166,7 @@ impl Progress {
         writer.u64(self.ledger.accepted).u64(self.ledger.delivered);
         writer.u32(self.ledger.dropped.len() as u32);
         for (reason, items) in &self.ledger.dropped {
-            writer.u32(reason.len() as u32);
-            writer.0.extend_from_slice(reason.as_bytes());
-            writer.u64(*items);
+            writer.bytes(reason.as_bytes()).u64(*items);
         }
         writer.u32(self.below.len() as u32);
         for (stream, counts) in &self.below {
@@ -253,8 +197,7 @@ impl Progress {
 
 pub(crate) fn encode_tally(name: &str, count: u64) -> Vec<u8> {
     let mut writer = Writer::default();
-    writer.u64(count).u32(name.len() as u32);
-    writer.0.extend_from_slice(name.as_bytes());
+    writer.u64(count).bytes(name.as_bytes());
     writer.0
 }
 
