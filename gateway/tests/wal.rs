@@ -210,25 +210,25 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     assert!(code == Some(1) && words.contains("nobody"), "{words}");
 
     // Damage in the middle of what was acknowledged.
-    let logs = fs::read_dir(data.join("store")).unwrap();
-    let logs = logs.map(|entry| entry.unwrap().path());
-    let log = logs.filter(|path| path.extension().is_some_and(|kind| kind == "log"));
-    let log = log
-        .max_by_key(|path| fs::metadata(path).unwrap().len())
-        .unwrap();
-    let file = File::options().write(true).open(&log).unwrap();
-    let length = fs::metadata(&log).unwrap().len();
-    file.write_all_at(b"damage", length / 4).unwrap();
+    let mut segments = fs::read_dir(data.join("segments")).unwrap();
+    let segment = segments.next().unwrap().unwrap().path();
+    let bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(8).position(|text| text == b"line 10 ");
+    let file = File::options().write(true).open(&segment).unwrap();
+    file.write_all_at(b"damage", at.unwrap() as u64).unwrap();
     let (code, text) = wal("check", &data, &["--output=json"]);
     let check = json_of(&text);
     assert_eq!((code, &check["sound"]), (Some(3), &json!(false)), "{check}");
     let gone = check["lost"]["records"].as_u64().unwrap();
-    assert!(gone > 0 && check["damage"][0]["offset"].is_u64(), "{check}");
+    assert!(
+        gone == 1 && check["damage"][0]["offset"].is_u64(),
+        "{check}"
+    );
 
     // The gateway runs with what is left, and says what is wrong.
     let gateway = Gateway::start(folder.path()).await;
     let (status, words) = gateway.ask("/-/healthy").await;
-    let name = log.file_name().unwrap().to_str().unwrap();
+    let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(status == 500 && words.contains(name), "{status} {words}");
     let (_, metrics) = gateway.ask("/metrics").await;
     assert!(
@@ -239,14 +239,13 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
 
     let (code, text) = wal("repair", &data, &["--output=json"]);
     let repaired = json_of(&text);
-    let put_back = repaired["putBack"]["records"].as_u64().unwrap();
-    let lost = repaired["lost"].as_u64().unwrap();
-    assert_eq!(code, Some(if lost == 0 { 0 } else { 3 }), "{repaired}");
-    assert!(put_back > 0 && lost == gone, "{repaired}");
-    let (code, text) = wal("check", &data, &[]);
-    assert_eq!(code, Some(0), "{text}");
+    assert_eq!(code, Some(0), "{repaired}");
+    assert_eq!(
+        repaired["putBack"]["records"], 0,
+        "the start has kept the rest"
+    );
+    assert!(data.join("quarantine/damage-1").join(name).exists());
     let (_, text) = wal("export", &data, &[]);
-    assert_eq!(text.lines().count() as u64, 40 - lost, "{text}");
     // Each line is there once.
     let mut bodies: Vec<String> = text
         .lines()
@@ -254,7 +253,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
         .collect();
     bodies.sort();
     bodies.dedup();
-    assert_eq!(bodies.len() as u64, 40 - lost);
+    assert_eq!((text.lines().count(), bodies.len()), (39, 39));
 }
 
 /// Items that all queues of a log owe together.

@@ -183,7 +183,8 @@ impl Book {
             .fold(0, |sum, (id, stream)| sum + self.stream_bytes(*id, stream))
     }
 
-    fn stream_bytes(&self, id: u32, stream: &Stream) -> u64 {
+    /// Bytes that some queue still owes of a stream.
+    pub(crate) fn stream_bytes(&self, id: u32, stream: &Stream) -> u64 {
         let members = stream
             .members
             .iter()

@@ -1,5 +1,7 @@
-//! How much room the file system has left.
+//! The file system: how much room it has left, and that it keeps a name.
 
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -77,6 +79,11 @@ impl Space {
     pub(crate) fn wrote(&mut self, bytes: u64) {
         self.free = self.free.saturating_sub(bytes);
     }
+}
+
+/// Makes the names in a directory durable.
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 /// Bytes that are free beyond the reserve, if the file system says so.

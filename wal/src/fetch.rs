@@ -4,6 +4,7 @@
 //! behind. A chunk is a merge of the queue's streams by sequence. A record that is damaged is left
 //! out: the totals in the record after it say exactly what is missing.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
@@ -37,7 +38,7 @@ const READ_CHUNK_RECORDS: usize = 8192;
 /// A part of a queue, read from the disk.
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
-    pub(crate) records: std::collections::VecDeque<Stored>,
+    pub(crate) records: VecDeque<Stored>,
     /// Everything below was read.
     pub(crate) end: u64,
     /// The memory it takes up.
@@ -172,6 +173,8 @@ pub(crate) fn merge(
         READ_CHUNK_BYTES_MIN,
         reading.bytes.max(READ_CHUNK_BYTES_MIN),
     );
+    // Before the iterators are made: what a checkpoint moves meanwhile is found twice, and not never.
+    let mut buffered = buffered(store, reading);
     let mut scans = Vec::new();
     for stream in &reading.streams {
         for mut scan in store.scan(*stream, reading.from, reading.to, ahead) {
@@ -184,14 +187,29 @@ pub(crate) fn merge(
         ..Chunk::default()
     };
     let mut bytes = 0;
-    while let Some(first) = (0..scans.len()).min_by_key(|index| scans[*index].0.sequence) {
-        let (place, scan) = &mut scans[first];
-        if bytes >= reading.bytes || chunk.records.len() >= READ_CHUNK_RECORDS {
-            chunk.end = place.sequence;
+    loop {
+        let first = (0..scans.len()).min_by_key(|index| scans[*index].0.sequence);
+        let scanned = first.map(|first| scans[first].0.sequence);
+        let newer = buffered.front().map(|stored| stored.place.sequence);
+        let Some(next) = scanned.into_iter().chain(newer).min() else {
+            break;
+        };
+        if is_enough(reading, chunk.records.len(), bytes) {
+            chunk.end = next;
             break;
         }
+        if let Some(stored) = buffered.pop_front_if(|stored| stored.place.sequence == next) {
+            bytes += stored.value.len();
+            chunk.records.push_back(stored);
+        }
+        let Some(first) = first.filter(|_| scanned == Some(next)) else {
+            continue;
+        };
+        let (place, scan) = &mut scans[first];
         let at = *place;
-        if let Some((_, value)) = scan.current()? {
+        if newer != Some(next)
+            && let Some((_, value)) = scan.current()?
+        {
             match Stored::open(at, value) {
                 Ok(stored) => {
                     bytes += stored.value.len();
@@ -207,6 +225,30 @@ pub(crate) fn merge(
         }
     }
     Ok(chunk)
+}
+
+/// Whether so many records with so many bytes fill a chunk.
+fn is_enough(reading: &Reading, records: usize, bytes: usize) -> bool {
+    bytes >= reading.bytes || records >= READ_CHUNK_RECORDS
+}
+
+/// What the write buffer has of a reading, in order: of each stream a chunk, and the record that shows where it ends.
+fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
+    let mut found = Vec::new();
+    for stream in &reading.streams {
+        let (buffer, mut bytes) = (store.buffer(), 0);
+        let records = buffer.records(Place::new(*stream, reading.from));
+        let records = records.take_while(|stored| stored.place.sequence < reading.to);
+        for (before, stored) in records.enumerate() {
+            found.push(stored.clone());
+            if is_enough(reading, before, bytes) {
+                break;
+            }
+            bytes += stored.value.len();
+        }
+    }
+    found.sort_by_key(|stored| stored.place.sequence);
+    found.into()
 }
 
 /// Where an iterator is. When it stands before a damaged block, it is moved behind it.

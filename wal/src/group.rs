@@ -94,17 +94,31 @@ impl Group {
         }
     }
 
-    /// The records to write in a batch, and by stream those that are so many that they are written
-    /// as a file.
-    pub(crate) fn split(&self, bulk_bytes: u64) -> (Vec<Stored>, BTreeMap<u32, Vec<Stored>>) {
+    /// The records to write in a frame, and by stream those that are written as a file: there are many
+    /// of them, and their stream is behind.
+    pub(crate) fn split(
+        &self,
+        book: &Book,
+        options: &Options,
+    ) -> (Vec<Stored>, BTreeMap<u32, Vec<Stored>>) {
+        if self.bytes < options.bulk_bytes_min {
+            return (self.records.clone(), BTreeMap::new());
+        }
         let mut bytes: BTreeMap<u32, u64> = BTreeMap::new();
         for stored in &self.records {
             *bytes.entry(stored.place.stream).or_default() += stored.counts.bytes;
         }
+        bytes.retain(|id, bytes| {
+            let owed = book
+                .streams
+                .get(id)
+                .map_or(0, |stream| book.stream_bytes(*id, stream));
+            *bytes >= options.bulk_bytes_min && owed >= options.behind_bytes
+        });
         let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<Stored>>::new());
         for stored in &self.records {
             let stream = stored.place.stream;
-            if bytes.get(&stream).is_some_and(|bytes| *bytes >= bulk_bytes) {
+            if bytes.contains_key(&stream) {
                 large.entry(stream).or_default().push(stored.clone());
             } else {
                 small.push(stored.clone());

@@ -1,8 +1,4 @@
 //! The housekeeping thread: gives files and memory back, and drops what has grown too old.
-//!
-//! A file is deleted at once and for good, a cursor may still be on its way to the disk; so the log
-//! is synced before any file goes. Otherwise a power cut could leave a cursor that stands before
-//! records that are no longer there.
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
@@ -121,7 +117,10 @@ impl Flusher {
             return Ok(());
         }
         self.flushed = Some(Instant::now());
-        store.flush().map_err(|error| Error::Store(error.message))
+        store
+            .trim()
+            .and_then(|()| store.flush())
+            .map_err(|error| Error::Store(error.message))
     }
 }
 
@@ -189,7 +188,7 @@ fn give_back(shared: &Shared) -> Result<(), Error> {
     let live = book.live_bytes();
     drop(book);
     let failed = |error: crate::store::StoreError| Error::Store(error.message);
-    store.sync().map_err(failed)?;
+    store.trim().map_err(failed)?;
     for (stream, to) in &dead {
         store.drop_files(*stream, *to).map_err(failed)?;
     }

@@ -7,9 +7,11 @@
 //! moment and across restarts.
 //!
 //! ```text
-//!   commit ──┐                          ┌── tail ── reader ── settle
+//!   commit ──┐                          ┌── tail ───────────────────── reader ── settle
 //!   commit ──┼── group ── write, sync ──┤
-//!   commit ──┘             (RocksDB)    └── disk ── reader ── settle      (one that is behind)
+//!   commit ──┘            (a segment)   └── buffer ── checkpoint ── RocksDB
+//!                                              └──────────┬────────────┘
+//!                                                         └─ reader ── settle      (one that is behind)
 //! ```
 //!
 //! The surprising decision: a record is stored once, in the *stream* of the set of queues it goes
@@ -17,7 +19,10 @@
 //!
 //! The crate knows nothing of telemetry, and needs no particular async runtime.
 
+mod appender;
 mod book;
+mod buffer;
+mod checkpoint;
 mod counts;
 mod damage;
 mod delivery;
@@ -26,6 +31,7 @@ mod error;
 mod fetch;
 mod fields;
 mod format;
+mod frame;
 mod group;
 mod handed;
 mod keeper;
@@ -47,11 +53,13 @@ mod queue;
 mod reader;
 mod record;
 mod recovery;
+mod replay;
 mod rescue;
 mod revive;
 mod room;
 mod salvage;
 mod scan;
+mod segment;
 mod share;
 mod shared;
 mod spare;

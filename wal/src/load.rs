@@ -132,7 +132,7 @@ pub(crate) fn parse(notes: Vec<Note>) -> Result<Loaded, StoreError> {
             Key::Tally(id) => {
                 decode_tally(&note).map(|tally| drop(loaded.tallies.insert(id, tally)))
             }
-            Key::Keys(_) => Some(()),
+            Key::Checkpoint | Key::Keys(_) => Some(()),
             Key::Head(id) => {
                 Head::decode(&note).map(|head| loaded.streams.entry(id).or_default().head = head)
             }

@@ -21,6 +21,7 @@ use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
 use crate::queue::{Queue, QueueSet};
 use crate::record::{Draft, HEADER, Record};
 use crate::recovery::{self, Opened, Recovery};
+use crate::segment;
 use crate::share::Share;
 use crate::shared::Shared;
 use crate::stats::{self, LogStats, QueueStats};
@@ -65,6 +66,7 @@ impl Log {
     pub fn open(options: Options) -> Result<Self, OpenError> {
         let Opened {
             store,
+            appender,
             book,
             mark,
             once,
@@ -83,7 +85,7 @@ impl Log {
             shared.meters.note(damage.clone());
         }
         shared.meters.remember(&once);
-        let writer = Writer::new(shared.clone(), jobs, mark, once);
+        let writer = Writer::new(shared.clone(), jobs, appender, mark, once);
         let writer = std::thread::Builder::new()
             .name("wal-write".to_owned())
             .spawn(move || writer.run())
@@ -330,13 +332,14 @@ impl Log {
         let book = shared.book();
         let (owed_bytes, tail_bytes) = (book.live_bytes(), book.tails_bytes as u64);
         drop(book);
-        let store = shared.store();
+        let (store, path) = (shared.store(), &shared.options.path);
         let memory = |of: fn(&Store) -> u64| store.as_deref().map_or(0, of);
         LogStats {
-            disk_bytes: directory_bytes(&recovery::store_path(&shared.options.path)),
+            disk_bytes: directory_bytes(&recovery::store_path(path))
+                + directory_bytes(&path.join(segment::FOLDER)),
             owed_bytes,
             room_bytes: self.room_bytes(owed_bytes),
-            memtable_bytes: memory(Store::memtable_bytes),
+            memtable_bytes: memory(Store::memtable_bytes) + memory(|store| store.buffer().bytes()),
             table_bytes: memory(Store::table_bytes),
             tail_bytes,
             chunk_bytes: shared.chunks.load(Ordering::Relaxed) as u64,
@@ -404,10 +407,17 @@ impl Log {
         keys.iter().map(|(_, note)| note.len() / 16).sum()
     }
 
-    /// Moves everything from memtables to files.
+    /// Moves everything to RocksDB's data files.
     #[cfg(test)]
     pub(crate) fn flush(&self) {
+        self.checkpoint();
         self.inner.shared.store().unwrap().flush().unwrap();
+    }
+
+    /// Moves everything to RocksDB's log file.
+    #[cfg(test)]
+    pub(crate) fn checkpoint(&self) {
+        self.ask(|reply| Job::Checkpoint { reply }).unwrap();
     }
 
     /// Writes all progress, syncs, and closes the log. Blocks; handles that are left are answered

@@ -9,18 +9,20 @@ use crate::ledger::Ledger;
 
 /// The format of everything on disk. Raised when an older program could misread what a newer one
 /// wrote.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// The first byte of the notes with the keys of requests, of which there may be a great many.
 pub(crate) const KEYS: u8 = b'k';
 
 /// The key of a note.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     /// `u32`: the format version.
     Format,
     /// [`Clock`].
     Clock,
+    /// `u64`: the first frame of the segments that RocksDB does not have.
+    Checkpoint,
     /// The name of a queue.
     Queue(u32),
     /// [`Progress`] of a queue.
@@ -40,6 +42,7 @@ impl Key {
         let (kind, number) = match self {
             Self::Format => (b'f', 0),
             Self::Clock => (b'c', 0),
+            Self::Checkpoint => (b'w', 0),
             Self::Queue(id) => (b'q', id),
             Self::Progress(id) => (b'p', id),
             Self::Stream(id) => (b's', id),
@@ -65,6 +68,7 @@ impl Key {
         Some(match kind {
             b'f' => Self::Format,
             b'c' => Self::Clock,
+            b'w' => Self::Checkpoint,
             b'q' => Self::Queue(number),
             b'p' => Self::Progress(number),
             b's' => Self::Stream(number),

@@ -27,6 +27,7 @@ use crate::notes::FORMAT;
 use crate::once::Committed;
 use crate::options::{Options, READ_CHUNK_BYTES};
 use crate::record::Record;
+use crate::replay::{self, Replayed};
 use crate::stats::{self, QueueStats};
 use crate::store::{Store, StoreError};
 use crate::{fetch, format, quarantine, recovery, salvage};
@@ -161,6 +162,7 @@ struct Opened {
     path: PathBuf,
     store: Store,
     book: Book,
+    replayed: Replayed,
     /// What the mark says, if it can be read.
     marked: Option<Marked>,
     /// Acknowledged sequences that are gone from the end.
@@ -211,10 +213,11 @@ impl Opened {
             reason: error.message,
         };
         load::check_format(&store, refused)?;
-        let notes = store.notes().map_err(damaged)?;
-        let mut loaded = load::parse(notes).map_err(damaged)?;
         let marked = Mark::peek(&recovery::mark_path(path));
         let acknowledged = marked.map_or(0, |marked| marked.sequence);
+        let replayed = replay::replay(path, &store, acknowledged).map_err(damaged)?;
+        let notes = store.notes().map_err(damaged)?;
+        let mut loaded = load::parse(notes).map_err(damaged)?;
         load::compare(&store, acknowledged, &mut loaded).map_err(damaged)?;
         let missing = (acknowledged + 1).saturating_sub(loaded.clock.sequence);
         let keys = store.request_keys().map_err(damaged)?;
@@ -225,6 +228,7 @@ impl Opened {
             // Eight bytes for the time, sixteen for each key.
             request_keys: keys.iter().map(|(_, note)| note.len() as u64 / 16).sum(),
             store,
+            replayed,
             marked,
             missing,
             _lock: lock,

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::appender::SEGMENTS;
 use crate::fetch::AHEAD_BYTES;
 use crate::tuning::TABLE_BYTES;
 
@@ -58,11 +59,12 @@ pub struct Options {
     /// What to do at `budget_bytes`.
     pub policy: Policy,
     /// Free space to leave on the file system. Below it commits are refused, so that there is room
-    /// to record progress and to give space back. 256 MiB holds RocksDB's log files, one flush and
-    /// one compaction of the default memtables.
+    /// to record progress and to give space back. 256 MiB holds the segments, RocksDB's log files,
+    /// one flush and one compaction.
     pub disk_reserve_bytes: u64,
-    /// Memory for RocksDB's memtables. They are allocated as they fill. Data that is settled before
-    /// its memtable is flushed never reaches a data file, so a larger one saves disk writes.
+    /// Memory for the write buffer, which is also what the segments take on the disk; RocksDB's memtables
+    /// have half as much again. Both are allocated as they fill. Data that is settled before half of this
+    /// was written behind it is written only once.
     pub memtable_bytes: usize,
     /// Memory for one queue's records on their way to a reader that keeps up.
     pub tail_bytes: usize,
@@ -80,10 +82,13 @@ pub struct Options {
     pub linger: Duration,
     /// A group is closed at this size. At 8 MiB the syncs cost less than writing the group.
     pub group_bytes_max: usize,
-    /// A stream's part of a group of this size or more is written as a file of its own. That takes
+    /// A stream's part of a checkpoint of this size or more is written as a file of its own. That takes
     /// four syncs instead of one; below 4 MiB and on a slow disk they cost more than is saved by
-    /// writing the data once.
+    /// leaving out RocksDB's log.
     pub bulk_bytes_min: u64,
+    /// A stream that owes so much is behind: what it gets will be in RocksDB sooner or later, so a part of a
+    /// group that is large enough for a file goes there at once, and not through the segments.
+    pub behind_bytes: u64,
     /// Requests whose repetition is recognised: at most so many are remembered. A million take about
     /// 50 MB of memory and 17 MB of disk; without a commit with a key they take nothing.
     pub request_keys_max: usize,
@@ -104,10 +109,11 @@ const REQUEST_BYTES: usize = 56;
 
 impl Options {
     /// The most memory that the log takes up with these settings, about. A memtable may grow by one
-    /// group beyond its size, and three of records wait for the disk before writing does; a reading
+    /// checkpoint beyond its size, and three of records wait for the disk before writing does; a reading
     /// thread holds what it reads ahead.
     pub fn memory_bytes_max(&self) -> u64 {
-        let memtables = self.memtable_bytes * 7 / 4 + 2 * self.group_bytes_max;
+        let rocksdb = self.rocksdb_bytes() * 7 / 4 + self.segment_bytes() as usize;
+        let memtables = self.memtable_bytes + rocksdb + self.group_bytes_max;
         let reading = 2 * AHEAD_BYTES + self.chunks_bytes;
         let requests = match self.request_age.is_zero() {
             true => 0,
@@ -120,6 +126,16 @@ impl Options {
             + reading
             + requests;
         bytes as u64
+    }
+
+    /// The size at which a segment is full.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        (self.memtable_bytes / SEGMENTS) as u64
+    }
+
+    /// Memory for RocksDB's memtables.
+    pub(crate) fn rocksdb_bytes(&self) -> usize {
+        self.memtable_bytes / 2
     }
 
     /// The same settings for a process that has about so many bytes for its data: a part of it for
@@ -152,6 +168,7 @@ impl Options {
             linger: Duration::from_millis(1),
             group_bytes_max: 8 << 20,
             bulk_bytes_min: 4 << 20,
+            behind_bytes: 32 << 20,
             request_keys_max: 1 << 20,
             request_age: Duration::ZERO,
         }

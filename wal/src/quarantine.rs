@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::damage::Damage;
 use crate::recovery::store_path;
+use crate::segment;
 
 /// Says in a folder of damaged log files which sequences they hold that are not in the store.
 const LOST: &str = "lost";
@@ -36,6 +38,20 @@ pub(crate) fn put_aside(path: &Path) -> io::Result<PathBuf> {
         }
     }
     Ok(aside)
+}
+
+/// Puts the segments aside too in which there is damage.
+pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Damage]) {
+    let files = damage.iter().filter_map(|damage| damage.file.as_deref());
+    for name in files.filter_map(|file| file.strip_prefix(segment::FOLDER).ok()) {
+        let file = path.join(segment::FOLDER).join(name);
+        match fs::create_dir_all(aside).and_then(|()| fs::hard_link(file, aside.join(name))) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                tracing::warn!(%error, "cannot keep a damaged segment");
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Forgets the files put aside: the log is whole.

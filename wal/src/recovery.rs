@@ -1,22 +1,25 @@
 //! Opening a log, and the proof that nothing acknowledged is missing from it.
 //!
-//! RocksDB cuts a torn tail by itself, which is right: nobody was answered for it. But it also drops
-//! in silence what lies behind damage in the middle. So the recovered end is compared with the
+//! The segments are replayed into RocksDB and begun anew. A torn end is cut off, which is right: nobody
+//! was answered for it. But damage may look the same, and RocksDB drops in silence what lies behind
+//! damage in its own log. So the recovered end is compared with the
 //! high-water mark, and every stream's last record with what the notes say it should be. Neither
 //! grows with the backlog. Before RocksDB touches its log files they are linked into a directory
 //! beside it; if the proof fails they stay there. Holes further inside are found, and counted
 //! exactly, when they are read.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::appender::Appender;
 use crate::book::Book;
 use crate::counts::Counts;
 use crate::damage::Damage;
+use crate::disk::sync_directory;
 use crate::error::OpenError;
 use crate::handed::Handed;
 use crate::lock::{Lock, LockError};
@@ -25,6 +28,7 @@ use crate::notes::{FORMAT, Key};
 use crate::once::Once;
 use crate::options::Options;
 use crate::record::{Place, Stored};
+use crate::replay::{self, Replayed};
 use crate::salvage::{self, Salvage};
 use crate::store::{Care, Changes, Store, StoreError};
 use crate::{format, load, quarantine, rescue};
@@ -68,6 +72,7 @@ impl Recovery {
 /// An open log.
 pub(crate) struct Opened {
     pub(crate) store: Store,
+    pub(crate) appender: Appender,
     pub(crate) book: Book,
     pub(crate) mark: Mark,
     pub(crate) once: Once,
@@ -107,9 +112,14 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     salvage::defuse(&store_path(path), &mut recovery.damage)
         .map_err(failed("cannot look into the log files"))?;
     let store = open_store(options, &mut recovery)?;
-    let (mut book, found_format) = load_book(&store, options, &mark, &mut recovery)?;
     let refused = |error: StoreError| refused(options, error);
-    if !found_format {
+    load::check_format(&store, refused)?;
+    let replayed = replay::recover(options, &store, mark.marked().sequence).map_err(refused)?;
+    recovery.damage.extend(replayed.damage.iter().cloned());
+    let has_gaps = recovery.repaired || replayed.has_gaps;
+    let loaded = load_book(&store, path, &mark, has_gaps, &mut recovery.damage);
+    let (mut book, found_format) = loaded.map_err(refused)?;
+    if found_format != Some(FORMAT) {
         let notes = vec![(Key::Format, FORMAT.to_le_bytes().to_vec())];
         let changes = Changes {
             notes,
@@ -120,8 +130,8 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     format::write(path).map_err(failed("cannot write the format"))?;
     sync_directory(path).map_err(failed("cannot sync the directory"))?;
     let marked = mark.marked();
-    recovery.clean = marked.closed || !found_format;
-    check_end(path, &mark, &aside, &mut book, &mut recovery);
+    recovery.clean = marked.closed || found_format.is_none();
+    check_end(&mark, &aside, &replayed, &mut book, &mut recovery);
     if recovery.missing > 0 {
         // Or a start that takes nothing would leave the same to be found by the next.
         let notes = vec![(Key::Clock, book.clock.encode())];
@@ -137,17 +147,15 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         recovery.owed += book.owed(queue);
     }
     // Data files that cannot be read stay where they are, and what they held is counted as it is missed.
-    if recovery.missing > 0 || recovery.repaired {
-        let lost = (recovery.missing > 0).then(|| {
-            (
-                book.clock.sequence - recovery.missing,
-                book.clock.sequence - 1,
-            )
-        });
-        recovery.quarantined = quarantine::keep(path, &aside, lost);
+    if recovery.missing > 0 || recovery.repaired || !replayed.damage.is_empty() {
+        let end = book.clock.sequence;
+        let last = (recovery.missing > 0).then(|| (end - recovery.missing, end - 1));
+        quarantine::add_segments(path, &aside, &recovery.damage);
+        recovery.quarantined = quarantine::keep(path, &aside, replayed.before.or(last));
     } else {
         quarantine::forget(path, &aside);
     }
+    let appender = Appender::begin(path, &store, replayed.next).map_err(refused)?;
     let handed = Handed::open(path).map_err(failed("cannot open what was handed out"))?;
     for (id, queue) in &mut book.queues {
         queue.was_handed(handed.of(*id).min(book.clock.sequence));
@@ -159,6 +167,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     report(&recovery);
     Ok(Opened {
         store,
+        appender,
         book,
         mark,
         once,
@@ -168,27 +177,31 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     })
 }
 
-/// Loads the notes; also whether the log was there before.
+/// Loads the notes, of which some may be gone; also the format, if the log was there before.
 fn load_book(
     store: &Store,
-    options: &Options,
+    path: &Path,
     mark: &Mark,
-    recovery: &mut Recovery,
-) -> Result<(Book, bool), OpenError> {
-    let refused = |error: StoreError| refused(options, error);
-    load::check_format(store, refused)?;
-    if recovery.repaired {
+    has_gaps: bool,
+    damage: &mut Vec<Damage>,
+) -> Result<(Book, Option<u32>), StoreError> {
+    if has_gaps {
         let marked = mark.was_found().then(|| mark.marked().sequence);
-        let book = rescue::load(store, &options.path, marked, &mut recovery.damage);
-        return Ok((book.map_err(refused)?, true));
+        return Ok((rescue::load(store, path, marked, damage)?, Some(FORMAT)));
     }
-    let loaded = load::load(store, mark.marked().sequence).map_err(refused)?;
-    let found_format = loaded.format.is_some();
-    Ok((Book::load(loaded), found_format))
+    let loaded = load::load(store, mark.marked().sequence)?;
+    let format = loaded.format;
+    Ok((Book::load(loaded), format))
 }
 
 /// Compares the end of the log with what was acknowledged.
-fn check_end(path: &Path, mark: &Mark, aside: &Path, book: &mut Book, recovery: &mut Recovery) {
+fn check_end(
+    mark: &Mark,
+    aside: &Path,
+    replayed: &Replayed,
+    book: &mut Book,
+    recovery: &mut Recovery,
+) {
     if !mark.was_found() {
         if book.clock.sequence > 1 {
             let what = "the high-water mark is gone or damaged; whether acknowledged records are \
@@ -207,16 +220,11 @@ fn check_end(path: &Path, mark: &Mark, aside: &Path, book: &mut Book, recovery: 
     }
     // Whole files only: what they hold is looked at when somebody asks for a repair.
     let found = salvage::read(aside, |_| false).unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %path.display(), "cannot look into the log files");
+        tracing::warn!(%error, path = %aside.display(), "cannot look into the log files");
         Salvage::default()
     });
     let first = found.damage.into_iter().chain(found.torn).next();
-    let place = first.unwrap_or_else(|| {
-        Damage::new(
-            None,
-            "the end of the WAL is gone, and no log file shows where",
-        )
-    });
+    let place = first.unwrap_or_else(|| replayed.cut());
     recovery.damage.push(Damage {
         sequences: Some((next, marked)),
         records: Some(recovery.missing),
@@ -237,9 +245,9 @@ fn report(recovery: &Recovery) {
         for damage in &recovery.damage {
             tracing::error!(%damage, "a part of the WAL is damaged");
         }
-        if recovery.missing > 0 {
+        if recovery.quarantined.is_some() {
             tracing::error!(
-                "what is whole behind the damage can be put back: stop the process and run \
+                "to put back what may be whole behind the damage, stop the process and run \
                  `corten wal repair`"
             );
         }
@@ -404,10 +412,6 @@ fn create_directory(path: &Path) -> io::Result<()> {
         Some(parent) => sync_directory(parent),
         None => sync_directory(Path::new(".")),
     }
-}
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 fn has_data(path: &Path) -> bool {

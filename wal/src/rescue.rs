@@ -1,4 +1,4 @@
-//! Making sense of a store that had to be repaired: notes may be gone, or of different ages, and
+//! Making sense of a store that had to be repaired, or of segments with gaps: notes may be gone, or of different ages, and
 //! there may be records of which no note knows.
 //!
 //! What is gone comes from the copy beside the store. What neither knows is given to a queue of its
@@ -87,7 +87,9 @@ fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<
             stream: id + 1,
         };
         loaded.clock = loaded.clock.max(clock);
-        let known = loaded.streams.get(&id).is_some_and(|stream| stream.defined);
+        let members = loaded.streams.get(&id).into_iter();
+        let mut members = members.flat_map(|stream| &stream.members);
+        let known = members.any(|member| loaded.queues.contains_key(member));
         if known {
             loaded.extend(&last);
         } else if let Some(first) = edge(store.first(id, 0))? {
@@ -95,7 +97,15 @@ fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<
         }
     }
     let queues = loaded.queues.keys().last().map_or(1, |last| last + 1);
-    let streams = loaded.streams.keys().last().map_or(1, |last| last + 1);
+    let read = loaded
+        .queues
+        .values()
+        .flat_map(|(_, progress)| &progress.below);
+    let streams = read.map(|(id, _)| id).chain(loaded.streams.keys());
+    let streams = streams.max().map_or(1, |last| last + 1);
+    // A cursor may have passed records that are gone, and new ones must not be numbered below it.
+    let cursors = loaded.queues.values().map(|(_, progress)| progress.cursor);
+    loaded.clock.sequence = cursors.fold(loaded.clock.sequence, u64::max);
     loaded.clock.queue = loaded.clock.queue.max(queues);
     loaded.clock.stream = loaded.clock.stream.max(streams);
     loaded.streams.retain(|_, stream| stream.defined);

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::appender::Appender;
 use crate::damage::Damage;
 use crate::error::CommitError;
-use crate::load;
 use crate::once::Once;
-use crate::recovery;
 use crate::store::{Care, Changes, Store, StoreError};
 use crate::writer::Writer;
+use crate::{load, recovery, replay, rescue};
 
 /// How long a failed store rests before it is opened again.
 const REST: Duration = Duration::from_millis(250);
@@ -108,6 +108,8 @@ impl Writer {
             self.revival = Some(revival);
             return;
         }
+        // Whatever has become of it, the replay does it again.
+        let _ = self.appender.await_checkpoint();
         if let Some(old) = self.shared.swap_store(None) {
             revival.old = Some(old);
         }
@@ -152,6 +154,11 @@ impl Writer {
         }
         let store = Store::open(&path, &self.shared.options, care)?;
         let marked = self.mark.marked();
+        let mut replayed = replay::recover(&self.shared.options, &store, marked.sequence)?;
+        if replayed.has_gaps {
+            let (path, marked) = (&self.shared.options.path, Some(marked.sequence));
+            rescue::load(&store, path, marked, &mut replayed.damage)?;
+        }
         let loaded = load::load(&store, marked.sequence)?;
         // While a disk goes away it may say once more that it has something. More than that one group is never
         // missing from the same disk.
@@ -179,6 +186,10 @@ impl Writer {
             return Err(StoreError::other(&format!(
                 "cannot open the high-water mark of the WAL: {error}"
             )));
+        }
+        self.appender = Appender::begin(path, &store, replayed.next)?;
+        for damage in replayed.damage {
+            self.shared.meters.found(damage);
         }
         self.once = Once::of(&store, &self.shared.options);
         let mut book = self.shared.book();

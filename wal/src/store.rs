@@ -1,4 +1,5 @@
-//! RocksDB: with `scan` and `tuning` the only files which name it.
+//! RocksDB: with `scan` and `tuning` the only files which name it. It has what checkpoints have brought; what is
+//! newer is in the write buffer, and is looked at first.
 //!
 //! Three column families. `default` holds the notes and `records` the records; they are flushed
 //! together (`atomic_flush`), so that no file of one is ever ahead of the other and damage in a log
@@ -10,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -20,6 +22,7 @@ use rocksdb::{
 };
 use tokio::time::Instant;
 
+use crate::buffer::Buffer;
 use crate::damage::Damage;
 use crate::notes::{KEYS, Key};
 use crate::options::Options;
@@ -87,7 +90,7 @@ impl From<rocksdb::Error> for StoreError {
 }
 
 /// One batch: applied as a whole or not at all.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) records: Vec<Stored>,
     pub(crate) notes: Vec<(Key, Vec<u8>)>,
@@ -106,6 +109,8 @@ pub(crate) struct Store {
     /// Whether there is anything in bulk files.
     has_bulk: AtomicBool,
     memory: Memory,
+    buffer: Mutex<Buffer>,
+    checkpointing: Mutex<()>,
 }
 
 impl Store {
@@ -140,6 +145,8 @@ impl Store {
             outbox,
             has_bulk: AtomicBool::new(true),
             memory,
+            buffer: Mutex::default(),
+            checkpointing: Mutex::default(),
         };
         let found = store.bulk_ends()?;
         store.has_bulk.store(!found.is_empty(), Ordering::Release);
@@ -155,7 +162,18 @@ impl Store {
         )?)
     }
 
-    /// Writes a batch. A flush that is slow is waited for, and one that cannot go on is an error: on a
+    /// The write buffer; held for microseconds.
+    pub(crate) fn buffer(&self) -> MutexGuard<'_, Buffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Held while a checkpoint is made.
+    pub(crate) fn checkpointing(&self) -> MutexGuard<'_, ()> {
+        let guard = self.checkpointing.lock();
+        guard.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes a batch to RocksDB. A flush that is slow is waited for, and one that cannot go on is an error: on a
     /// full disk RocksDB would wait for space for ever.
     pub(crate) fn write(&self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
         let end = Instant::now() + STALL_MAX;
@@ -201,11 +219,6 @@ impl Store {
         self.db.write_opt(batch, &options)
     }
 
-    /// Makes everything written so far durable.
-    pub(crate) fn sync(&self) -> Result<(), StoreError> {
-        Ok(self.db.flush_wal(true)?)
-    }
-
     /// Writes the memtables to files, and returns when that is done.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         let mut options = rocksdb::FlushOptions::default();
@@ -222,13 +235,16 @@ impl Store {
     pub(crate) fn notes(&self) -> Result<Vec<(Key, Vec<u8>)>, StoreError> {
         let mut notes = self.notes_between(&[], &[KEYS])?;
         notes.extend(self.notes_between(&[KEYS + 1], &[])?);
-        Ok(notes)
+        self.buffer()
+            .amend(&mut notes, |key| !matches!(key, Key::Keys(_)));
+        Ok(notes.into_iter().collect())
     }
 
     /// The keys of requests, by group.
     pub(crate) fn request_keys(&self) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
-        let notes = self.notes_between(&[KEYS], &[KEYS + 1])?.into_iter();
-        let keys = notes.filter_map(|(key, note)| match key {
+        let mut notes = self.notes_between(&[KEYS], &[KEYS + 1])?;
+        self.buffer().amend(&mut notes, |_| true);
+        let keys = notes.into_iter().filter_map(|(key, note)| match key {
             Key::Keys(sequence) => Some((sequence, note)),
             _ => None,
         });
@@ -236,13 +252,13 @@ impl Store {
     }
 
     /// The notes with `from <= key < to`; an empty `to` is no end.
-    fn notes_between(&self, from: &[u8], to: &[u8]) -> Result<Vec<(Key, Vec<u8>)>, StoreError> {
+    fn notes_between(&self, from: &[u8], to: &[u8]) -> Result<BTreeMap<Key, Vec<u8>>, StoreError> {
         let mut options = ReadOptions::default();
         if !to.is_empty() {
             options.set_iterate_upper_bound(to);
         }
         let begin = IteratorMode::From(from, Direction::Forward);
-        let mut notes = Vec::new();
+        let mut notes = BTreeMap::new();
         for entry in self.db.iterator_opt(begin, options) {
             let (key, value) = entry?;
             notes.extend(Key::parse(&key).map(|key| (key, value.into_vec())));
@@ -302,16 +318,22 @@ impl Store {
         Ok(self)
     }
 
-    /// The last place in the bulk files of each stream. It comes from the list of files: nothing is
+    /// The first and the last place in each bulk file. They come from the list of files: nothing is
     /// read, so a damaged file is no obstacle.
+    pub(crate) fn bulk_ranges(&self) -> Result<Vec<(Place, Place)>, StoreError> {
+        let place = |key: Option<Vec<u8>>| Place::from_key(&key?);
+        let files = self.db.live_files()?.into_iter();
+        let bulk = files.filter(|file| file.column_family_name == BULK);
+        let ranges = bulk.filter_map(|file| Some((place(file.start_key)?, place(file.end_key)?)));
+        Ok(ranges.collect())
+    }
+
+    /// The last place in the bulk files of each stream.
     pub(crate) fn bulk_ends(&self) -> Result<Vec<Place>, StoreError> {
         let mut ends: BTreeMap<u32, Place> = BTreeMap::new();
-        for file in self.db.live_files()? {
-            let end = file.end_key.as_deref().and_then(Place::from_key);
-            if let Some(end) = end.filter(|_| file.column_family_name == BULK) {
-                let last = ends.entry(end.stream).or_insert(end);
-                *last = end.max(*last);
-            }
+        for (_, end) in self.bulk_ranges()? {
+            let last = ends.entry(end.stream).or_insert(end);
+            *last = end.max(*last);
         }
         Ok(ends.into_values().collect())
     }
@@ -327,7 +349,7 @@ impl Store {
         Ok(self.db.delete_range_cf(self.bulk(), from, to)?)
     }
 
-    /// The records of one stream with `from <= sequence < to`, in order; each of the iterators has
+    /// RocksDB's records of one stream with `from <= sequence < to`, in order; each of the iterators has
     /// some of them. They are not merged in here so that damage in one does not hide the other.
     pub(crate) fn scan(&self, stream: u32, from: u64, to: u64, ahead: usize) -> Vec<Scan<'_>> {
         let (from, to) = (Place::new(stream, from), Place::new(stream, to));
@@ -343,7 +365,7 @@ impl Store {
         stream: u32,
         from: u64,
     ) -> Result<Option<(Place, Bytes)>, StoreError> {
-        let mut first: Option<(Place, Bytes)> = None;
+        let mut first = self.buffered(Place::new(stream, from));
         for family in self.families() {
             let scan = Scan::new(&self.db, family, Place::new(stream, from), None, 0);
             let found = scan.current()?.filter(|(place, _)| place.stream == stream);
@@ -357,6 +379,9 @@ impl Store {
 
     /// The record at a place, read by itself. Damage in one family does not hide what the other has.
     pub(crate) fn get(&self, place: Place) -> Result<Option<Bytes>, StoreError> {
+        if let Some((_, value)) = self.buffered(place).filter(|(found, _)| *found == place) {
+            return Ok(Some(value));
+        }
         let mut answer = Ok(None);
         for family in self.families() {
             match self.db.get_cf(family, place.key()) {
@@ -368,7 +393,14 @@ impl Store {
         answer
     }
 
-    /// The last record of a stream up to `to`, if it has one.
+    /// The buffer's first record of a stream from a place on.
+    fn buffered(&self, from: Place) -> Option<(Place, Bytes)> {
+        let buffer = self.buffer();
+        let first = buffer.records(from).next()?;
+        Some((first.place, first.value.clone()))
+    }
+
+    /// RocksDB's last record of a stream up to `to`, if it has one.
     pub(crate) fn last(&self, stream: u32, to: u64) -> Result<Option<(Place, Bytes)>, StoreError> {
         let mut last: Option<(Place, Bytes)> = None;
         for family in self.families() {
@@ -381,7 +413,7 @@ impl Store {
         Ok(last)
     }
 
-    /// All streams of which there is a record. Where damage hides some the search goes on behind it.
+    /// All streams of which RocksDB has a record. Where damage hides some the search goes on behind it.
     pub(crate) fn streams(&self, damage: &mut Vec<Damage>) -> Result<Vec<u32>, StoreError> {
         let ends = self.bulk_ends()?.into_iter().map(|end| end.stream);
         let mut streams: BTreeSet<u32> = ends.collect();

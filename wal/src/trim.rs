@@ -1,9 +1,8 @@
 //! When to delete what every queue of a stream is done with.
 //!
-//! A deletion is a range tombstone in the memtable. When it arrives before the memtable is flushed,
-//! the flush drops the data and it never reaches a file; so trims must come soon. But every reader
-//! that is behind has to look at all tombstones; so they must be few. A trim for each 32nd part of
-//! the memtables is both.
+//! When a trim arrives before the checkpoint, the records never reach RocksDB, and their memory is free;
+//! so trims must come soon. But each is synced, and looks at all streams; so they must be few. A trim for
+//! each 32nd part of the write buffer is both.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::book::Book;
 
-/// Part of the memtables that may be settled and not trimmed.
+/// Part of the write buffer that may be settled and not trimmed.
 const TRIM_PART: usize = 32;
 
 /// How long an amount smaller than that may wait.

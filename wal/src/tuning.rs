@@ -37,10 +37,10 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn new(options: &Options) -> Self {
-        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES + options.memtable_bytes);
+        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES + options.rocksdb_bytes());
         // Without stalls: a store that falls behind its flushes shows in the budget of the disk.
         let memtables = WriteBufferManager::new_write_buffer_manager_with_cache(
-            options.memtable_bytes,
+            options.rocksdb_bytes(),
             false,
             cache.clone(),
         );
@@ -62,8 +62,8 @@ pub(crate) fn database(memory: &Memory, care: Care) -> rocksdb::Options {
     // own proof when the log is opened.
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     database.set_track_and_verify_wals_in_manifest(true);
-    // Log files are not written over again (`recycle_log_file_num`): it saves nothing that can be
-    // measured, and a damaged file in quarantine is a link to what would be written over.
+    // Log files are not written over again (`recycle_log_file_num`): only checkpoints are in them,
+    // and a damaged file in quarantine is a link to what would be written over.
     database.set_atomic_flush(true);
     // Both families' memtables together, whoever fills them.
     database.set_write_buffer_manager(&memory.memtables);
@@ -86,7 +86,7 @@ pub(crate) fn database(memory: &Memory, care: Care) -> rocksdb::Options {
 /// Of records that came in small groups.
 pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut records = rocksdb::Options::default();
-    records.set_write_buffer_size(options.memtable_bytes / 2);
+    records.set_write_buffer_size(options.rocksdb_bytes() / 2);
     records.set_max_write_buffer_number(3);
     records.set_arena_block_size(256 << 10);
     records.set_level_zero_file_num_compaction_trigger(LEVEL0_FILES);
@@ -106,7 +106,7 @@ pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
 /// Of the notes.
 pub(crate) fn notes(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut notes = rocksdb::Options::default();
-    notes.set_write_buffer_size((options.memtable_bytes / 8).max(1 << 20));
+    notes.set_write_buffer_size((options.rocksdb_bytes() / 8).max(1 << 20));
     notes.set_arena_block_size(64 << 10);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);

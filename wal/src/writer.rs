@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
+use crate::appender::Appender;
 use crate::disk::Space;
 use crate::error::{CommitError, Error};
 use crate::group::{Group, Submission};
@@ -50,6 +51,11 @@ pub(crate) enum Job {
     },
     /// There is progress to write when no group comes.
     Progress,
+    /// Move everything to RocksDB.
+    #[cfg(test)]
+    Checkpoint {
+        reply: SyncSender<()>,
+    },
     /// Write everything there is, and end.
     Close {
         reply: SyncSender<()>,
@@ -67,6 +73,7 @@ pub(crate) struct Writer {
     progress_written: Option<Instant>,
     /// Whom the next group waits for.
     linger: Option<Linger>,
+    pub(crate) appender: Appender,
     pub(crate) once: Once,
     pub(crate) space: Space,
     pub(crate) mark: Mark,
@@ -75,7 +82,13 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(shared: Arc<Shared>, inbox: Receiver<Job>, mark: Mark, once: Once) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        inbox: Receiver<Job>,
+        appender: Appender,
+        mark: Mark,
+        once: Once,
+    ) -> Self {
         let space = Space::new(&shared.options);
         let trimmer = Trimmer::new(shared.options.memtable_bytes);
         Self {
@@ -85,6 +98,7 @@ impl Writer {
             progress_due: None,
             progress_written: None,
             linger: None,
+            appender,
             once,
             space,
             mark,
@@ -113,6 +127,11 @@ impl Writer {
                     let _ = reply.send(self.remove(id));
                 }
                 Ok(Job::Expire { id, before_ms }) => self.expire(id, before_ms),
+                #[cfg(test)]
+                Ok(Job::Checkpoint { reply }) => {
+                    self.appender.checkpoint_all(&self.shared);
+                    let _ = reply.send(());
+                }
                 Err(RecvTimeoutError::Timeout) => self.on_timer(),
                 Ok(Job::Close { reply }) => {
                     self.close();
@@ -127,6 +146,13 @@ impl Writer {
     fn next_job(&mut self) -> Result<Job, RecvTimeoutError> {
         if let Some(job) = self.held.take() {
             return Ok(job);
+        }
+        if let Ok(job) = self.inbox.try_recv() {
+            return Ok(job);
+        }
+        // Before the first of them is back, who would wake the writer for nothing.
+        if let Some(linger) = self.linger.take() {
+            self.shared.arrivals.wait(&linger, 0);
         }
         let due = match &self.revival {
             Some(revival) => [Some(revival.due()), None],
@@ -241,11 +267,16 @@ impl Writer {
             changes.notes.push((Key::Keys(first), note));
         }
         let began = Instant::now();
-        let (small, large) = group.split(self.shared.options.bulk_bytes_min);
+        let (small, large) = group.split(&self.shared.book(), &self.shared.options);
         changes.records = small;
         // The notes are what makes the files count, so they come last.
         let written = large.values().try_for_each(|records| self.ingest(records));
-        if let Err(error) = written.and_then(|()| self.put(&changes, true)) {
+        let sequences = first..first + group.records.len() as u64;
+        let append = |()| {
+            self.appender
+                .append(&self.shared, &changes, sequences, true)
+        };
+        if let Err(error) = written.and_then(append) {
             for (tally, count) in &group.tallies {
                 tally.cell.take_back(*count);
             }
@@ -312,12 +343,9 @@ impl Writer {
         store.ingest(records)
     }
 
-    pub(crate) fn put(&self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
-        let store = self
-            .shared
-            .store()
-            .map_err(|error| StoreError::other(&error.to_string()))?;
-        store.write(changes, sync)
+    /// Writes changes that are of no group.
+    pub(crate) fn put(&mut self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
+        self.appender.append(&self.shared, changes, 0..0, sync)
     }
 
     /// Writes all progress there is.
@@ -345,6 +373,12 @@ impl Writer {
         }
         self.trimmer.hurry();
         self.write_progress(true);
+        if let Err(error) = self.appender.await_checkpoint() {
+            tracing::warn!(
+                reason = error.message,
+                "the last checkpoint of the WAL is left to the next start"
+            );
+        }
         if self.revival.is_none() {
             let book = self.shared.book();
             let (durable, notes) = (book.visible - 1, book.all_notes());

@@ -52,11 +52,14 @@ const ASKED_MIN: u64 = 50;
 /// Progress is told at every so many blows.
 const TELL: u64 = 25;
 
-/// Requests in flight of the burst that fills log files: its groups are written in batches.
+/// Requests in flight of the burst that fills segments.
 const SMALL_BURST: usize = 4;
 
 /// The same of one whose groups are large enough to be handed over as files.
 const LARGE_BURST: usize = 64;
+
+/// Tenants of the burst that fills RocksDB's memtables: so many that a checkpoint has too little of each for a file.
+const TENANTS: usize = 8;
 
 /// How long a burst may take to bring about what it is for. A compaction needs eight flushes.
 const BURST_LIMIT: Duration = Duration::from_secs(20);
@@ -91,8 +94,10 @@ enum Moment {
     Shutdown,
     Start,
     FirstStart,
-    /// The log goes on in another file.
+    /// The log goes on in another segment.
     Rotation,
+    /// What is owed of a segment is written as a data file.
+    Checkpoint,
     /// A memtable is written to a data file.
     Flush,
     /// Data files are written anew without what is not owed any more.
@@ -102,13 +107,14 @@ enum Moment {
 }
 
 impl Moment {
-    const ALL: [(Self, &'static str); 9] = [
+    const ALL: [(Self, &'static str); 10] = [
         (Self::Load, "under load"),
         (Self::Reload, "in a reload"),
         (Self::Shutdown, "while ending"),
         (Self::Start, "in a start"),
         (Self::FirstStart, "in a first start"),
-        (Self::Rotation, "at a new log file"),
+        (Self::Rotation, "at a new segment"),
+        (Self::Checkpoint, "in a checkpoint"),
         (Self::Flush, "in a flush"),
         (Self::Compaction, "in a compaction"),
         (Self::HandOver, "in a handing over of a file"),
@@ -124,10 +130,12 @@ impl Moment {
             5 => return Self::Flush,
             6 => return Self::HandOver,
             7 => return Self::Compaction,
+            8 => return Self::Checkpoint,
             _ => {}
         }
         match rng.random_range(0..20) {
-            0..7 => Self::Load,
+            0..6 => Self::Load,
+            6 => Self::Checkpoint,
             7..10 => Self::Reload,
             10..13 => Self::Shutdown,
             13..16 => Self::Start,
@@ -141,10 +149,10 @@ impl Moment {
     /// Whether the log's files show that it has come.
     fn is_in(self, seen: Seen) -> bool {
         match self {
-            Self::Rotation => seen.log,
-            Self::Flush => seen.data,
+            Self::Rotation => seen.segment,
+            Self::Flush => seen.log,
             Self::Compaction => seen.rewrite,
-            Self::HandOver => seen.outbox,
+            Self::Checkpoint | Self::HandOver => seen.outbox,
             _ => false,
         }
     }
@@ -292,7 +300,11 @@ async fn strike_again_and_again(
             Moment::Start | Moment::FirstStart => {
                 is_late = is_ready_within(rig, short).await?;
             }
-            Moment::Rotation | Moment::Flush | Moment::Compaction | Moment::HandOver => {
+            Moment::Rotation
+            | Moment::Checkpoint
+            | Moment::Flush
+            | Moment::Compaction
+            | Moment::HandOver => {
                 is_late = !reach(rig, moment, rng).await?;
             }
         }
@@ -343,10 +355,11 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
     rig.inject(Protocol::Http, backend::Fault::Down).await?;
     rig.crashed();
     let mut files = Files::of(rig.storage());
-    rig.burst(match moment {
-        Moment::HandOver => LARGE_BURST,
-        _ => SMALL_BURST,
-    });
+    match moment {
+        Moment::HandOver => rig.burst(1, LARGE_BURST),
+        Moment::Flush | Moment::Compaction => rig.burst(TENANTS, 1),
+        _ => rig.burst(1, SMALL_BURST),
+    }
     let end = Instant::now() + BURST_LIMIT;
     while !moment.is_in(files.look()) {
         if Instant::now() >= end {

@@ -1,8 +1,9 @@
-//! What the files of the gateway's log show of what RocksDB is doing, looked at from outside.
+//! What the files of the gateway's log show of what it is doing, looked at from outside.
 //!
-//! A new log file means that the memtables were closed, and their flush begins: it writes a file for
-//! each family that has something. Data files beyond these are the work of a compaction. A file in the outbox is a large group that is
-//! written to be handed over whole. What is under way when a blow falls is seen by files without an end.
+//! A new log file of RocksDB means that the memtables were closed, and their flush begins: it writes a file for
+//! each family that has something. Data files beyond these are the work of a compaction. A file in the outbox is a
+//! checkpoint or a large group that is written to be handed over whole. What is under way when a blow falls is seen by
+//! files without an end.
 
 use std::{
     collections::BTreeSet,
@@ -21,13 +22,13 @@ const FLUSH_FILES: usize = 2;
 /// What was seen since the last look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
+    /// A segment was begun, or made ready by a checkpoint.
+    pub(super) segment: bool,
     /// A log file was begun.
     pub(super) log: bool,
-    /// A data file was begun, by a flush, a compaction or a handing over.
-    pub(super) data: bool,
     /// More data files were begun since the last log file than its flush writes.
     pub(super) rewrite: bool,
-    /// A large group is on its way to be handed over.
+    /// A file is on its way to be handed over.
     pub(super) outbox: bool,
 }
 
@@ -35,6 +36,8 @@ pub(super) struct Seen {
 pub(super) struct Files {
     store: PathBuf,
     outbox: PathBuf,
+    segments: PathBuf,
+    newest: Option<OsString>,
     logs: BTreeSet<OsString>,
     data: BTreeSet<OsString>,
     /// Data files begun since the last log file was; none if that was before the first look.
@@ -47,6 +50,8 @@ impl Files {
         let mut files = Self {
             store: storage.join("store"),
             outbox: storage.join("store.outbox"),
+            segments: storage.join("segments"),
+            newest: None,
             logs: BTreeSet::new(),
             data: BTreeSet::new(),
             flushed: None,
@@ -66,9 +71,12 @@ impl Files {
         let before = if log { Some(0) } else { self.flushed };
         self.flushed = before.map(|files| files + begun);
         (self.logs, self.data) = (logs, data);
+        let newest = names(&self.segments).max();
+        let segment = newest > self.newest;
+        self.newest = self.newest.take().max(newest);
         Seen {
+            segment,
             log,
-            data: begun > 0,
             rewrite: begun > 0 && self.flushed.is_some_and(|files| files > FLUSH_FILES),
             outbox: names(&self.outbox).next().is_some(),
         }
@@ -114,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_tell_a_flush_a_compaction_and_a_handing_over() {
+    fn files_tell_a_segment_a_flush_a_compaction_and_a_handing_over() {
         let folder = tempfile::tempdir().unwrap();
         let storage = folder.path();
         let (store, outbox) = (storage.join("store"), storage.join("store.outbox"));
@@ -125,6 +133,9 @@ mod tests {
         let mut files = Files::of(storage);
         assert_eq!(files.look(), Seen::default());
 
+        fs::create_dir(storage.join("segments")).unwrap();
+        fs::write(storage.join("segments/00000001-01.segment"), b"").unwrap();
+        assert!(files.look().segment);
         write("000005.log", b"");
         let log = Seen {
             log: true,
@@ -132,21 +143,17 @@ mod tests {
         };
         assert_eq!(files.look(), log);
         write("000006.sst", b"");
-        let data = Seen {
-            data: true,
-            ..Seen::default()
-        };
-        assert_eq!(files.look(), data);
+        assert_eq!(files.look(), Seen::default());
         assert!(files.has_half_a_file());
         write("000006.sst", &END);
         assert!(!files.has_half_a_file());
 
         write("000007.sst", &[&b"more"[..], &END].concat());
-        assert_eq!(files.look(), data);
+        assert_eq!(files.look(), Seen::default());
         write("000008.sst", &END);
         let rewrite = Seen {
             rewrite: true,
-            ..data
+            ..Seen::default()
         };
         assert_eq!(files.look(), rewrite);
 

@@ -67,7 +67,7 @@ pub(super) struct Rig {
     config: PathBuf,
     variant: u32,
     /// Ends the burst that is under way.
-    burst: Option<watch::Sender<bool>>,
+    burst: Vec<watch::Sender<bool>>,
     /// What the backends had taken, lately.
     looks: VecDeque<(Instant, [u64; 2])>,
     /// Duplicates that crashes may have caused at each backend.
@@ -124,7 +124,7 @@ impl Rig {
             storage,
             config,
             variant: 0,
-            burst: None,
+            burst: Vec::new(),
             looks: VecDeque::new(),
             allowed: [0; 2],
         })
@@ -144,24 +144,31 @@ impl Rig {
         self.stage.start_load(&self.scenario.traffic);
     }
 
-    /// Has one application more send logs as fast as they are taken, with so many requests in flight.
-    pub(super) fn burst(&mut self, in_flight: usize) {
-        let sender = Sender {
-            protocol: Protocol::Grpc,
-            tenant: Some("red".into()),
-            encoding: Encoding::Identity,
-        };
-        let profile = Profile {
-            seed: self.scenario.traffic.seed,
-            ..Profile::new(Signal::Logs, BURST_ITEMS)
-        };
-        self.burst = Some(self.stage.start_burst(&sender, profile, in_flight));
+    /// Has an application of each of so many tenants send logs as fast as they are taken, with so many requests in flight.
+    pub(super) fn burst(&mut self, tenants: usize, in_flight: usize) {
+        let others = (1..).map(|number| format!("red-{number}"));
+        for tenant in std::iter::once("red".to_owned())
+            .chain(others)
+            .take(tenants)
+        {
+            let sender = Sender {
+                protocol: Protocol::Grpc,
+                tenant: Some(tenant),
+                encoding: Encoding::Identity,
+            };
+            let profile = Profile {
+                seed: self.scenario.traffic.seed,
+                ..Profile::new(Signal::Logs, BURST_ITEMS)
+            };
+            self.burst
+                .push(self.stage.start_burst(&sender, profile, in_flight));
+        }
     }
 
     /// Ends that, if there is one; what it has sent is still to be answered.
     pub(super) fn end_burst(&mut self) -> bool {
-        let burst = self.burst.take();
-        burst.is_some_and(|burst| !burst.send_replace(true))
+        let ended = self.burst.drain(..).filter(|stop| !stop.send_replace(true));
+        ended.count() > 0
     }
 
     /// The disk that the storage is on; an error if there is none.

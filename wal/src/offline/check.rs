@@ -7,6 +7,7 @@ use crate::counts::Counts;
 use crate::damage::Damage;
 use crate::delivery::Reading;
 use crate::options::READ_CHUNK_BYTES;
+use crate::replay::Replayed;
 use crate::{fetch, recovery, salvage};
 
 /// What [`check`] has found.
@@ -16,7 +17,7 @@ pub struct Check {
     pub contents: Option<Contents>,
     /// Every damaged place.
     pub damage: Vec<Damage>,
-    /// Where log files end in the middle of a batch. That is what a crash leaves, and holds nothing
+    /// Where segments or log files end in the middle of a write. That is what a crash leaves, and holds nothing
     /// that was acknowledged unless `damage` says so.
     pub torn: Vec<Damage>,
     /// What was read and is whole.
@@ -47,7 +48,7 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
         Err(OfflineError::Damaged { reason, .. }) => {
             let _lock = claim(path)?;
             check.damage.push(Damage::of_store(&reason));
-            check.read_log_files(path, 1, u64::MAX);
+            check.read_log_files(path, 1, u64::MAX, &Replayed::default());
             return Ok(check);
         }
         Err(error) => return Err(error),
@@ -61,7 +62,9 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
         check.damage.push(Damage::new(Some(file), what));
     }
     let next = opened.book.clock.sequence;
-    check.read_log_files(path, next, next + check.missing);
+    check.damage.extend(opened.replayed.damage.iter().cloned());
+    check.read_log_files(path, next, next + check.missing, &opened.replayed);
+    check.torn.extend(opened.replayed.torn.clone());
     for stream in opened.book.streams.keys() {
         check.read_stream(&opened, *stream);
     }
@@ -71,7 +74,7 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
 impl Check {
     /// Looks for damage in the log files. From `from` on up to before `to` acknowledged sequences are
     /// missing from the store.
-    fn read_log_files(&mut self, path: &Path, from: u64, to: u64) {
+    fn read_log_files(&mut self, path: &Path, from: u64, to: u64, replayed: &Replayed) {
         let found = match salvage::read(&recovery::store_path(path), |sequence| {
             (from..to).contains(&sequence)
         }) {
@@ -87,12 +90,7 @@ impl Check {
             return;
         }
         let place = match self.damage.is_empty() {
-            true => self.torn.first().cloned().unwrap_or_else(|| {
-                Damage::new(
-                    None,
-                    "the end of the WAL is gone, and no log file shows where",
-                )
-            }),
+            true => self.torn.first().cloned().unwrap_or_else(|| replayed.cut()),
             false => Damage::new(None, "what lies behind the damage is not in the store"),
         };
         let whole = found.records.len() as u64;

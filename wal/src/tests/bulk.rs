@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::segments::frames;
 use super::{
     append, copy, drain, fill, folder, next, number, open, options, queue, record, store_files,
 };
@@ -17,7 +18,7 @@ use crate::{Log, recovery};
 
 fn with_files(path: &Path) -> Log {
     let mut options = options(path);
-    options.bulk_bytes_min = 10_000;
+    (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
     Log::open(options).unwrap()
 }
 
@@ -169,23 +170,22 @@ async fn a_repair_keeps_the_files() {
 }
 
 #[tokio::test]
-async fn acknowledged_files_outlive_a_damaged_log_file() {
+async fn acknowledged_files_outlive_a_damaged_segment() {
     let folder = folder();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
     let log = with_files(&from);
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..3, 500).await;
-    let newest = store_files(&from, "log").pop().unwrap();
-    let length = fs::metadata(&newest).unwrap().len();
+    let last = frames(&from).pop().unwrap();
     fill(&log, &[&a], 3..6, 500).await;
     fill(&log, &[&a], 6..9, 12_000).await;
     copy(&from, &to);
-    let newest = store_files(&to, "log").pop().unwrap();
+    let newest = frames(&to).pop().unwrap().file;
     File::options()
         .write(true)
         .open(newest)
         .unwrap()
-        .set_len(length)
+        .set_len(last.at + last.length)
         .unwrap();
 
     let log = open(&to);

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
 use crate::notes::{FORMAT, Key};
 use crate::store::{Care, Changes, Store};
@@ -19,7 +20,7 @@ pub(super) fn flip(path: &Path, at: u64) {
 }
 
 /// A log at rest that was not closed, with 40 records in RocksDB's log file; and the length of that
-/// file after each of them was acknowledged.
+/// file after the checkpoint of each.
 async fn unclosed(path: &Path) -> Vec<u64> {
     let folder = folder();
     let log = open(folder.path());
@@ -27,6 +28,7 @@ async fn unclosed(path: &Path) -> Vec<u64> {
     let mut lengths = Vec::new();
     for n in 0..40 {
         log.commit(vec![append(&[&a], n, 200)]).await.unwrap();
+        log.checkpoint();
         let newest = store_files(folder.path(), "log").pop().unwrap();
         lengths.push(fs::metadata(newest).unwrap().len());
     }
@@ -39,8 +41,7 @@ async fn a_log_file_cut_anywhere_keeps_what_lies_before_the_cut() {
     let folder = folder();
     let base = folder.path().join("base");
     let lengths = unclosed(&base).await;
-    let first = lengths[0] - (lengths[1] - lengths[0]);
-    for cut in (first..=lengths[39]).step_by(101).chain([lengths[39]]) {
+    for cut in (lengths[0]..=lengths[39]).step_by(101).chain([lengths[39]]) {
         let path = folder.path().join(cut.to_string());
         copy(&base, &path);
         let newest = store_files(&path, "log").pop().unwrap();
@@ -73,18 +74,21 @@ async fn a_log_file_cut_anywhere_keeps_what_lies_before_the_cut() {
     }
 }
 
-/// A log that was killed while it wrote its last record, which nobody was answered for: the mark is the
-/// one before. Gives the length of the log file before that record, and with it.
-async fn killed_in_a_write(path: &Path) -> (u64, u64) {
+/// A log that was killed in the checkpoint of its last record, which is still in its segment. Gives the
+/// length of RocksDB's log file before that checkpoint, and with it.
+async fn killed_in_a_checkpoint(path: &Path) -> (u64, u64) {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..9, 200).await;
+    log.checkpoint();
+    fill(&log, &[&a], 9..10, 200).await;
     let before = folder.path().join("before");
     copy(folder.path(), &before);
-    fill(&log, &[&a], 9..10, 200).await;
+    log.checkpoint();
     copy(folder.path(), path);
-    fs::copy(recovery::mark_path(&before), recovery::mark_path(path)).unwrap();
+    let segment = frames(&before).pop().unwrap().file;
+    fs::copy(&segment, path.join(segment.strip_prefix(&before).unwrap())).unwrap();
     let length = |path| {
         let newest = store_files(path, "log").pop().unwrap();
         fs::metadata(newest).unwrap().len()
@@ -93,11 +97,10 @@ async fn killed_in_a_write(path: &Path) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn a_write_torn_at_any_byte_costs_only_what_nobody_was_answered_for() {
+async fn a_checkpoint_torn_at_any_byte_costs_nothing() {
     let folder = folder();
     let base = folder.path().join("base");
-    let (before, after) = killed_in_a_write(&base).await;
-    let whole = fs::read(store_files(&base, "log").pop().unwrap()).unwrap();
+    let (before, after) = killed_in_a_checkpoint(&base).await;
     for cut in before..=after {
         // A file system may also have the file's new length, and zeros where the data is to be.
         for zeros in [false, true] {
@@ -109,12 +112,10 @@ async fn a_write_torn_at_any_byte_costs_only_what_nobody_was_answered_for() {
             if zeros {
                 file.set_len(after).unwrap();
             }
-            // The record may end in zeros itself.
-            let same = fs::read(&newest).unwrap() == whole;
             let log = open(&path);
             let what = format!("cut at {cut} of {after}, {zeros}");
             assert!(!log.recovery().is_damaged(), "{what}: {:?}", log.recovery());
-            let expected: Vec<u64> = (0..if same { 10 } else { 9 }).collect();
+            let expected: Vec<u64> = (0..10).collect();
             assert_eq!(drain(&queue(&log, "a")).await, expected, "{what}");
             drop(log);
             fs::remove_dir_all(path).unwrap();
@@ -185,7 +186,9 @@ async fn a_bit_that_rocksdb_would_not_come_back_from_is_met() {
 
 /// A closed log with 30 records of 40 kB in one data file.
 async fn in_a_file(path: &Path) {
-    let log = open(path);
+    let mut options = options(path);
+    options.memtable_bytes = 16 << 20;
+    let log = Log::open(options).unwrap();
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..30, 40_000).await;
     log.flush();
@@ -301,6 +304,7 @@ async fn foreign_files_do_no_harm() {
     for name in [
         "store/notes.txt",
         "store/999999.tmp",
+        "segments/notes.txt",
         "lost+found",
         "mark.bak",
     ] {

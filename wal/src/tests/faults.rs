@@ -243,7 +243,6 @@ async fn returned_with(
     }
     let mut filler = File::create(folder.path().join("filler")).unwrap();
     while filler.write_all(&[0; 1 << 12]).is_ok() {}
-    // More than RocksDB has room reserved for.
     let refused = log.commit(vec![append(&[&a], 4, 6_000_000)]).await;
     assert!(refused.is_err_and(|error| error.is_retryable()));
     drop(small);
@@ -316,7 +315,7 @@ async fn a_queue_whose_removal_failed_is_there_again() {
     let mut filler = File::create(small.0.join("filler")).unwrap();
     while filler.write_all(&[0; 1 << 12]).is_ok() {}
     drop(filler);
-    // RocksDB has room reserved in its log file; a commit that fails has used that up.
+    // A commit that fails has used up what room there was in the segments.
     while log.commit(vec![append(&[&b], 100, 500_000)]).await.is_ok() {}
     let failed = log.remove_queue("a");
     assert!(matches!(failed, Err(Error::Store(_))), "{failed:?}");

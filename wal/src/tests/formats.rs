@@ -1,24 +1,24 @@
-//! Logs of other versions. The folder `format-1` was left by the first version that had the present
-//! format, when it was killed: five requests for each of two destinations, and none of the files that
-//! later versions keep beside the store.
+//! Logs of other versions. The folder `format-1` was left by the first version when it was killed: five
+//! requests for each of two destinations, and none of the files that later versions keep beside the store.
+//! `format-2` was left in the same way by the first version with segments, with one destination.
 
 use std::fs;
 use std::path::Path;
 
 use super::{copy, folder, next, open, options, queue};
-use crate::notes::FORMAT;
-use crate::{Log, OpenError, Outcome, offline};
+use crate::notes::{FORMAT, Key};
+use crate::{Log, OpenError, Outcome, Position, offline};
 
-/// The log of the first version, copied.
-fn first_version(to: &Path) {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/format-1");
-    copy(&golden, to);
+/// The log of a format, copied.
+fn golden(format: u32, to: &Path) {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests");
+    copy(&tests.join(format!("format-{format}")), to);
 }
 
 #[tokio::test]
 async fn the_log_of_the_first_version_opens_and_goes_on() {
     let folder = folder();
-    first_version(folder.path());
+    golden(1, folder.path());
     assert!(!folder.path().join("format").exists());
     assert!(offline::check(folder.path()).unwrap().is_sound());
     for life in 0..2 {
@@ -43,16 +43,35 @@ async fn the_log_of_the_first_version_opens_and_goes_on() {
             }
             assert!(a.stats().unwrap().balances());
         }
+        // The first version goes by this note alone.
+        let notes = log.shared().store().unwrap().notes().unwrap();
+        assert!(notes.contains(&(Key::Format, FORMAT.to_le_bytes().to_vec())));
         log.close();
         let format = fs::read_to_string(folder.path().join("format")).unwrap();
         assert_eq!(format, format!("corten log, format {FORMAT}\n"));
     }
 }
 
+#[test]
+fn the_first_log_with_segments_is_whole() {
+    let folder = folder();
+    golden(2, folder.path());
+    assert!(offline::check(folder.path()).unwrap().is_sound());
+    let log = open(folder.path());
+    assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+    let away = queue(&log, "otelcol.exporter.otlphttp.away/logs/");
+    let (records, _) = away.peek(Position::default(), usize::MAX).unwrap();
+    assert_eq!(records.len(), 5);
+    for (line, record) in (1..).zip(records) {
+        let text = String::from_utf8_lossy(&record.payload);
+        assert!(text.contains(&format!("golden line {line}")), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn a_newer_log_is_refused_before_anything_in_it_is_touched() {
     let folder = folder();
-    first_version(folder.path());
+    golden(1, folder.path());
     // A store that this version would take for a broken one.
     fs::write(
         folder.path().join("store/MANIFEST-000005"),

@@ -7,7 +7,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::damage::flip;
-use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
+use super::{
+    FOLDERS, append, copy, drain, fill, folder, next, number, open, options, queue, store_files,
+};
 use crate::{Log, Outcome};
 
 /// Numbers that the log was given; another log has numbers above these.
@@ -15,11 +17,11 @@ const OURS: u64 = 60;
 
 fn with_files(path: &Path) -> Log {
     let mut options = options(path);
-    options.bulk_bytes_min = 10_000;
+    (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
     Log::open(options).unwrap()
 }
 
-/// A log with records in data files, in files of their own, and in a log file, of which some are
+/// A log with records in data files, in files of their own, in a log file and in a segment, of which some are
 /// settled; at rest, and not closed.
 async fn filled(path: &Path, first: u64) {
     let folder = folder();
@@ -31,11 +33,14 @@ async fn filled(path: &Path, first: u64) {
         let to: &[_] = if n % 3 == 0 { &[&a, &b] } else { &[&a] };
         log.commit(vec![append(to, n, size)]).await.unwrap();
         if n % 10 == 3 {
-            let entry = super::next(&mut reader).await;
+            let entry = next(&mut reader).await;
             a.settle(entry.position, Outcome::Delivered);
         }
         if n == first + OURS / 2 {
             log.flush();
+        }
+        if n == first + OURS * 3 / 4 {
+            log.checkpoint();
         }
     }
     // The copy of the notes is made beside the log's work.
@@ -51,7 +56,7 @@ async fn filled(path: &Path, first: u64) {
 /// All files of a log, below its directory.
 fn files(path: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for folder in ["", "store"] {
+    for folder in FOLDERS {
         for entry in fs::read_dir(path.join(folder)).unwrap() {
             let entry = entry.unwrap();
             if entry.metadata().unwrap().is_file() {
@@ -81,10 +86,17 @@ async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
     }
     fill(&log, &[&a, &b], 500..502, 12_000).await;
     for queue in [&a, &b] {
-        let drained = drain(queue).await;
+        if !foreign {
+            assert_eq!(drain(queue).await, [500, 501], "{what}");
+            continue;
+        }
         // With records of another log among its own a queue may be wrong about what it owes.
-        assert!(drained.len() == 2 || foreign, "{what}: {drained:?}");
-        assert!(drained.ends_with(&[500, 501]), "{what}: {drained:?}");
+        let (mut reader, mut read) = (queue.reader().unwrap(), Vec::new());
+        while !read.ends_with(&[500, 501]) {
+            let entry = next(&mut reader).await;
+            read.push(number(&entry));
+            queue.settle(entry.position, Outcome::Delivered);
+        }
     }
     found.sort_unstable();
     found.dedup();
@@ -149,7 +161,13 @@ async fn whatever_becomes_of_a_file_the_log_lives_on() {
                     fs::write(&file, noise).unwrap();
                 }
                 _ => {
-                    let Ok(bytes) = fs::read(other.join(name)) else {
+                    let theirs = match name.starts_with("segments") {
+                        true => files(&other)
+                            .into_iter()
+                            .find(|it| it.starts_with("segments")),
+                        false => Some(name.clone()),
+                    };
+                    let Ok(bytes) = fs::read(other.join(theirs.unwrap())) else {
                         continue;
                     };
                     fs::write(&file, bytes).unwrap();

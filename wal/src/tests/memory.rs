@@ -12,6 +12,8 @@ async fn what_is_settled_leaves_the_memtables_before_they_are_full() {
     fill(&log, &[&away], 0..3, 100).await;
     fill(&log, &[&quick], 3..4, 3 << 20).await;
     assert!(log.stats().memtable_bytes > 3 << 20);
+    log.checkpoint();
+    assert!(log.stats().memtable_bytes > 3 << 20);
     assert_eq!(drain(&quick).await, [3]);
     let shrinks = async {
         while log.stats().memtable_bytes > 1 << 20 {

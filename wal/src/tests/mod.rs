@@ -14,6 +14,7 @@ mod model;
 mod offline;
 mod once;
 mod power;
+mod segments;
 mod tallies;
 
 use std::fs;
@@ -124,10 +125,13 @@ async fn fill(log: &Log, queues: &[&Queue], numbers: std::ops::Range<u64>, size:
     }
 }
 
+/// Where a log has files.
+const FOLDERS: [&str; 3] = ["", "segments", "store"];
+
 /// The files a log would leave if its process was killed now; for a log that is at rest.
 fn copy(from: &Path, to: &Path) {
     let list = || {
-        let folders = ["", "store"].map(|folder| fs::read_dir(from.join(folder)).unwrap());
+        let folders = FOLDERS.map(|folder| fs::read_dir(from.join(folder)).into_iter().flatten());
         let mut files: Vec<_> = folders
             .into_iter()
             .flatten()
@@ -142,7 +146,9 @@ fn copy(from: &Path, to: &Path) {
     };
     // RocksDB may be deleting old files in the background: only a quiet moment counts.
     loop {
-        fs::create_dir_all(to.join("store")).unwrap();
+        for folder in FOLDERS.iter().filter(|folder| from.join(folder).exists()) {
+            fs::create_dir_all(to.join(folder)).unwrap();
+        }
         let files = list();
         let copied = files
             .iter()

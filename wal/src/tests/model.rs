@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use proptest::prelude::*;
 use tokio::runtime::Runtime;
 
-use super::{append, copy, drain, folder, number, open, options, queue, store_files};
+use super::segments::frames;
+use super::{append, copy, drain, folder, number, open, options, queue};
 use crate::{Entry, Log, Outcome, Queue, Reader};
 
 /// Queues in a history.
@@ -26,7 +27,7 @@ enum Step {
     Flush,
     Restart,
     Kill,
-    /// Keeps this share of what was not synced; the rest was torn like this.
+    /// So far from the end of what was not synced a frame was torn like this.
     PowerCut(f64, Torn),
 }
 
@@ -79,8 +80,8 @@ struct History {
     readers: Vec<Option<Reader>>,
     expected: Vec<Expected>,
     numbers: u64,
-    /// The lengths of RocksDB's log files at the last acknowledgement.
-    acknowledged: BTreeMap<PathBuf, u64>,
+    /// The last frame at the last acknowledgement.
+    acknowledged: u64,
     /// The files that are not synced with a group, as they were at some moment of this life: a power cut
     /// takes them back to then. Nothing for a file that was not there.
     older: BTreeMap<&'static str, Option<Vec<u8>>>,
@@ -104,7 +105,7 @@ impl History {
             readers: Vec::new(),
             expected: (0..QUEUES).map(|_| Expected::default()).collect(),
             numbers: 0,
-            acknowledged: BTreeMap::new(),
+            acknowledged: 0,
             older: BTreeMap::new(),
         };
         history.start();
@@ -117,7 +118,9 @@ impl History {
 
     fn start(&mut self) {
         let mut options = options(&self.path());
-        options.bulk_bytes_min = 15_000;
+        (options.bulk_bytes_min, options.behind_bytes) = (15_000, 60_000);
+        // Segments that are full after a few steps.
+        options.memtable_bytes = 128 << 10;
         let log = Log::open(options).unwrap();
         assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
         self.queues = (0..QUEUES)
@@ -144,41 +147,37 @@ impl History {
     }
 
     fn acknowledge(&mut self) {
-        let files = store_files(&self.path(), "log");
-        let sizes = files
-            .into_iter()
-            .map(|file| (file.clone(), fs::metadata(file).unwrap().len()));
-        self.acknowledged = sizes.collect();
+        self.acknowledged = frames(&self.path()).last().map_or(0, |last| last.number);
     }
 
     /// Ends this life as a kill would, or a power cut.
     fn crash(&mut self, power: Option<(f64, Torn)>) {
-        let (old, acknowledged) = (self.path(), std::mem::take(&mut self.acknowledged));
+        let old = self.path();
         self.lives += 1;
         copy(&old, &self.path());
         if let Some((kept, torn)) = power {
-            self.cut_power(&old, &acknowledged, kept, torn);
+            self.cut_power(kept, torn);
         }
         self.stop();
         fs::remove_dir_all(old).unwrap();
         self.start();
     }
 
-    fn cut_power(&self, old: &Path, acknowledged: &BTreeMap<PathBuf, u64>, kept: f64, torn: Torn) {
-        if let Some(newest) = store_files(&self.path(), "log").last() {
-            let length = fs::metadata(newest).unwrap().len();
-            let synced = acknowledged.get(&old.join("store").join(newest.file_name().unwrap()));
-            let synced = synced.copied().unwrap_or(0).min(length);
-            let cut = synced + ((length - synced) as f64 * kept) as u64;
-            let file = File::options().write(true).open(newest).unwrap();
-            file.set_len(cut).unwrap();
+    fn cut_power(&self, kept: f64, torn: Torn) {
+        // A full segment is synced, and so is a frame with trims.
+        let frames = frames(&self.path());
+        let unsynced = frames.iter().rev().take_while(|spot| {
+            let is_last = frames.last().is_some_and(|last| last.file == spot.file);
+            is_last && spot.number > self.acknowledged && !spot.has_trims
+        });
+        let unsynced: Vec<_> = unsynced.collect();
+        // Those behind the one that is torn have reached the disk before it.
+        if let Some(spot) = unsynced.get((unsynced.len() as f64 * kept) as usize) {
+            let file = File::options().write(true).open(&spot.file).unwrap();
             match torn {
-                Torn::Cut => {}
-                Torn::Zeros => file.set_len(length).unwrap(),
-                Torn::Old => {
-                    let noise = vec![0x5a; (length - cut) as usize];
-                    file.write_all_at(&noise, cut).unwrap();
-                }
+                Torn::Cut => file.set_len(spot.at + (kept * 100.0) as u64).unwrap(),
+                Torn::Zeros => file.write_all_at(&[0; 512], spot.at).unwrap(),
+                Torn::Old => file.write_all_at(&[0x5a; 512], spot.at).unwrap(),
             }
         }
         for (name, bytes) in &self.older {

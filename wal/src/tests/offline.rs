@@ -171,7 +171,7 @@ async fn a_check_names_what_is_damaged_and_counts_what_is_lost() {
     );
 }
 
-/// A log that was killed, with 40 records in its log file, and the lengths of that after each.
+/// A log that was killed, with 40 records in RocksDB's log file, and the lengths of that after each.
 async fn killed(path: &Path) -> Vec<u64> {
     let folder = folder();
     let log = open(folder.path());
@@ -180,6 +180,7 @@ async fn killed(path: &Path) -> Vec<u64> {
     for n in 0..40 {
         let to: &[_] = if n < 30 { &[&a, &b] } else { &[&b] };
         log.commit(vec![append(to, n, 900)]).await.unwrap();
+        log.checkpoint();
         let newest = store_files(folder.path(), "log").pop().unwrap();
         lengths.push(fs::metadata(newest).unwrap().len());
     }
@@ -244,7 +245,7 @@ async fn a_torn_end_is_named_and_is_no_damage() {
     killed(&path).await;
     let newest = store_files(&path, "log").pop().unwrap();
     let length = fs::metadata(&newest).unwrap().len();
-    // Bytes of a group that was not acknowledged.
+    // Bytes of a checkpoint that was not finished.
     let file = File::options().append(true).open(&newest).unwrap();
     std::io::Write::write_all(&mut &file, &[0x5a; 300]).unwrap();
     let check = offline::check(&path).unwrap();
