@@ -52,6 +52,7 @@ fn request(signal: Signal, codec: Codec) -> Request {
     Request {
         signal: signal.into(),
         frame,
+        preceding: Vec::new(),
         items: 3,
         tenant: Tenant::default(),
         metadata: Metadata::default(),

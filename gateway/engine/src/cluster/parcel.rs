@@ -107,22 +107,17 @@ struct Answer {
     retry_after_milliseconds: Option<u64>,
 }
 
-/// Parcels as one message: all but the last body, and that, which is not copied. One parcel is the
-/// usual load.
-pub(super) fn encode(parcels: Vec<Parcel>) -> (Vec<u8>, Bytes) {
-    let others = parcels.iter().rev().skip(1);
-    let copied: usize = others.map(|parcel| parcel.body.len()).sum();
-    let mut head = Vec::with_capacity(copied + parcels.len() * HEAD_BYTES);
-    let mut last = Bytes::new();
-    for parcel in parcels {
-        head.extend_from_slice(&last);
+/// Parcels as one message, in parts: bodies are not copied.
+pub(super) fn encode(parcels: Vec<Parcel>) -> Vec<Bytes> {
+    let parts = |parcel: Parcel| {
         let (start, body) = parcel.encode();
+        let mut head = Vec::with_capacity(HEAD_BYTES);
         encode_key(PARCELS, WireType::LengthDelimited, &mut head);
         encode_varint((start.len() + body.len()) as u64, &mut head);
         head.extend_from_slice(&start);
-        last = body;
-    }
-    (head, last)
+        [head.into(), body]
+    };
+    parcels.into_iter().flat_map(parts).collect()
 }
 
 /// Reads what a peer sent, each parcel for itself. Bodies are not copied, and not looked into.
@@ -277,8 +272,7 @@ mod tests {
             parcel("b", b"other"),
         ];
         for load in [&sent[..1], &sent[..]] {
-            let (head, body) = encode(load.to_vec());
-            let read = decode([&head[..], &body].concat().into()).unwrap();
+            let read = decode(encode(load.to_vec()).concat().into()).unwrap();
             let read: Vec<Parcel> = read.into_iter().map(Result::unwrap).collect();
             assert_eq!(format!("{read:?}"), format!("{load:?}"));
         }

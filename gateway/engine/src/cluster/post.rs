@@ -219,12 +219,10 @@ impl Lane {
     /// Makes one call; what became of each parcel.
     async fn call(&self, parcels: Vec<Parcel>) -> Vec<Result<Taken, NotTaken>> {
         let count = parcels.len();
-        let (head, message) = parcel::encode(parcels);
         let call = Call {
             path: PathAndQuery::from_static(METHOD),
             codec: Codec::Identity,
-            head,
-            message,
+            message: parcel::encode(parcels),
             headers: HeaderMap::new(),
             timeout: TAKE_TIMEOUT,
         };

@@ -6,6 +6,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
+
 use super::classify::refusals::{Fault, Known, Rest};
 use crate::{
     batch::{Frame, Metadata, Signal, Tenant},
@@ -27,6 +29,11 @@ pub trait Destination: Send + Sync + 'static {
     /// What is missing.
     fn ready(&self) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Whether it sends a body in parts, so that they need not be joined: see [`Request::preceding`].
+    fn takes_parts(&self) -> bool {
+        false
     }
 
     /// Hears of items of a tenant that will never arrive, with about how many bytes they have.
@@ -51,6 +58,8 @@ pub struct Request {
     pub signal: Signal,
     /// The body in the codec that the destination asked for.
     pub frame: Frame,
+    /// Parts of the body that come before the frame's bytes; only for a destination that takes parts.
+    pub preceding: Vec<Bytes>,
     /// Log records, data points or spans in it.
     pub items: u64,
     /// Whose data it is.

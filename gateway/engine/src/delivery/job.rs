@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -249,16 +250,21 @@ impl Context {
 
     /// Sends a piece once.
     async fn attempt(&self, gathered: &Gathered, terms: &Terms, piece: &Piece) -> Outcome {
-        let (frame, items) = match self.frame(gathered, terms, piece).await {
-            Ok(Ok(found)) => found,
-            Ok(Err(joints)) => return Outcome::TooLarge(joints),
-            Err(error) => return Outcome::Unreadable(error),
+        let (preceding, frame, items) = match self.in_parts(gathered, terms, piece) {
+            Some((preceding, last)) => (preceding, last, piece.items()),
+            None => match self.frame(gathered, terms, piece).await {
+                Ok(Ok((frame, items))) => (Vec::new(), frame, items),
+                Ok(Err(joints)) => return Outcome::TooLarge(joints),
+                Err(error) => return Outcome::Unreadable(error),
+            },
         };
-        let plain_bytes = frame.plain_length;
+        let plain_bytes =
+            frame.plain_length + preceding.iter().map(Bytes::len).sum::<usize>() as u64;
         let again = terms.attempted || piece.repeated;
         let request = Request {
             signal: self.key.signal,
             frame,
+            preceding,
             items,
             tenant: self.key.tenant.clone(),
             metadata: gathered.first().metadata.clone(),
@@ -274,6 +280,18 @@ impl Context {
             again,
             took: asked.elapsed(),
         }
+    }
+
+    /// The records as they are, if the piece is all of them and the destination takes them so.
+    fn in_parts(
+        &self,
+        gathered: &Gathered,
+        terms: &Terms,
+        piece: &Piece,
+    ) -> Option<(Vec<Bytes>, Frame)> {
+        let is_whole = terms.layout.is_none() && piece.places == (0..gathered.items());
+        let may = self.codec == Codec::Identity && self.destination.takes_parts();
+        (may && is_whole && terms.bytes_max.is_none()).then(|| gathered.parts())?
     }
 
     /// The body of a piece, and how many items are in it; or where to cut it, because it is known to be too large.

@@ -261,6 +261,15 @@ impl Gathered {
         outcomes
     }
 
+    /// The bodies of all records but the last, and that, if behind each other they are the request without compression.
+    pub(super) fn parts(&self) -> Option<(Vec<Bytes>, Frame)> {
+        let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
+        let (last, others) = self.records.split_last()?;
+        let others = others.iter().map(|record| record.frame.bytes.clone());
+        let may = self.form.is_joined_as_it_is() && self.records.iter().all(is_plain);
+        may.then(|| (others.collect(), last.frame.clone()))
+    }
+
     /// All items as one frame of frames that are in the codec already, if that is possible.
     fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<Frame> {
         let is_ready = |record: &Stored| record.frame.codec == codec;

@@ -373,6 +373,7 @@ impl Sender {
         let request = Request {
             signal,
             frame,
+            preceding: Vec::new(),
             items,
             tenant: tenant.clone(),
             metadata: batch.context.metadata.only(&self.settings.context_keys),

@@ -13,8 +13,13 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::parts::{Parts, Registry};
+
 /// Bytes that are held back at most.
-const HELD_MAX: usize = 256 << 10;
+const HELD_MAX: usize = 512 << 10;
+
+/// Pieces of one write: those of [`HELD_MAX`] in the smallest frames, each with its header.
+const SLICES: usize = 64;
 
 /// Bytes of a write for which a call of the system costs less than a copy.
 const DIRECT_MIN: usize = 64 << 10;
@@ -29,7 +34,10 @@ pub(super) struct Corked<S>(Arc<Mutex<Inner<S>>>);
 #[derive(Debug)]
 struct Inner<S> {
     stream: S,
-    held: BytesMut,
+    registry: Registry,
+    held: Parts,
+    /// What is held behind that.
+    copied: BytesMut,
     /// Whether the stream has got something since it was flushed.
     is_dirty: bool,
     /// Whether the writer waits for the stream, which wakes only who asked last.
@@ -48,11 +56,18 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(stream: S) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             stream,
-            held: BytesMut::new(),
+            registry: Registry::default(),
+            held: Parts::default(),
+            copied: BytesMut::new(),
             is_dirty: false,
             is_awaited: false,
             failure: None,
         })))
+    }
+
+    /// Where messages are registered, so that they are held without a copy.
+    pub(super) fn registry(&self) -> Registry {
+        self.inner().registry.clone()
     }
 
     /// Sends what is held. If the stream does not take all of it, the task is woken to call this again.
@@ -97,26 +112,49 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
             self.is_dirty = true;
             return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         }
-        if self.held.len() + length > HELD_MAX {
+        if self.held_bytes() + length > HELD_MAX {
             ready!(self.poll_drain(context))?;
         }
-        let room = match self.held.len() + length <= KEPT {
-            true => KEPT,
-            false => HELD_MAX,
-        };
-        if self.held.capacity() - self.held.len() < length {
-            self.held.reserve(room - self.held.len());
-        }
         for slice in slices {
-            self.held.extend_from_slice(slice);
+            match self.registry.share(slice) {
+                Some(shared) => {
+                    self.cut();
+                    self.held.push(shared);
+                }
+                None => self.copy(slice),
+            }
         }
         Poll::Ready(Ok(length))
     }
 
+    fn held_bytes(&self) -> usize {
+        self.held.remaining() + self.copied.len()
+    }
+
+    fn copy(&mut self, slice: &[u8]) {
+        if self.copied.capacity() - self.copied.len() < slice.len() {
+            // More room instead of a larger one, which would copy all once more.
+            self.cut();
+            self.copied.reserve(KEPT.max(slice.len()));
+        }
+        self.copied.extend_from_slice(slice);
+    }
+
+    /// Puts what was copied behind the other parts.
+    fn cut(&mut self) {
+        if !self.copied.is_empty() {
+            self.held.push(self.copied.split().freeze());
+        }
+    }
+
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.held.is_empty() {
+        self.cut();
+        while self.held.has_remaining() {
             self.is_dirty = true;
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.held))? {
+            let mut slices = [IoSlice::new(&[]); SLICES];
+            let count = self.held.chunks_vectored(&mut slices);
+            let stream = Pin::new(&mut self.stream);
+            match ready!(stream.poll_write_vectored(context, &slices[..count]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.held.advance(written),
             }
@@ -127,8 +165,8 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
     fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_drain(context))?;
         if self.is_dirty {
-            if self.held.try_reclaim(KEPT + 1) {
-                self.held = BytesMut::new();
+            if self.copied.try_reclaim(KEPT + 1) {
+                self.copied = BytesMut::new();
             }
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
             self.is_dirty = false;
@@ -184,6 +222,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
 mod tests {
     use std::{future::poll_fn, pin::pin, task::Waker};
 
+    use bytes::Bytes;
     use futures::FutureExt;
     use rand::{Rng, SeedableRng, rngs::StdRng};
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, duplex};
@@ -206,7 +245,7 @@ mod tests {
         assert!(far.read(&mut read).now_or_never().is_none());
         release(&corked);
         assert_eq!(far.read(&mut read).await.unwrap(), (16 << 10) + 9);
-        assert!(corked.inner().held.capacity() <= KEPT);
+        assert!(corked.inner().copied.capacity() <= KEPT);
     }
 
     #[tokio::test]
@@ -214,10 +253,10 @@ mod tests {
         for seed in 0..20 {
             let mut random = StdRng::seed_from_u64(seed);
             let (near, mut far) = duplex(random.random_range(1000..100_000));
-            let writes: Vec<Vec<u8>> = (0..60)
+            let writes: Vec<Bytes> = (0..60)
                 .map(|number| {
                     let longest = [10, 20_000, 20_000, 100_000][random.random_range(0..4)];
-                    vec![number; random.random_range(1..longest)]
+                    vec![number; random.random_range(1..longest)].into()
                 })
                 .collect();
             let whole = writes.concat();
@@ -225,12 +264,16 @@ mod tests {
                 let mut read = Vec::new();
                 far.read_to_end(&mut read).await.map(|_| read)
             });
-            let cork = Corked::new(near);
+            let (cork, mut some) = (Corked::new(near), Parts::default());
+            for write in writes.iter().step_by(2) {
+                some.push(write.clone());
+            }
+            let _registered = cork.registry().register(&some);
             let mut writer = pin!(async {
                 let mut corked = cork.clone();
                 for write in &writes {
                     corked.write_all(write).await.unwrap();
-                    assert!(corked.inner().held.len() <= HELD_MAX);
+                    assert!(corked.inner().held_bytes() <= HELD_MAX);
                     if random.random_bool(0.02) {
                         tokio::task::yield_now().await;
                     }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, Bytes, buf::Chain};
+use bytes::{Buf, Bytes};
 use http::{
     HeaderMap, HeaderValue, Request, Uri, Version, header,
     uri::{Authority, PathAndQuery},
@@ -24,6 +24,7 @@ use super::{
     dial::sentence,
     failures::is_of_grpc_server,
     grpc,
+    parts::Parts,
     peers::{self, Peers},
 };
 use crate::{batch::Codec, boxed};
@@ -58,10 +59,8 @@ pub struct Call {
     pub path: PathAndQuery,
     /// How the message is compressed.
     pub codec: Codec,
-    /// The encoded message, behind its head.
-    pub message: Bytes,
-    /// How the message begins: what would have to be joined with it otherwise. Mostly nothing.
-    pub head: Vec<u8>,
+    /// The encoded message, in parts that are not joined in memory.
+    pub message: Vec<Bytes>,
     /// Headers of the caller's own.
     pub headers: HeaderMap,
     /// How long it may take until the answer is here; the backend is told. `Duration::MAX` is for
@@ -149,11 +148,12 @@ impl Channel {
     async fn exchange(&self, call: Call) -> Result<Bytes, Fault> {
         let mut request = self.request(call).map_err(Fault::no_answer)?;
         let mut hand_overs = 0;
-        let (response, lease, attempt) = loop {
+        let (response, lease, attempt, _registered) = loop {
             let mut lease = self.lease().await?;
             let attempt = lease.failures.attempt();
+            let registered = lease.registry.register(&request.body().0);
             match lease.sender.try_send_request(request).await {
-                Ok(response) => break (response, lease, attempt),
+                Ok(response) => break (response, lease, attempt, registered),
                 Err(mut error) => match error.take_message() {
                     Some(unsent) if hand_overs < HAND_OVERS => request = unsent,
                     _ => return Err(Fault::lost(error.into_error())),
@@ -181,7 +181,7 @@ impl Channel {
     }
 
     fn request(&self, call: Call) -> Result<Request<Message>, String> {
-        let message = Message::new(call.codec, call.head, call.message)?;
+        let message = Message::new(call.codec, call.message)?;
         let mut parts = self.shared.base.clone().into_parts();
         parts.path_and_query = Some(call.path);
         let uri = Uri::from_parts(parts).map_err(|error| error.to_string())?;
@@ -238,38 +238,40 @@ fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
 
 // === impl Message ===
 
-/// A request's body: five bytes of prefix and the message's head, then the message, in one frame and without
-/// joining them in memory.
+/// A request's body: five bytes of prefix, then the message, in one frame.
 #[derive(Debug)]
-pub struct Message(Option<Chain<Bytes, Bytes>>);
+pub struct Message(Parts);
 
 impl Message {
-    fn new(codec: Codec, mut head: Vec<u8>, message: Bytes) -> Result<Self, String> {
-        let length = u32::try_from(head.len() + message.len());
+    fn new(codec: Codec, message: Vec<Bytes>) -> Result<Self, String> {
+        let length = u32::try_from(message.iter().map(Bytes::len).sum::<usize>());
         let length = length.map_err(|_| "a gRPC message cannot be longer than 4 GiB".to_owned())?;
         let flag = u8::from(codec != Codec::Identity);
-        head.splice(..0, [flag].into_iter().chain(length.to_be_bytes()));
-        Ok(Self(Some(Bytes::from(head).chain(message))))
+        let mut parts = Parts::default();
+        parts.push([flag].into_iter().chain(length.to_be_bytes()).collect());
+        message.into_iter().for_each(|part| parts.push(part));
+        Ok(Self(parts))
     }
 }
 
 impl Body for Message {
-    type Data = Chain<Bytes, Bytes>;
+    type Data = Parts;
     type Error = std::convert::Infallible;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
-        Poll::Ready(self.0.take().map(|data| Ok(Frame::data(data))))
+        let data = std::mem::take(&mut self.0);
+        Poll::Ready(data.has_remaining().then(|| Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_none()
+        !self.0.has_remaining()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.as_ref().map_or(0, Buf::remaining) as u64)
+        SizeHint::with_exact(self.0.remaining() as u64)
     }
 }
 
@@ -322,8 +324,7 @@ mod tests {
         let call = Call {
             path: PathAndQuery::from_static("/a.B/C"),
             codec: Codec::Identity,
-            message: Bytes::new(),
-            head: Vec::new(),
+            message: Vec::new(),
             headers: HeaderMap::new(),
             timeout: Duration::from_millis(300),
         };

@@ -18,6 +18,7 @@ pub mod grpc;
 pub mod grpc_client;
 mod linger;
 pub mod listener;
+mod parts;
 pub mod peers;
 mod pem;
 pub mod pings;

@@ -30,6 +30,7 @@ use super::{
     dial::{self, Dialer},
     failures::Failures,
     grpc_client::Message,
+    parts::Registry,
     subtasks::{Executor, Subtasks},
 };
 
@@ -131,6 +132,7 @@ struct Connection {
     /// One more reference than there are calls.
     calls: Arc<()>,
     failures: Failures,
+    registry: Registry,
 }
 
 /// A connection with room for one call, which it holds until dropped.
@@ -138,6 +140,7 @@ pub(super) struct Lease {
     pub(super) sender: http2::SendRequest<Message>,
     /// What the answers say of the backend at the other end.
     pub(super) failures: Failures,
+    pub(super) registry: Registry,
     _call: Arc<()>,
 }
 
@@ -226,7 +229,7 @@ impl Peers {
                 self.destination
             ))
         })?;
-        let rebukes = self.rebukes.clone();
+        let (rebukes, registry) = (self.rebukes.clone(), cork.registry());
         tokio::spawn(async move {
             let ended = poll_fn(|context| {
                 let polled = subtasks.poll_with(Pin::new(&mut connection), context);
@@ -254,6 +257,7 @@ impl Peers {
             sender,
             calls: Arc::default(),
             failures: Failures::default(),
+            registry,
         })
     }
 
@@ -384,6 +388,7 @@ impl Connection {
         Lease {
             sender: self.sender.clone(),
             failures: self.failures.clone(),
+            registry: self.registry.clone(),
             _call: self.calls.clone(),
         }
     }

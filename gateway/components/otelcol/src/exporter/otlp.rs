@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Consumer, Frame, Metadata},
+    batch::{Codec, Consumer, Metadata},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
     graph::{self, ConsumerHandle, Site},
     net::{
@@ -314,7 +314,14 @@ impl Backend {
             Ok(signal) => signal,
             Err(verdict) => return verdict,
         };
-        let answer = self.call(path(signal), request.frame, &request.metadata);
+        let mut message = request.preceding;
+        message.push(request.frame.bytes);
+        let answer = self.call(
+            path(signal),
+            request.frame.codec,
+            message,
+            &request.metadata,
+        );
         match answer.await {
             Err(message) => Verdict::Unready { message },
             Ok(Ok(message)) => classify::grpc(signal, Ok(&message)),
@@ -323,14 +330,15 @@ impl Backend {
         }
     }
 
-    /// Calls a method with this message, in the name of whom `metadata` speaks of.
+    /// Calls a method with a message of these parts, in the name of whom `metadata` speaks of.
     ///
     /// # Errors
     /// Why nothing can be sent. What the backend says is in the inner result.
     pub async fn call(
         &self,
         path: PathAndQuery,
-        message: Frame,
+        codec: Codec,
+        message: Vec<Bytes>,
         metadata: &Metadata,
     ) -> Result<Result<Bytes, Fault>, String> {
         self.ready()?;
@@ -343,9 +351,8 @@ impl Backend {
         }
         let call = Call {
             path,
-            codec: message.codec,
-            head: Vec::new(),
-            message: message.bytes,
+            codec,
+            message,
             headers,
             timeout: self.timeout,
         };
@@ -356,6 +363,10 @@ impl Backend {
 impl Destination for Backend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
+    }
+
+    fn takes_parts(&self) -> bool {
+        true
     }
 
     fn ready(&self) -> Result<(), String> {

@@ -304,6 +304,7 @@ mod tests {
                 plain_length: body.len() as u64,
                 bytes: body,
             },
+            preceding: Vec::new(),
             items: 3,
             tenant: Tenant::default(),
             metadata: Metadata::new(pairs),

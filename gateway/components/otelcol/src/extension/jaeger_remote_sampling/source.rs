@@ -9,7 +9,7 @@ use common::blocks::{
     polled_url::polls,
 };
 use engine::{
-    batch::{Codec, Frame, Metadata},
+    batch::{Codec, Metadata},
     net::grpc_client::Fault,
 };
 use http::{HeaderMap, StatusCode, Uri, uri::PathAndQuery};
@@ -167,14 +167,12 @@ impl Remote {
         let question = Question {
             service: service.clone(),
         };
-        let question = question.encode_to_vec();
-        let message = Frame {
-            codec: self.codec,
-            bytes: self.codec.compress(&question),
-            plain_length: question.len() as u64,
-        };
+        let message = vec![self.codec.compress(&question.encode_to_vec())];
         let (method, nobody) = (PathAndQuery::from_static(METHOD), Metadata::default());
-        let answer = self.backend.call(method, message, &nobody).await?;
+        let answer = self
+            .backend
+            .call(method, self.codec, message, &nobody)
+            .await?;
         let answer = answer.map_err(|fault| match fault {
             Fault::Status(status) => format!("{}: {}", status.code(), status.message()),
             Fault::NoAnswer(fault) => fault.to_string(),

@@ -1,0 +1,143 @@
+//! A message in parts, which go to the kernel from where they are.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io::IoSlice,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::{Buf, Bytes};
+
+/// Bytes that cost more to copy than to keep track of.
+const SHARED_MIN: usize = 8 << 10;
+
+/// Pieces of memory that are read as one.
+#[derive(Debug, Default)]
+pub struct Parts {
+    /// None of them is empty.
+    parts: VecDeque<Bytes>,
+    length: usize,
+}
+
+impl Parts {
+    pub(super) fn push(&mut self, part: Bytes) {
+        self.length += part.len();
+        self.parts.extend((!part.is_empty()).then_some(part));
+    }
+}
+
+impl Buf for Parts {
+    fn remaining(&self) -> usize {
+        self.length
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.parts.front().map_or(&[], |part| part)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        for (slice, part) in slices.iter_mut().zip(&self.parts) {
+            *slice = IoSlice::new(part);
+        }
+        slices.len().min(self.parts.len())
+    }
+
+    fn advance(&mut self, mut bytes: usize) {
+        self.length -= bytes;
+        while let Some(part) = self.parts.pop_front_if(|part| part.len() <= bytes) {
+            bytes -= part.len();
+        }
+        if let Some(part) = self.parts.front_mut() {
+            part.advance(bytes);
+        }
+    }
+}
+
+/// The large parts of the messages on a connection, by their addresses. h2 shows a stream only slices; of one that
+/// lies in such a part the stream can keep a reference instead of a copy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Registry(Arc<Mutex<BTreeMap<usize, Bytes>>>);
+
+/// Parts are in the registry as long as this exists.
+pub(super) struct Registered {
+    registry: Registry,
+    addresses: Vec<usize>,
+}
+
+impl Registry {
+    pub(super) fn register(&self, message: &Parts) -> Registered {
+        let large = message.parts.iter().filter(|part| part.len() >= SHARED_MIN);
+        let enter = |part: &Bytes| {
+            self.parts().insert(part.as_ptr().addr(), part.clone());
+            part.as_ptr().addr()
+        };
+        Registered {
+            registry: self.clone(),
+            addresses: large.map(enter).collect(),
+        }
+    }
+
+    /// The same bytes, if they need not be copied.
+    pub(super) fn share(&self, slice: &[u8]) -> Option<Bytes> {
+        if slice.len() < SHARED_MIN {
+            return None;
+        }
+        let (parts, address) = (self.parts(), slice.as_ptr().addr());
+        let (begin, part) = parts.range(..=address).next_back()?;
+        (address + slice.len() <= begin + part.len()).then(|| part.slice_ref(slice))
+    }
+
+    fn parts(&self) -> MutexGuard<'_, BTreeMap<usize, Bytes>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        for address in &self.addresses {
+            self.registry.parts().remove(address);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts(all: &[Bytes]) -> Parts {
+        let mut parts = Parts::default();
+        all.iter().for_each(|part| parts.push(part.clone()));
+        parts
+    }
+
+    #[test]
+    fn parts_are_read_as_one_in_steps_of_any_size() {
+        let all = ["ab", "", "c", "defg", ""].map(Bytes::from);
+        for step in 1..=7 {
+            let (mut parts, mut read) = (parts(&all), Vec::new());
+            while parts.has_remaining() {
+                let mut slices = [IoSlice::new(&[]); 2];
+                let count = parts.chunks_vectored(&mut slices);
+                let bytes = slices[..count].iter().flat_map(|slice| slice.iter());
+                let before = read.len();
+                read.extend(bytes.take(step));
+                parts.advance(read.len() - before);
+            }
+            assert_eq!((&read[..], parts.chunk()), (&b"abcdefg"[..], &[][..]));
+        }
+    }
+
+    #[test]
+    fn only_what_lies_within_a_registered_part_is_shared() {
+        let (registry, all) = (Registry::default(), Bytes::from(vec![1; 4 * SHARED_MIN]));
+        let eighths = |from: usize, to: usize| &all[from * SHARED_MIN / 2..to * SHARED_MIN / 2];
+        let registered = registry.register(&parts(&[all.slice_ref(eighths(2, 6))]));
+        let shared = registry.share(eighths(3, 6)).unwrap();
+        assert_eq!(shared.as_ptr_range(), eighths(3, 6).as_ptr_range());
+        for (from, to) in [(0, 2), (1, 4), (4, 7), (6, 8), (3, 4)] {
+            assert_eq!(registry.share(eighths(from, to)), None, "{from}..{to}");
+        }
+        drop(registered);
+        assert_eq!(registry.share(eighths(3, 6)), None);
+    }
+}
