@@ -23,6 +23,9 @@ pub const READ_CHUNK_BYTES_MIN: usize = 64 << 10;
 /// How long progress waits for a group to ride with, after some was written, before it is written by itself.
 pub const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 
+/// The same for counts alone. Nothing is delivered twice for them, and each write goes to the disk.
+pub(crate) const COUNTS_DELAY: Duration = Duration::from_millis(100);
+
 /// What happens to new data when a budget is used up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {

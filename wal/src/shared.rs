@@ -10,7 +10,7 @@ use crate::fetch::Fetcher;
 use crate::handed::Handed;
 use crate::linger::Arrivals;
 use crate::meters::Meters;
-use crate::options::Options;
+use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
 use crate::store::Store;
 use crate::writer::Job;
 
@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) given_back: AtomicU64,
     /// Whether the writer knows that there is progress to write.
     nudged: AtomicBool,
+    /// The same of counts.
+    counted: AtomicBool,
     closed: AtomicBool,
 }
 
@@ -59,6 +61,7 @@ impl Shared {
             waiting: Arc::default(),
             given_back: AtomicU64::new(0),
             nudged: AtomicBool::new(false),
+            counted: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
     }
@@ -90,15 +93,25 @@ impl Shared {
 
     /// Tells the writer, once, that there is progress to write.
     pub(crate) fn nudge(&self) {
-        if !self.nudged.swap(true, Ordering::AcqRel) {
+        self.tell_once(&self.nudged, PROGRESS_DELAY);
+    }
+
+    /// The same of a tally.
+    pub(crate) fn nudge_counts(&self) {
+        self.tell_once(&self.counted, COUNTS_DELAY);
+    }
+
+    fn tell_once(&self, told: &AtomicBool, delay: Duration) {
+        if !told.swap(true, Ordering::AcqRel) {
             // A closed inbox means a closed log, whose progress was written when it closed.
-            let _ = self.inbox.send(Job::Progress);
+            let _ = self.inbox.send(Job::Progress { delay });
         }
     }
 
     /// The writer is about to write all progress there is.
     pub(crate) fn take_nudge(&self) {
         self.nudged.store(false, Ordering::Release);
+        self.counted.store(false, Ordering::Release);
     }
 
     pub(crate) fn is_closed(&self) -> bool {

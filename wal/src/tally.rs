@@ -2,7 +2,7 @@
 //! the queues, written in the same batches as these.
 //!
 //! A count that speaks of a commit goes with that commit, and is on the disk exactly when its
-//! records are. Any other is on the disk with the next group, or a few milliseconds later.
+//! records are. Any other is on the disk with the next group, or within a tenth of a second.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,7 +51,7 @@ impl Tally {
     /// Counts on.
     pub fn add(&self, count: u64) {
         self.cell.add(count);
-        self.shared.nudge();
+        self.shared.nudge_counts();
     }
 }
 

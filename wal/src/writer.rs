@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, mpsc};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
@@ -49,8 +49,10 @@ pub(crate) enum Job {
         id: u32,
         before_ms: u64,
     },
-    /// There is progress to write when no group comes.
-    Progress,
+    /// There is progress to write when no group comes, so long after the last was.
+    Progress {
+        delay: Duration,
+    },
     /// Move everything to RocksDB.
     #[cfg(test)]
     Checkpoint {
@@ -115,7 +117,7 @@ impl Writer {
             }
             match self.next_job() {
                 Ok(Job::Commit(first)) => self.write_group(first),
-                Ok(Job::Progress) => self.expect_progress(),
+                Ok(Job::Progress { delay }) => self.expect_progress(delay),
                 Ok(Job::Create {
                     name,
                     limits,
@@ -170,11 +172,12 @@ impl Writer {
     }
 
     /// What comes after a pause is written at once: after a kill less is delivered twice.
-    fn expect_progress(&mut self) {
+    fn expect_progress(&mut self, delay: Duration) {
         let now = Instant::now();
-        let next = self.progress_written.map(|last| last + PROGRESS_DELAY);
-        self.progress_due
-            .get_or_insert(next.map_or(now, |next| next.max(now)));
+        let due = self
+            .progress_written
+            .map_or(now, |last| now.max(last + delay));
+        self.progress_due = Some(self.progress_due.map_or(due, |other| other.min(due)));
     }
 
     fn on_timer(&mut self) {
@@ -203,7 +206,7 @@ impl Writer {
                     submissions.push(submission);
                 }
                 // The group takes the progress with it, if it is not refused.
-                Job::Progress => self.expect_progress(),
+                Job::Progress { delay } => self.expect_progress(delay),
                 other => {
                     self.held = Some(other);
                     break;
@@ -240,7 +243,7 @@ impl Writer {
         let replies = std::mem::take(&mut group.replies);
         let result = if group.records.is_empty() {
             self.once.take_back(&group.keys);
-            self.expect_progress();
+            self.expect_progress(PROGRESS_DELAY);
             Ok(())
         } else {
             self.write(group)

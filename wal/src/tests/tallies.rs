@@ -66,3 +66,25 @@ async fn a_refused_commit_counts_nothing() {
     }
     assert_eq!(taken.get(), 1);
 }
+
+#[tokio::test]
+async fn a_count_without_a_commit_reaches_the_disk_by_itself() {
+    let folder = folder();
+    let log = open(folder.path());
+    let refused = log.tally("refused").unwrap();
+    for count in 1..=2 {
+        refused.add(1);
+        let is_written = || {
+            let copied = super::folder();
+            super::copy(folder.path(), copied.path());
+            open(copied.path()).tally("refused").unwrap().get() == count
+        };
+        let written = async {
+            while !is_written() {
+                tokio::time::sleep(crate::PROGRESS_DELAY).await;
+            }
+        };
+        let limit = std::time::Duration::from_secs(10);
+        tokio::time::timeout(limit, written).await.unwrap();
+    }
+}
