@@ -122,7 +122,7 @@ pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
         shared.meters.found(damage);
     }
     let mut chunk = chunk.map_err(|error| Error::Store(error.message))?;
-    let bytes = chunk.records.iter().map(|stored| stored.value.len()).sum();
+    let bytes = chunk.records.iter().map(|stored| stored.bytes()).sum();
     chunk.share = Some(Share::hold(&shared.chunks, bytes));
     Ok(chunk)
 }
@@ -199,7 +199,7 @@ pub(crate) fn merge(
             break;
         }
         if let Some(stored) = buffered.pop_front_if(|stored| stored.place.sequence == next) {
-            bytes += stored.value.len();
+            bytes += stored.bytes();
             chunk.records.push_back(stored);
         }
         let Some(first) = first.filter(|_| scanned == Some(next)) else {
@@ -212,7 +212,7 @@ pub(crate) fn merge(
         {
             match Stored::open(at, value) {
                 Ok(stored) => {
-                    bytes += stored.value.len();
+                    bytes += stored.bytes();
                     chunk.records.push_back(stored);
                 }
                 Err(flaw) => damage.push(one_gone(store, at, flaw.to_string())),
@@ -244,7 +244,7 @@ fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
             if is_enough(reading, before, bytes) {
                 break;
             }
-            bytes += stored.value.len();
+            bytes += stored.bytes();
         }
     }
     found.sort_by_key(|stored| stored.place.sequence);

@@ -6,14 +6,15 @@
 //!
 //! A frame begins a block, so nothing that was acknowledged is ever written again. One checksum covers header and
 //! index; records have their own, so that damage in one costs no other. A large record stands at the same place in
-//! its block as it does in its page of memory, so that the disk can take it from where it is.
+//! its block as it does in its page of memory, so that the disk can take it from where it is; that costs
+//! half a block.
 
 use std::io::IoSlice;
 use std::ops::Range;
 
 use crate::fields::{Reader, Writer};
 use crate::notes::Key;
-use crate::record::Place;
+use crate::record::{LARGE, Place, Stored};
 use crate::store::Changes;
 
 /// What direct I/O is aligned to: a sector of any usual disk.
@@ -28,9 +29,6 @@ const COVERED: usize = 12;
 
 /// Bytes in the index for each record: stream (4), sequence (8), offset in the frame (8) and length (4).
 const ENTRY: usize = 24;
-
-/// A record from this size on is not copied. It costs half a block more on the disk.
-const IN_PLACE_MIN: usize = 64 << 10;
 
 /// Where a frame stands among the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,13 +79,14 @@ impl<'a> Layout<'a> {
         let mut end = HEADER + index.0.len() + ENTRY * changes.records.len();
         let mut offsets = Vec::with_capacity(changes.records.len());
         for stored in &changes.records {
-            if stored.value.len() >= IN_PLACE_MIN {
-                end += stored.value.as_ptr().addr().wrapping_sub(end) % BLOCK;
+            let (front, rest) = stored.pieces();
+            if rest.len() >= LARGE {
+                end += rest.as_ptr().addr().wrapping_sub(end + front.len()) % BLOCK;
             }
             index.u32(stored.place.stream).u64(stored.place.sequence);
-            index.u64(end as u64).u32(stored.value.len() as u32);
+            index.u64(end as u64).u32(stored.bytes() as u32);
             offsets.push(end);
-            end += stored.value.len();
+            end += stored.bytes();
         }
         Self {
             changes,
@@ -109,8 +108,8 @@ impl<'a> Layout<'a> {
         header: &Header,
         staging: &'s mut Vec<u8>,
     ) -> Vec<IoSlice<'s>> {
-        let values = self.changes.records.iter().map(|stored| &*stored.value);
-        let in_place: usize = values.clone().map(|value| cut(value).1.len()).sum();
+        let values = self.changes.records.iter().map(Stored::pieces);
+        let in_place: usize = values.clone().map(|(_, rest)| cut(rest).1.len()).sum();
         staging.clear();
         // All at once: it must not move while it is filled.
         staging.reserve(BLOCK + self.length - in_place);
@@ -132,9 +131,10 @@ impl<'a> Layout<'a> {
         }
         // What is not copied, and before which byte of the copies it belongs.
         let (mut between, mut left_out) = (Vec::new(), 0);
-        for (value, offset) in values.zip(&self.offsets) {
-            let (head, blocks, tail) = cut(value);
+        for ((front, rest), offset) in values.zip(&self.offsets) {
+            let (head, blocks, tail) = cut(rest);
             staging.resize(start + offset - left_out, 0);
+            staging.extend_from_slice(front);
             staging.extend_from_slice(head);
             if !blocks.is_empty() {
                 between.push((staging.len(), blocks));
@@ -161,7 +161,7 @@ fn to_block(bytes: &[u8]) -> usize {
 
 /// Of a record: what is copied, what is written from where it is, and what is copied behind that.
 fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
-    if value.len() < IN_PLACE_MIN {
+    if value.len() < LARGE {
         return (value, &[], &[]);
     }
     let (head, rest) = value.split_at(to_block(value));
@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use crate::counts::Counts;
-    use crate::record::Stored;
+    use crate::record::{Draft, Record};
 
     const SALT: u64 = 0x0123_4567_89ab_cdef;
 
@@ -235,19 +235,18 @@ mod tests {
         sequences: 20..23,
     };
 
-    /// Records of these lengths, each so many bytes behind the beginning of its allocation.
+    /// Records of these lengths, each so many bytes behind the beginning of its allocation; every other one is shared.
     fn changes(records: &[(usize, usize)]) -> Changes {
         let stored = |(sequence, (length, shift)): (u64, &(usize, usize))| {
             let bytes = (0..length + shift).map(|at| (at as u64 * 31 + sequence) as u8);
-            Stored {
-                place: Place::new(3, sequence),
-                value: bytes.collect::<Bytes>().slice(shift..),
-                attributes: 0,
-                accepted_ms: 0,
-                counts: Counts::default(),
-                previous: 0,
-                total: Counts::default(),
-            }
+            let record = Record {
+                payload: bytes.collect::<Bytes>().slice(shift..),
+                attributes: Bytes::from_static(b"tenant"),
+                items: 1,
+                accepted_at: std::time::UNIX_EPOCH,
+            };
+            let draft = [Draft::sharing, Draft::new][sequence as usize % 2](&record);
+            draft.seal(Place::new(3, sequence), 0, Counts::default())
         };
         Changes {
             records: (20..).zip(records).map(stored).collect(),
@@ -283,7 +282,7 @@ mod tests {
 
         #[test]
         fn a_frame_is_aligned_and_comes_back_as_it_was(records in prop::collection::vec((
-            prop_oneof![1..9000_usize, Just(IN_PLACE_MIN), IN_PLACE_MIN..3 * IN_PLACE_MIN],
+            prop_oneof![1..9000_usize, Just(LARGE), LARGE..3 * LARGE],
             prop_oneof![Just(0), 0..BLOCK],
         ), 0..8)) {
             let changes = changes(&records);
@@ -297,7 +296,7 @@ mod tests {
             assert_eq!(frame.records.len(), records.len());
             for ((place, at, length), stored) in frame.records.iter().zip(&changes.records) {
                 assert_eq!(*place, stored.place);
-                assert!(bytes[*at as usize..][..*length] == stored.value);
+                assert!(bytes[*at as usize..][..*length] == *stored.joined());
             }
         }
     }

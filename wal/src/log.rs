@@ -249,8 +249,30 @@ impl Log {
         answer(self.submit(key, appends, tallies))
     }
 
+    /// One of these two, by whether there is a key, and without a copy of large payloads: the log keeps them
+    /// as they are, and counts their lengths. So none must hold on to much more memory than that.
+    pub fn commit_sharing(
+        &self,
+        key: Option<RequestKey>,
+        appends: Vec<Append>,
+        tallies: Vec<(Tally, u64)>,
+    ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
+        let key = key.filter(|_| self.remembers_requests());
+        answer(self.submit_drafts(Draft::sharing, key, appends, tallies))
+    }
+
     pub(crate) fn submit(
         &self,
+        key: Option<RequestKey>,
+        appends: Vec<Append>,
+        tallies: Vec<(Tally, u64)>,
+    ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
+        self.submit_drafts(Draft::new, key, appends, tallies)
+    }
+
+    fn submit_drafts(
+        &self,
+        draft: fn(&Record) -> Draft,
         key: Option<RequestKey>,
         appends: Vec<Append>,
         tallies: Vec<(Tally, u64)>,
@@ -285,7 +307,7 @@ impl Log {
         };
         let appends = appends
             .into_iter()
-            .map(|append| (append.queues, Draft::new(&append.record)))
+            .map(|append| (append.queues, draft(&append.record)))
             .collect();
         let (reply, receiver) = oneshot::channel();
         // When the writer is gone the reply is dropped with the job, and the caller sees that.

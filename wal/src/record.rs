@@ -6,6 +6,7 @@
 //! taken for a good one. The totals of the stream, this record included, make the size of a queue
 //! a subtraction, and make records that vanished from the middle countable.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,6 +21,9 @@ const VERSION: u8 = 1;
 /// attributes length (4), payload length (8), items (8), accepted (8), previous sequence (8), and
 /// the stream's total records, items and bytes (24), all little endian.
 pub(crate) const HEADER: usize = 72;
+
+/// Bytes from which on a record is worth not being copied.
+pub(crate) const LARGE: usize = 64 << 10;
 
 /// What a caller hands to the log and gets back from it, byte for byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +70,7 @@ impl Place {
 #[derive(Debug)]
 pub(crate) struct Draft {
     value: Vec<u8>,
+    shared: Bytes,
     attributes: usize,
     items: u64,
     accepted_ms: u64,
@@ -75,8 +80,10 @@ pub(crate) struct Draft {
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) place: Place,
-    /// The whole value; the record's payload and attributes are slices of it.
-    pub(crate) value: Bytes,
+    /// Header and attributes, and the payload unless it is shared.
+    value: Bytes,
+    /// The payload, if it is still its caller's memory; otherwise empty.
+    shared: Bytes,
     pub(crate) attributes: usize,
     pub(crate) accepted_ms: u64,
     /// This record alone.
@@ -108,10 +115,23 @@ impl fmt::Display for Flaw {
 }
 
 impl Draft {
+    /// A copy of a record.
     pub(crate) fn new(record: &Record) -> Self {
+        Self::of(record, &record.payload, Bytes::new())
+    }
+
+    /// The same, but a large payload stays where it is.
+    pub(crate) fn sharing(record: &Record) -> Self {
+        match record.payload.len() >= LARGE {
+            true => Self::of(record, &[], record.payload.clone()),
+            false => Self::new(record),
+        }
+    }
+
+    fn of(record: &Record, copied: &[u8], shared: Bytes) -> Self {
         let (attributes, payload) = (record.attributes.len(), record.payload.len());
         let accepted_ms = to_millis(record.accepted_at);
-        let mut value = Vec::with_capacity(HEADER + attributes + payload);
+        let mut value = Vec::with_capacity(HEADER + attributes + copied.len());
         value.extend_from_slice(&[VERSION, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         value.extend_from_slice(&(attributes as u32).to_le_bytes());
         value.extend_from_slice(&(payload as u64).to_le_bytes());
@@ -119,11 +139,12 @@ impl Draft {
         value.extend_from_slice(&accepted_ms.to_le_bytes());
         value.resize(HEADER, 0);
         value.extend_from_slice(&record.attributes);
-        value.extend_from_slice(&record.payload);
-        let body = crc32c::crc32c(&value[HEADER..]);
+        value.extend_from_slice(copied);
+        let body = crc32c::crc32c_append(crc32c::crc32c(&value[HEADER..]), &shared);
         value[8..12].copy_from_slice(&body.to_le_bytes());
         Self {
             value,
+            shared,
             attributes,
             items: record.items,
             accepted_ms,
@@ -134,7 +155,7 @@ impl Draft {
         Counts {
             records: 1,
             items: self.items,
-            bytes: self.value.len() as u64,
+            bytes: (self.value.len() + self.shared.len()) as u64,
         }
     }
 
@@ -155,6 +176,7 @@ impl Draft {
         Stored {
             place,
             value: Bytes::from(self.value),
+            shared: self.shared,
             attributes: self.attributes,
             accepted_ms: self.accepted_ms,
             counts,
@@ -201,7 +223,29 @@ impl Stored {
                 bytes: number::<8>(&value, 64),
             },
             value,
+            shared: Bytes::new(),
         })
+    }
+
+    /// Its length on the disk.
+    pub(crate) fn bytes(&self) -> usize {
+        self.value.len() + self.shared.len()
+    }
+
+    /// Its form on the disk in two pieces, of which the first is small.
+    pub(crate) fn pieces(&self) -> (&[u8], &[u8]) {
+        match self.shared.is_empty() {
+            true => (&[], &self.value),
+            false => (&self.value, &self.shared),
+        }
+    }
+
+    /// The same in one.
+    pub(crate) fn joined(&self) -> Cow<'_, [u8]> {
+        match self.pieces() {
+            ([], whole) => whole.into(),
+            (front, payload) => [front, payload].concat().into(),
+        }
     }
 
     /// What the stream held before this record.
@@ -212,7 +256,10 @@ impl Stored {
     pub(crate) fn record(&self) -> Record {
         let body = HEADER + self.attributes;
         Record {
-            payload: self.value.slice(body..),
+            payload: match self.shared.is_empty() {
+                true => self.value.slice(body..),
+                false => self.shared.clone(),
+            },
             attributes: self.value.slice(HEADER..body),
             items: self.counts.items,
             accepted_at: from_millis(self.accepted_ms),
@@ -285,6 +332,22 @@ mod tests {
         assert_eq!(opened.counts.bytes, (HEADER + 13) as u64);
         assert_eq!(Place::from_key(&PLACE.key()), Some(PLACE));
         assert_eq!(Place::from_key(b"short"), None);
+    }
+
+    #[test]
+    fn a_large_payload_is_shared_and_the_same_on_the_disk() {
+        for (length, is_shared) in [(LARGE - 1, false), (LARGE, true)] {
+            let record = Record {
+                payload: vec![7; length].into(),
+                ..sealed().0
+            };
+            let seal = |draft: Draft| draft.seal(PLACE, 7, Counts::default());
+            let (copy, shared) = (seal(Draft::new(&record)), seal(Draft::sharing(&record)));
+            assert!(shared.joined() == copy.joined() && shared.record() == record);
+            assert_eq!((shared.counts, shared.bytes()), (copy.counts, copy.bytes()));
+            let payload = shared.record().payload;
+            assert_eq!(payload.as_ptr() == record.payload.as_ptr(), is_shared);
+        }
     }
 
     #[test]

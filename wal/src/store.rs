@@ -192,12 +192,12 @@ impl Store {
         let payload: usize = changes
             .records
             .iter()
-            .map(|stored| stored.value.len() + 32)
+            .map(|stored| stored.bytes() + 32)
             .sum();
         let notes: usize = changes.notes.iter().map(|(_, note)| note.len() + 32).sum();
         let mut batch = WriteBatch::with_capacity_bytes(payload + notes + 1024);
         for stored in &changes.records {
-            batch.put_cf(records, stored.place.key(), &stored.value);
+            batch.put_cf(records, stored.place.key(), stored.joined());
         }
         for (key, note) in &changes.notes {
             batch.put(key.bytes(), note);
@@ -279,7 +279,7 @@ impl Store {
         let mut file = SstFileWriter::create(&options);
         file.open(&path)?;
         for stored in records {
-            file.put(stored.place.key(), &stored.value)?;
+            file.put(stored.place.key(), stored.joined())?;
         }
         file.finish()?;
         let mut options = IngestExternalFileOptions::default();
@@ -397,7 +397,7 @@ impl Store {
     fn buffered(&self, from: Place) -> Option<(Place, Bytes)> {
         let buffer = self.buffer();
         let first = buffer.records(from).next()?;
-        Some((first.place, first.value.clone()))
+        Some((first.place, first.joined().into_owned().into()))
     }
 
     /// RocksDB's last record of a stream up to `to`, if it has one.

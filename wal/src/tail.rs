@@ -46,7 +46,7 @@ impl Tail {
 
     /// Adds a record; returns the memory it takes.
     pub(crate) fn push(&mut self, stored: Stored) -> usize {
-        let bytes = stored.value.len() + OVERHEAD;
+        let bytes = stored.bytes() + OVERHEAD;
         self.bytes += bytes;
         self.records.push_back(stored);
         bytes
@@ -55,7 +55,7 @@ impl Tail {
     /// Takes the first record out; also returns the memory it took.
     pub(crate) fn pop(&mut self) -> Option<(Stored, usize)> {
         let stored = self.records.pop_front()?;
-        let bytes = stored.value.len() + OVERHEAD;
+        let bytes = stored.bytes() + OVERHEAD;
         self.bytes -= bytes;
         if self.records.is_empty() && self.records.capacity() > 1024 {
             self.records = VecDeque::new();

@@ -46,8 +46,9 @@ fn victim() {
         let (log, a, b) = (log.clone(), a.clone(), b.clone());
         runtime.spawn(async move {
             for n in (start + caller..).step_by(4) {
-                let size = (n % 60) as usize * 1000;
-                let done = log.commit(vec![append(&[&a], n, size), append(&[&a, &b], n, 50)]);
+                let size = (n % 90) as usize * 1000;
+                let appends = vec![append(&[&a], n, size), append(&[&a, &b], n, 50)];
+                let done = log.commit_sharing(None, appends, Vec::new());
                 if done.await.is_ok() {
                     println!("acknowledged {n}");
                 }

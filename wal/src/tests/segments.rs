@@ -129,7 +129,8 @@ async fn a_reader_that_is_behind_gets_each_record_once_while_checkpoints_move_th
             for n in 0..600 {
                 let to: &[_] = if n % 3 == 0 { &[&a] } else { &[&a, &b] };
                 let size = if n % 50 == 1 { 150_000 } else { 30_000 };
-                fill(&log, to, n..n + 1, size).await;
+                let appends = vec![append(to, n, size)];
+                log.commit_sharing(None, appends, Vec::new()).await.unwrap();
             }
         };
         let read = async {

@@ -10,7 +10,8 @@ use tracing::{Instrument, Span, debug_span};
 use super::repeat;
 use crate::{
     batch::{
-        Batch, Consumer, Dropped, Effects, QueueKey, Refusal, RefusalKind, Signal, Staged, Tenant,
+        Batch, Consumer, Dropped, Effects, Payload, QueueKey, Refusal, RefusalKind, Signal, Staged,
+        Tenant,
     },
     graph::Site,
     ledger::Outcome,
@@ -43,6 +44,8 @@ pub struct Intake {
     services: Services,
     /// Whether what is taken is counted here, and recognised when it comes again.
     keeps_books: bool,
+    /// Whether each large body that comes has its memory to itself.
+    has_own_buffers: bool,
     /// When it was last said that a destination misses something.
     warned: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
@@ -54,7 +57,17 @@ impl Intake {
             component: site.id().clone(),
             services: site.services().clone(),
             keeps_books: true,
+            has_own_buffers: false,
             warned: Arc::default(),
+        }
+    }
+
+    /// The intake of a server that reads each large body of OTLP into a buffer of its own. The log keeps such a body
+    /// without a copy; of a slice of something larger it would keep all, and count a part.
+    pub fn with_own_buffers(site: &Site) -> Self {
+        Self {
+            has_own_buffers: true,
+            ..Self::new(site)
         }
     }
 
@@ -123,6 +136,11 @@ impl Intake {
             true => repeat::key(&self.component, &batch),
             false => None,
         };
+        // Held, so that nothing else gets its address.
+        let own = match &batch.payload {
+            Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
+            _ => None,
+        };
         let result = match to.consume(batch).await {
             Ok(mut staged) => {
                 let effects = std::mem::take(&mut staged.effects);
@@ -133,7 +151,11 @@ impl Intake {
                     counts.extend(tally.map(|tally| (tally, accepted)));
                 }
                 counts.extend(self.drops(&effects));
-                match self.commit(key, staged, counts).await {
+                let shares = own.is_some_and(|own| {
+                    let mut payloads = staged.appends.iter().map(|(_, record)| &record.payload);
+                    payloads.all(|payload| payload.as_ptr_range() == own.as_ptr_range())
+                });
+                match self.commit(key, staged, counts, shares).await {
                     Ok((taken, wal::Committed::Duplicate)) => {
                         self.count(signal, &tenant, Outcome::Repeated, accepted);
                         Ok(taken)
@@ -199,6 +221,7 @@ impl Intake {
         key: Option<wal::RequestKey>,
         mut staged: Staged,
         counts: Vec<(wal::Tally, u64)>,
+        shares: bool,
     ) -> Result<(Accepted, wal::Committed), Refusal> {
         let accepted = Accepted {
             rejected: staged.rejected,
@@ -215,7 +238,7 @@ impl Intake {
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
             let appends = combine(staged.appends.clone());
-            match self.write(key, appends, counts.clone()).await {
+            match self.write(key, appends, counts.clone(), shares).await {
                 // A destination that is away does not keep from others what they want, too.
                 Err(wal::CommitError::QueueFull { queue }) if goes_elsewhere(&staged, &queue) => {
                     let is_full = |(of, _): &mut (wal::Queue, wal::Record)| of.name() == queue;
@@ -263,9 +286,11 @@ impl Intake {
         key: Option<wal::RequestKey>,
         appends: Vec<wal::Append>,
         counts: Vec<(wal::Tally, u64)>,
+        shares: bool,
     ) -> Result<wal::Committed, wal::CommitError> {
         let log = self.services.log();
         match key {
+            key if shares => log.commit_sharing(key, appends, counts).await,
             Some(key) => log.commit_once(key, appends, counts).await,
             None => {
                 let committed = log.commit_counting(appends, counts).await;

@@ -167,7 +167,7 @@ impl Component {
     fn admission(&self) -> Admission {
         let outputs = self.outputs();
         Admission {
-            intake: Intake::new(&self.site),
+            intake: Intake::with_own_buffers(&self.site),
             sharing: self.sharing(&outputs),
             outputs,
             memory: self.site.services().memory().clone(),
