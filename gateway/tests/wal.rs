@@ -210,8 +210,8 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     assert!(code == Some(1) && words.contains("nobody"), "{words}");
 
     // Damage in the middle of what was acknowledged.
-    let mut segments = fs::read_dir(data.join("segments")).unwrap();
-    let segment = segments.next().unwrap().unwrap().path();
+    let segments = fs::read_dir(data.join("segments")).unwrap();
+    let segment = segments.map(|entry| entry.unwrap().path()).min().unwrap();
     let bytes = fs::read(&segment).unwrap();
     let at = bytes.windows(8).position(|text| text == b"line 10 ");
     let file = File::options().write(true).open(&segment).unwrap();

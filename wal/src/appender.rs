@@ -18,15 +18,14 @@ use crate::checkpoint;
 use crate::disk::sync_directory;
 use crate::frame::{Header, Layout};
 use crate::meters::Meters;
+use crate::options::Options;
+use crate::replay::{Kept, Replayed};
 use crate::segment::{self, Name, Segment};
 use crate::shared::Shared;
 use crate::store::{Changes, Store, StoreError};
 
-/// Segments that are full and wait for their checkpoint.
-const SEALED: usize = 2;
-
 /// Segments in all.
-pub(crate) const SEGMENTS: usize = SEALED + 2;
+pub(crate) const SEGMENTS: usize = 4;
 
 /// Room for copies that is kept between two frames.
 const STAGING_KEPT: usize = 1 << 20;
@@ -38,8 +37,8 @@ pub(crate) struct Appender {
     sealed: VecDeque<Sealed>,
     /// It ends with the segment to go on in.
     checkpoint: Option<JoinHandle<Result<Segment, StoreError>>>,
-    spare: Option<Segment>,
-    /// Segments that were begun.
+    free: VecDeque<Segment>,
+    /// The number of the last segment that was begun.
     begun: u64,
     /// The last frame, and the last one that is synced.
     written: u64,
@@ -49,25 +48,58 @@ pub(crate) struct Appender {
 
 struct Sealed {
     name: Name,
-    length: u64,
     /// The frame behind its last one.
     next: u64,
 }
 
 impl Appender {
-    /// Begins with the frame `next` in a log whose store has everything before it, and removes the segments there are.
-    pub(crate) fn begin(log: &Path, store: &Store, next: u64) -> Result<Self, StoreError> {
-        let changes = Changes {
-            notes: vec![checkpoint::position(next)],
-            ..Changes::default()
-        };
-        store.write(&changes, true)?;
-        empty(log).map_err(|error| failed(log, &error))?;
-        Ok(Self {
-            written: next - 1,
-            synced: next - 1,
+    /// Goes on behind what was replayed, with all the files that it will ever need.
+    pub(crate) fn begin(
+        options: &Options,
+        store: &Store,
+        replayed: &Replayed,
+    ) -> Result<Self, StoreError> {
+        if replayed.is_stored {
+            let changes = Changes {
+                notes: vec![checkpoint::position(replayed.next)],
+                ..Changes::default()
+            };
+            store.write(&changes, true)?;
+        }
+        Self::resume(options, replayed).map_err(|error| failed(&options.path, &error))
+    }
+
+    fn resume(options: &Options, replayed: &Replayed) -> io::Result<Self> {
+        let (log, kept) = (&options.path, &replayed.kept);
+        let mut others = segment::list(log)?;
+        let mut this = Self {
+            begun: others.last().map_or(0, |last| last.number()),
+            written: replayed.next - 1,
+            synced: replayed.next - 1,
             ..Self::default()
-        })
+        };
+        if let Some((last, sealed)) = kept.split_last() {
+            this.active = Some(Segment::resume(log, last.name, last.end, &last.torn)?);
+            let sealed = sealed
+                .iter()
+                .map(|&Kept { name, next, .. }| Sealed { name, next });
+            this.sealed = sealed.collect();
+        }
+        others.retain(|name| kept.iter().all(|kept| kept.name != *name));
+        let wanted = SEGMENTS.saturating_sub(kept.len());
+        // After damage a file may be in quarantine under another name, and must not be written over.
+        let reusable = if replayed.is_stored { 0 } else { wanted };
+        for name in others.drain(reusable.min(others.len())..) {
+            fs::remove_file(log.join(name.path()))?;
+        }
+        fs::create_dir_all(log.join(segment::FOLDER))?;
+        for _ in 0..wanted {
+            let segment = Segment::begin(log, this.name(), others.pop(), options.segment_bytes())?;
+            this.free.push_back(segment);
+        }
+        sync_directory(&log.join(segment::FOLDER))?;
+        sync_directory(log)?;
+        Ok(this)
     }
 
     /// Writes a frame; `sequences` are those of the group that it is of. After an error it must not be used again.
@@ -80,13 +112,6 @@ impl Appender {
     ) -> Result<(), StoreError> {
         let store = shared.store();
         let store = store.map_err(|error| StoreError::other(&error.to_string()))?;
-        if self
-            .checkpoint
-            .as_ref()
-            .is_some_and(JoinHandle::is_finished)
-        {
-            self.await_checkpoint()?;
-        }
         let (layout, limit) = (Layout::new(changes), shared.options.segment_bytes());
         let mut segment = match self.active.take() {
             Some(segment) if segment.length() + layout.length() <= limit => segment,
@@ -127,11 +152,15 @@ impl Appender {
             sealed.map_err(|error| failed(log, &error))?;
         }
         self.await_checkpoint()?;
-        let next = match self.spare.take() {
-            Some(spare) => spare,
-            None => Segment::begin(log, self.name(), None).map_err(|error| failed(log, &error))?,
+        let next = loop {
+            if let Some(next) = self.free.pop_front() {
+                break next;
+            }
+            // The last life has ended before this checkpoint did.
+            self.start_checkpoint(shared, store)?;
+            self.await_checkpoint()?;
         };
-        if self.sealed.len() > SEALED {
+        if self.free.is_empty() {
             self.start_checkpoint(shared, store)?;
         }
         Ok(next)
@@ -145,7 +174,6 @@ impl Appender {
         store.buffer().seal();
         self.sealed.push_back(Sealed {
             name: segment.name(),
-            length: segment.length(),
             next: self.written + 1,
         });
         Ok(())
@@ -161,21 +189,22 @@ impl Appender {
         shared: &Arc<Shared>,
         store: &Arc<Store>,
     ) -> Result<(), StoreError> {
-        let Some(oldest) = self.sealed.pop_front() else {
-            return Ok(());
-        };
+        let oldest = self.sealed.pop_front();
+        let oldest = oldest.ok_or_else(|| StoreError::other("no segment is left"))?;
         let (name, shared, store) = (self.name(), shared.clone(), store.clone());
         let work = move || {
             let (options, log) = (&shared.options, &shared.options.path);
             let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
             Meters::add(&shared.meters.bulk_bytes, bulk_bytes);
-            let spare = match oldest.length <= options.segment_bytes() {
-                true => Segment::begin(log, name, Some(oldest.name)),
-                // One large commit must not hold its space for ever.
-                false => fs::remove_file(log.join(oldest.name.path()))
-                    .and_then(|()| Segment::begin(log, name, None)),
-            };
-            spare.map_err(|error| failed(log, &error))
+            let free = Segment::begin(log, name, Some(oldest.name), options.segment_bytes());
+            let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
+            free.and_then(named).map_err(|error| failed(log, &error))
+        };
+        // The writer hears of it when it needs the file. Until then it can write progress, which gives space back.
+        let work = move || {
+            work().inspect_err(|error| {
+                tracing::warn!(reason = error.message, "a checkpoint of the WAL has failed")
+            })
         };
         let thread = std::thread::Builder::new().name("wal-checkpoint".to_owned());
         let failed = |error| StoreError::other(&format!("cannot start a thread: {error}"));
@@ -187,12 +216,12 @@ impl Appender {
     pub(crate) fn await_checkpoint(&mut self) -> Result<(), StoreError> {
         if let Some(thread) = self.checkpoint.take() {
             let panicked = |_| StoreError::other("a checkpoint ended by a panic");
-            self.spare = Some(thread.join().map_err(panicked)??);
+            self.free.push_back(thread.join().map_err(panicked)??);
         }
         Ok(())
     }
 
-    /// Moves everything to RocksDB, and removes the segments.
+    /// Moves everything to RocksDB, and begins the segments anew.
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&mut self, shared: &Shared) {
         let (store, options) = (shared.store().unwrap(), &shared.options);
@@ -202,18 +231,10 @@ impl Appender {
         for next in sealed.chain([self.written + 1]) {
             store.checkpoint(options, Some(next)).unwrap();
         }
-        (self.active, self.spare, self.synced) = (None, None, self.written);
-        empty(&options.path).unwrap();
+        let mut replayed = Replayed::default();
+        (replayed.next, replayed.is_stored) = (self.written + 1, true);
+        *self = Self::resume(options, &replayed).unwrap();
     }
-}
-
-/// Leaves the folder of the segments there, without any.
-fn empty(log: &Path) -> io::Result<()> {
-    for name in segment::list(log)? {
-        fs::remove_file(log.join(name.path()))?;
-    }
-    fs::create_dir_all(log.join(segment::FOLDER))?;
-    sync_directory(log)
 }
 
 fn failed(log: &Path, error: &io::Error) -> StoreError {

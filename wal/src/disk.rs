@@ -30,6 +30,12 @@ impl Options {
         }
     }
 
+    /// What is left of the reserve beside the segments, which take their part at the start.
+    fn free_bytes_min(&self) -> u64 {
+        self.disk_reserve_bytes
+            .saturating_sub(self.memtable_bytes as u64)
+    }
+
     fn on_disk_of(mut self, size: u64) -> Self {
         self.disk_reserve_bytes = self.disk_reserve_bytes.min(size / RESERVE_PART);
         let memtable = usize::try_from(self.disk_reserve_bytes / MEMTABLES_IN_RESERVE);
@@ -48,7 +54,7 @@ pub(crate) struct Space {
 
 impl Space {
     pub(crate) fn new(options: &Options) -> Self {
-        let (path, reserve) = (options.path.clone(), options.disk_reserve_bytes);
+        let (path, reserve) = (options.path.clone(), options.free_bytes_min());
         Self {
             path,
             reserve,
@@ -88,7 +94,7 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Bytes that are free beyond the reserve, if the file system says so.
 pub(crate) fn room(options: &Options) -> Option<u64> {
-    free(&options.path).map(|free| free.saturating_sub(options.disk_reserve_bytes))
+    free(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
 }
 
 /// Bytes that are free in the file system that holds this path, if it says so.

@@ -188,10 +188,12 @@ fn give_back(shared: &Shared) -> Result<(), Error> {
     let live = book.live_bytes();
     drop(book);
     let failed = |error: crate::store::StoreError| Error::Store(error.message);
-    store.trim().map_err(failed)?;
+    // Whole files can go without it.
+    let trimmed = store.trim();
     for (stream, to) in &dead {
         store.drop_files(*stream, *to).map_err(failed)?;
     }
+    trimmed.map_err(failed)?;
     if store.batch_file_bytes() > live + live / 2 + SLACK_BYTES {
         for (stream, to) in dead {
             store.compact(stream, to);

@@ -30,7 +30,7 @@ use crate::record::Record;
 use crate::replay::{self, Replayed};
 use crate::stats::{self, QueueStats};
 use crate::store::{Store, StoreError};
-use crate::{fetch, format, quarantine, recovery, salvage};
+use crate::{fetch, format, quarantine, recovery, salvage, segment};
 
 /// Why nothing can be said of a log, or done with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ struct Opened {
 /// Makes sure that there is a log, that nobody has it open and that it is of no newer version.
 fn claim(path: &Path) -> Result<Lock, OfflineError> {
     let store = recovery::store_path(path);
-    if !store.is_dir() {
+    if !store.is_dir() && !path.join(segment::FOLDER).is_dir() {
         return Err(OfflineError::NoLog {
             path: path.to_owned(),
         });

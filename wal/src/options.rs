@@ -26,6 +26,10 @@ pub const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 /// The same for counts alone. Nothing is delivered twice for them, and each write goes to the disk.
 pub(crate) const COUNTS_DELAY: Duration = Duration::from_millis(100);
 
+/// The same for everything while the disk is full: each write takes a block of a segment, and the checkpoint that
+/// would free the next one may find no room.
+pub(crate) const FULL_DELAY: Duration = Duration::from_millis(500);
+
 /// What happens to new data when a budget is used up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
@@ -61,7 +65,7 @@ pub struct Options {
     pub budget_bytes: Option<u64>,
     /// What to do at `budget_bytes`.
     pub policy: Policy,
-    /// Free space to leave on the file system. Below it commits are refused, so that there is room
+    /// Space to leave on the file system, the segments included. Below it commits are refused, so that there is room
     /// to record progress and to give space back. 256 MiB holds the segments, RocksDB's log files,
     /// one flush and one compaction.
     pub disk_reserve_bytes: u64,

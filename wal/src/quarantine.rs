@@ -16,9 +16,14 @@ pub(crate) fn folder(path: &Path) -> PathBuf {
     path.join("quarantine")
 }
 
+/// Where files are put aside until it is known whether they are kept.
+pub(crate) fn pending(path: &Path) -> PathBuf {
+    folder(path).join("pending")
+}
+
 /// Links RocksDB's log files into a directory of their own.
 pub(crate) fn put_aside(path: &Path) -> io::Result<PathBuf> {
-    let aside = folder(path).join("pending");
+    let aside = pending(path);
     let Ok(entries) = fs::read_dir(store_path(path)) else {
         return Ok(aside);
     };

@@ -1,6 +1,6 @@
 //! Opening a log, and the proof that nothing acknowledged is missing from it.
 //!
-//! The segments are replayed into RocksDB and begun anew. A torn end is cut off, which is right: nobody
+//! The segments are replayed, and after damage moved to RocksDB and begun anew. A torn end is cut off, which is right: nobody
 //! was answered for it. But damage may look the same, and RocksDB drops in silence what lies behind
 //! damage in its own log. So the recovered end is compared with the
 //! high-water mark, and every stream's last record with what the notes say it should be. Neither
@@ -40,6 +40,8 @@ pub struct Recovery {
     pub clean: bool,
     /// Acknowledged sequences that are gone from the end of the log.
     pub missing: u64,
+    /// Sequences that are gone from the middle of the segments.
+    pub lost: u64,
     /// Streams whose last record is gone or damaged.
     pub broken_streams: u64,
     /// Whether there are data files that cannot be read; what they held is counted as it is missed.
@@ -114,8 +116,12 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     let store = open_store(options, &mut recovery)?;
     let refused = |error: StoreError| refused(options, error);
     load::check_format(&store, refused)?;
-    let replayed = replay::recover(options, &store, mark.marked().sequence).map_err(refused)?;
+    let mut replayed = replay::recover(path, &store, mark.marked().sequence).map_err(refused)?;
     recovery.damage.extend(replayed.damage.iter().cloned());
+    recovery.lost = replayed.lost;
+    if recovery.repaired || !replayed.damage.is_empty() {
+        replayed.store(&store, options).map_err(refused)?;
+    }
     let has_gaps = recovery.repaired || replayed.has_gaps;
     let loaded = load_book(&store, path, &mark, has_gaps, &mut recovery.damage);
     let (mut book, found_format) = loaded.map_err(refused)?;
@@ -133,6 +139,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     recovery.clean = marked.closed || found_format.is_none();
     check_end(&mark, &aside, &replayed, &mut book, &mut recovery);
     if recovery.missing > 0 {
+        replayed.store(&store, options).map_err(refused)?;
         // Or a start that takes nothing would leave the same to be found by the next.
         let notes = vec![(Key::Clock, book.clock.encode())];
         let changes = Changes {
@@ -147,7 +154,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         recovery.owed += book.owed(queue);
     }
     // Data files that cannot be read stay where they are, and what they held is counted as it is missed.
-    if recovery.missing > 0 || recovery.repaired || !replayed.damage.is_empty() {
+    if replayed.is_stored {
         let end = book.clock.sequence;
         let last = (recovery.missing > 0).then(|| (end - recovery.missing, end - 1));
         quarantine::add_segments(path, &aside, &recovery.damage);
@@ -155,7 +162,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     } else {
         quarantine::forget(path, &aside);
     }
-    let appender = Appender::begin(path, &store, replayed.next).map_err(refused)?;
+    let appender = Appender::begin(options, &store, &replayed).map_err(refused)?;
     let handed = Handed::open(path).map_err(failed("cannot open what was handed out"))?;
     for (id, queue) in &mut book.queues {
         queue.was_handed(handed.of(*id).min(book.clock.sequence));
@@ -164,7 +171,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         .map_err(failed("cannot sync the mark"))?;
     let once = Once::of(&store, options);
     recovery.took = began.elapsed();
-    report(&recovery);
+    report(&recovery, recovery.missing > 0 || replayed.before.is_some());
     Ok(Opened {
         store,
         appender,
@@ -232,20 +239,23 @@ fn check_end(
     });
 }
 
-fn report(recovery: &Recovery) {
+fn report(recovery: &Recovery, may_be_repaired: bool) {
     if recovery.is_damaged() {
         tracing::error!(
             missing = recovery.missing,
             broken_streams = recovery.broken_streams,
             unreadable_files = recovery.unreadable_files,
             repaired = recovery.repaired,
-            quarantined = ?recovery.quarantined,
+            quarantined = recovery
+                .quarantined
+                .as_ref()
+                .map(|kept| display(kept.display())),
             "the WAL was damaged while it was closed"
         );
         for damage in &recovery.damage {
             tracing::error!(%damage, "a part of the WAL is damaged");
         }
-        if recovery.quarantined.is_some() {
+        if may_be_repaired {
             tracing::error!(
                 "to put back what may be whole behind the damage, stop the process and run \
                  `corten wal repair`"

@@ -5,22 +5,31 @@
 //! is wrong further on is what a crash leaves, and ends the replay: nobody was answered for it.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::damage::Damage;
 use crate::frame::Frame;
 use crate::notes::{Clock, Key};
 use crate::options::Options;
 use crate::record::{Place, Stored};
-use crate::segment::{self, Written};
+use crate::segment::{self, Name, Written};
 use crate::store::{Store, StoreError};
 
 /// What a replay has found.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
-    /// A number that no frame has had.
+    /// The number of the frame to go on with.
     pub(crate) next: u64,
+    /// The segments with frames that count, in order.
+    pub(crate) kept: Vec<Kept>,
+    /// Whether RocksDB has all of them by now.
+    pub(crate) is_stored: bool,
+    /// A number that no frame has had.
+    unused: u64,
+    /// Sequences that damage between whole frames has cost.
+    pub(crate) lost: u64,
     pub(crate) damage: Vec<Damage>,
     /// Where the last frame is not whole.
     pub(crate) torn: Option<Damage>,
@@ -28,14 +37,37 @@ pub(crate) struct Replayed {
     pub(crate) has_gaps: bool,
     /// The first and the last sequence that are neither in the store nor in the segments, which begin behind them.
     pub(crate) before: Option<(u64, u64)>,
-    /// Where the last frame that counts ends.
-    end: Option<(PathBuf, u64)>,
+}
+
+/// A segment with frames that count.
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pub(crate) name: Name,
+    /// Where the last of them ends, and the number behind its own.
+    pub(crate) end: u64,
+    pub(crate) next: u64,
+    /// Where frames begin behind that.
+    pub(crate) torn: Vec<u64>,
 }
 
 impl Replayed {
+    /// Hands everything to RocksDB, so that notes can be mended there, and damage is not found again. The segments
+    /// count until an `Appender` begins.
+    pub(crate) fn store(&mut self, store: &Store, options: &Options) -> Result<(), StoreError> {
+        store.buffer().seal();
+        for _ in std::mem::take(&mut self.kept) {
+            store.checkpoint(options, None)?;
+        }
+        // It has nothing, if there was no segment.
+        store.buffer().forget_oldest();
+        (self.is_stored, self.next) = (true, self.unused);
+        Ok(())
+    }
+
     /// Where the segments end, for a log that should have gone on.
     pub(crate) fn cut(&self) -> Damage {
-        let (file, offset) = self.end.clone().unzip();
+        let last = self.kept.last().map(|last| (last.name.path(), last.end));
+        let (file, offset) = last.unzip();
         self.torn.clone().unwrap_or_else(|| Damage {
             offset,
             ..Damage::new(file, "the end of the WAL is gone")
@@ -70,30 +102,30 @@ pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Rep
             ..Replayed::default()
         },
     };
-    replay.run(log, acknowledged).map_err(|error| {
-        let folder = log.join(segment::FOLDER);
-        StoreError::other(&format!("cannot read {}: {error}", folder.display()))
-    })?;
+    let failed = |error| StoreError::other(&format!("cannot read the segments: {error}"));
+    replay.run(log, acknowledged).map_err(failed)?;
     Ok(replay.replayed)
 }
 
-/// The same, and hands it to RocksDB. The segments count until an `Appender` begins.
+/// The same for a log that is to go on: what a killed process had not synced will be built on.
 pub(crate) fn recover(
-    options: &Options,
+    log: &Path,
     store: &Store,
     acknowledged: u64,
 ) -> Result<Replayed, StoreError> {
-    let replayed = replay(&options.path, store, acknowledged)?;
-    if replayed.end.is_some() {
-        store.buffer().seal();
-        store.checkpoint(options, None)?;
+    let replayed = replay(log, store, acknowledged)?;
+    for file in replayed.kept.iter().map(|kept| log.join(kept.name.path())) {
+        let failed = |error| StoreError::other(&format!("cannot sync {}: {error}", file.display()));
+        File::open(&file)
+            .and_then(|file| file.sync_data())
+            .map_err(failed)?;
     }
     Ok(replayed)
 }
 
 struct Replay<'a> {
     store: &'a Store,
-    /// The first and the last place in each bulk file: a checkpoint that was cut short has left some.
+    /// The first and the last place in each bulk file.
     filed: BTreeMap<Place, Place>,
     /// The sequence with which the next group should begin.
     sequence: u64,
@@ -108,8 +140,10 @@ impl Replay<'_> {
         let segments = names.map(|name| Written::open(log, name));
         let segments = segments.collect::<io::Result<Vec<_>>>()?;
         let (first, mut frames) = (self.replayed.next, BTreeMap::new());
+        let mut begins = Vec::new();
         for segment in &segments {
             for (at, frame) in segment.frames()? {
+                begins.push((segment.name(), at));
                 match frame {
                     Some(frame) if frame.header.number < first => {}
                     Some(frame) => {
@@ -120,7 +154,7 @@ impl Replay<'_> {
                 }
             }
         }
-        self.replayed.next = frames.keys().last().map_or(first, |last| last + 1);
+        self.replayed.unused = frames.keys().last().map_or(first, |last| last + 1);
         let synced = frames.values().map(|found| {
             let header = &found.frame.header;
             let sequences = &header.sequences;
@@ -132,6 +166,11 @@ impl Replay<'_> {
         let synced = synced.max().unwrap_or(0);
         let frames = self.those_that_count(frames, first, synced)?;
         self.close_gap(acknowledged.saturating_add(1));
+        if let Some(last) = self.replayed.kept.last_mut() {
+            begins.retain(|(name, at)| *name == last.name && *at >= last.end);
+            last.torn = begins.into_iter().map(|(_, at)| at).collect();
+            self.replayed.next = last.next;
+        }
         self.apply(frames)
     }
 
@@ -152,13 +191,19 @@ impl Replay<'_> {
                 break;
             }
             if !found.frame.header.sequences.is_empty() {
-                self.close_gap(found.frame.header.sequences.start);
+                self.replayed.lost += self.close_gap(found.frame.header.sequences.start);
                 self.sequence = found.frame.header.sequences.end;
             }
-            let end = found.at + found.frame.length;
-            self.replayed.end = Some((found.segment.name().path(), end));
-            counting.push(found);
             expected = number + 1;
+            let name = found.segment.name();
+            self.replayed.kept.pop_if(|kept| kept.name == name);
+            self.replayed.kept.push(Kept {
+                name,
+                end: found.at + found.frame.length,
+                next: expected,
+                torn: Vec::new(),
+            });
+            counting.push(found);
         }
         Ok(counting)
     }
@@ -166,28 +211,37 @@ impl Replay<'_> {
     /// Frames are gone before this one.
     fn note_gap(&mut self, behind: &Found<'_>) {
         let file = behind.segment.name().path();
-        let damage = match &self.replayed.end {
-            Some((before, end)) if *before == file => located(behind.segment, *end, GONE),
+        let damage = match self.replayed.kept.last() {
+            Some(last) if last.name.path() == file => located(behind.segment, last.end, GONE),
             _ if behind.at > 0 => located(behind.segment, 0, GONE),
             _ => Damage::new(Some(file), "what was written before this file is gone"),
         };
-        let is_first = self.replayed.end.is_none();
+        let is_first = self.replayed.kept.is_empty();
         self.gap
             .get_or_insert((self.replayed.damage.len(), is_first));
         self.replayed.damage.push(damage);
         self.replayed.has_gaps = true;
     }
 
-    /// The next group begins with this sequence.
-    fn close_gap(&mut self, sequence: u64) {
+    /// The next group begins with this sequence. Gives how many are gone that RocksDB's log cannot have either.
+    fn close_gap(&mut self, sequence: u64) -> u64 {
         let Some((index, is_first)) = self.gap.take().filter(|_| sequence > self.sequence) else {
-            return;
+            return 0;
         };
         let gone = Some((self.sequence, sequence - 1));
         self.replayed.damage[index].sequences = gone;
         if is_first {
             self.replayed.before = gone;
+            return 0;
         }
+        sequence - self.sequence
+    }
+
+    /// Whether a checkpoint that was cut short has put a record into a file. The bounds of files alone do not tell: one
+    /// with a deletion names a record behind it.
+    fn is_filed(&self, place: Place) -> bool {
+        let file = self.filed.range(..=place).next_back();
+        file.is_some_and(|(_, last)| place <= *last) && self.store.is_in_bulk(place)
     }
 
     /// What is trimmed further on is not read.
@@ -197,20 +251,27 @@ impl Replay<'_> {
             let below = trimmed.entry(*stream).or_default();
             *below = (*below).max(*to);
         }
+        let mut segment = None;
         for mut found in frames {
+            let name = found.segment.name();
+            if segment.replace(name).is_some_and(|before| before != name) {
+                self.store.buffer().seal();
+            }
             for &(place, offset, length) in &found.frame.records {
                 let is_trimmed = trimmed.get(&place.stream) > Some(&place.sequence);
-                let file = self.filed.range(..=place).next_back();
-                if is_trimmed || file.is_some_and(|(_, last)| place <= *last) {
+                if is_trimmed || self.is_filed(place) {
                     continue;
                 }
                 let at = found.at + offset;
                 match Stored::open(place, found.segment.read(at, length)?.into()) {
                     Ok(stored) => found.frame.changes.records.push(stored),
-                    Err(flaw) => self.replayed.damage.push(Damage {
-                        sequences: Some((place.sequence, place.sequence)),
-                        ..located(found.segment, at, &flaw.to_string())
-                    }),
+                    Err(flaw) => {
+                        self.replayed.lost += 1;
+                        self.replayed.damage.push(Damage {
+                            sequences: Some((place.sequence, place.sequence)),
+                            ..located(found.segment, at, &flaw.to_string())
+                        });
+                    }
                 }
             }
             self.store.buffer().apply(&found.frame.changes);

@@ -15,7 +15,7 @@ use crate::error::CommitError;
 use crate::once::Once;
 use crate::store::{Care, Changes, Store, StoreError};
 use crate::writer::Writer;
-use crate::{load, recovery, replay, rescue};
+use crate::{load, quarantine, recovery, replay, rescue};
 
 /// How long a failed store rests before it is opened again.
 const REST: Duration = Duration::from_millis(250);
@@ -154,7 +154,9 @@ impl Writer {
         }
         let store = Store::open(&path, &self.shared.options, care)?;
         let marked = self.mark.marked();
-        let mut replayed = replay::recover(&self.shared.options, &store, marked.sequence)?;
+        let mut replayed = replay::recover(&self.shared.options.path, &store, marked.sequence)?;
+        // After a failed sync the kernel may show pages of a segment that the disk does not have.
+        replayed.store(&store, &self.shared.options)?;
         if replayed.has_gaps {
             let (path, marked) = (&self.shared.options.path, Some(marked.sequence));
             rescue::load(&store, path, marked, &mut replayed.damage)?;
@@ -187,7 +189,12 @@ impl Writer {
                 "cannot open the high-water mark of the WAL: {error}"
             )));
         }
-        self.appender = Appender::begin(path, &store, replayed.next)?;
+        if !replayed.damage.is_empty() {
+            let aside = quarantine::pending(path);
+            quarantine::add_segments(path, &aside, &replayed.damage);
+            quarantine::keep(path, &aside, None);
+        }
+        self.appender = Appender::begin(&self.shared.options, &store, &replayed)?;
         for damage in replayed.damage {
             self.shared.meters.found(damage);
         }

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::disk::sync_directory;
 use crate::frame::{BLOCK, Frame, Header, Layout};
 
 /// The folder of the segments, in the directory of the log.
@@ -42,6 +41,10 @@ impl Name {
             salt: u64::from_str_radix(salt, 16).ok()?,
         };
         found.path().ends_with(name).then_some(found)
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.number
     }
 
     /// Its file, below the directory of the log.
@@ -74,8 +77,9 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Begins a segment, in the file of an old one if there is one.
-    pub(crate) fn begin(log: &Path, name: Name, old: Option<Name>) -> io::Result<Self> {
+    /// Begins a segment of so many bytes, in the file of an old one if there is one. Nothing may be written to it before
+    /// the folder is synced.
+    pub(crate) fn begin(log: &Path, name: Name, old: Option<Name>, bytes: u64) -> io::Result<Self> {
         let path = log.join(name.path());
         if let Some(old) = old {
             fs::rename(log.join(old.path()), &path)?;
@@ -86,9 +90,24 @@ impl Segment {
             .create(true)
             .truncate(false)
             .open(path)?;
+        // One large commit must not hold its space for ever.
+        if file.metadata()?.len() > bytes {
+            file.set_len(bytes)?;
+        }
+        reserve(&file, bytes);
         set_direct(&file, true);
-        sync_directory(&log.join(FOLDER))?;
         Ok(Self { file, name, end: 0 })
+    }
+
+    /// Goes on in a segment at `end`. The frames that begin at `torn` are wiped out, for new ones get their numbers.
+    pub(crate) fn resume(log: &Path, name: Name, end: u64, torn: &[u64]) -> io::Result<Self> {
+        let file = File::options().write(true).open(log.join(name.path()))?;
+        for at in torn {
+            file.write_all_at(&[0; BLOCK], *at)?;
+        }
+        file.sync_data()?;
+        set_direct(&file, true);
+        Ok(Self { file, name, end })
     }
 
     pub(crate) fn name(&self) -> Name {
@@ -128,6 +147,16 @@ impl Segment {
         self.file.sync_data()
     }
 }
+
+/// Takes room for a file, so that progress can be written to it when somebody else has filled the disk. Where that is
+/// refused, a write will tell.
+#[cfg(target_os = "linux")]
+fn reserve(file: &File, bytes: u64) {
+    let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn reserve(_: &File, _: u64) {}
 
 /// Turns direct I/O on or off; whether that has changed anything. Without it writing only costs more.
 #[cfg(target_os = "linux")]
@@ -186,8 +215,14 @@ impl Written {
     /// So many bytes, or what the file has of them.
     pub(crate) fn read(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.length.saturating_sub(at).min(length as u64) as usize];
-        self.file.read_exact_at(&mut bytes, at)?;
-        Ok(bytes)
+        let file = self.name.path();
+        match self.file.read_exact_at(&mut bytes, at) {
+            Ok(()) => Ok(bytes),
+            Err(error) => Err(io::Error::other(format!(
+                "{} at byte {at}: {error}",
+                file.display()
+            ))),
+        }
     }
 }
 
@@ -222,11 +257,11 @@ mod tests {
         let log = folder.path();
         fs::create_dir(log.join(FOLDER)).unwrap();
         let (old, new) = (Name::draw(1), Name::draw(2));
-        let mut segment = Segment::begin(log, old, None).unwrap();
+        let mut segment = Segment::begin(log, old, None, 1 << 20).unwrap();
         (1..=3).for_each(|number| append(&mut segment, number));
         assert_eq!(numbers(log, old), [1, 2, 3]);
 
-        let mut segment = Segment::begin(log, new, Some(old)).unwrap();
+        let mut segment = Segment::begin(log, new, Some(old), 1 << 20).unwrap();
         assert_eq!(numbers(log, new), []);
         set_direct(&segment.file, false);
         append(&mut segment, 4);

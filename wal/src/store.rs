@@ -275,9 +275,15 @@ impl Store {
         let path = self
             .outbox
             .join(format!("{}-{}", first.place.stream, first.place.sequence));
+        // What is left of it would take the last room of a disk that is full.
+        let remove = |_: &StoreError| drop(fs::remove_file(&path));
+        self.ingest_as(&path, records).inspect_err(remove)
+    }
+
+    fn ingest_as(&self, path: &Path, records: &[Stored]) -> Result<(), StoreError> {
         let options = tuning::bulk();
         let mut file = SstFileWriter::create(&options);
-        file.open(&path)?;
+        file.open(path)?;
         for stored in records {
             file.put(stored.place.key(), stored.joined())?;
         }
@@ -346,7 +352,8 @@ impl Store {
         // A range that went on would lie over the stream's later files and keep them from their
         // place at the lowest level.
         let to = Place::new(stream, last.sequence + 1).key();
-        Ok(self.db.delete_range_cf(self.bulk(), from, to)?)
+        self.db.delete_range_cf(self.bulk(), from, to)?;
+        Ok(self.db.flush_wal(true)?)
     }
 
     /// RocksDB's records of one stream with `from <= sequence < to`, in order; each of the iterators has
@@ -391,6 +398,12 @@ impl Store {
             }
         }
         answer
+    }
+
+    /// Whether a bulk file has the record at a place, and it can be read.
+    pub(crate) fn is_in_bulk(&self, place: Place) -> bool {
+        let found = self.db.get_pinned_cf(self.bulk(), place.key());
+        found.is_ok_and(|found| found.is_some())
     }
 
     /// The buffer's first record of a stream from a place on.

@@ -22,7 +22,7 @@ use crate::mark::Mark;
 use crate::meters::Meters;
 use crate::notes::{Key, encode_tally};
 use crate::once::{self, Committed, Once};
-use crate::options::{PROGRESS_DELAY, QueueLimits};
+use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
 use crate::record::{Stored, to_millis};
 use crate::revive::Revival;
 use crate::shared::Shared;
@@ -173,6 +173,11 @@ impl Writer {
 
     /// What comes after a pause is written at once: after a kill less is delivered twice.
     fn expect_progress(&mut self, delay: Duration) {
+        let delay = if self.space.is_full() {
+            FULL_DELAY
+        } else {
+            delay
+        };
         let now = Instant::now();
         let due = self
             .progress_written
@@ -376,12 +381,8 @@ impl Writer {
         }
         self.trimmer.hurry();
         self.write_progress(true);
-        if let Err(error) = self.appender.await_checkpoint() {
-            tracing::warn!(
-                reason = error.message,
-                "the last checkpoint of the WAL is left to the next start"
-            );
-        }
+        // One that has failed is made by the next life.
+        let _ = self.appender.await_checkpoint();
         if self.revival.is_none() {
             let book = self.shared.book();
             let (durable, notes) = (book.visible - 1, book.all_notes());

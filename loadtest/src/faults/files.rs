@@ -22,7 +22,7 @@ const FLUSH_FILES: usize = 2;
 /// What was seen since the last look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// A segment was begun, or made ready by a checkpoint.
+    /// A segment was made ready: the writer has just gone on in the one before.
     pub(super) segment: bool,
     /// A log file was begun.
     pub(super) log: bool,

@@ -19,7 +19,7 @@ use crate::{
     scenario::say,
 };
 
-/// The gateway leaves 256 MiB free by itself. This is that and as much again, and what RocksDB holds.
+/// The gateway keeps a reserve of 256 MiB. This is that and as much again, and what RocksDB holds.
 const DISK_BYTES: u64 = 768 << 20;
 
 /// Items that are acknowledged before the disk is full, so that something is owed.

@@ -46,7 +46,7 @@ const ADMIN: u16 = 12345;
 /// The host whose disk fills up.
 const SMALL: u8 = 2;
 
-/// Its size: the gateway leaves 256 MiB free by itself, and RocksDB holds some.
+/// Its size: the gateway keeps a reserve of 256 MiB, and RocksDB holds some.
 const DISK_BYTES: u64 = 768 << 20;
 
 /// Where the targets are on this machine, and the backend of their samples.

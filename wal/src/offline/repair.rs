@@ -49,6 +49,7 @@ pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
     let log = Log::open(options)?;
     let mut repaired = Repaired {
         recovery: log.recovery().clone(),
+        lost: log.recovery().lost,
         ..Repaired::default()
     };
     for kept in quarantine::kept(path) {

@@ -136,6 +136,7 @@ async fn a_dead_destination_holds_only_its_own_data() {
     assert!(log.stats().owed_bytes < 110_000);
     log.close();
     let log = open(folder.path());
+    log.flush();
     // Everything is in files now, and what was settled before its checkpoint is not.
     let disk = log.stats().disk_bytes;
     assert!(disk < 1_500_000, "{disk} bytes on the disk for 100 kB owed");

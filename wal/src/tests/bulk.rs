@@ -102,6 +102,27 @@ async fn a_file_without_its_notes_does_not_count() {
 }
 
 #[tokio::test]
+async fn the_record_behind_a_file_that_did_not_count_is_kept() {
+    for idle_lives in 0..4 {
+        let folder = folder();
+        let log = with_files(folder.path());
+        fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
+        log.close();
+        let path = recovery::store_path(folder.path());
+        let store = Store::open(&path, &options(folder.path()), Care::Strict).unwrap();
+        let orphan = Draft::new(&record(666, 12_000)).seal(Place::new(1, 3), 2, Counts::default());
+        store.ingest(&[orphan]).unwrap();
+        drop(store);
+        (0..idle_lives).for_each(|_| with_files(folder.path()).close());
+        let log = with_files(folder.path());
+        fill(&log, &[&queue(&log, "a")], 2..4, 100).await;
+        log.close();
+        let log = with_files(folder.path());
+        assert_eq!(drain(&queue(&log, "a")).await, [0, 1, 2, 3], "{idle_lives}");
+    }
+}
+
+#[tokio::test]
 async fn a_damaged_file_costs_what_it_held_and_no_more() {
     let folder = folder();
     let base = folder.path().join("base");

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::{append, copy, drain, folder, number, open, options, queue, record};
-use crate::{CommitError, Error, Log, Outcome, PROGRESS_DELAY, Queue};
+use super::{append, copy, drain, fill, folder, number, open, options, queue, record};
+use crate::options::FULL_DELAY;
+use crate::{CommitError, Error, Log, Outcome, Queue};
 
 /// A small file system of its own, if this user may mount one.
 struct Small<'a>(&'a Path);
@@ -94,6 +95,36 @@ async fn a_disk_that_runs_full_refuses_and_recovers() {
         assert!(a.stats().unwrap().balances());
     }
     assert!(log.stats().reopened >= 1, "the disk never ran full");
+    log.close();
+    drop(small);
+}
+
+#[tokio::test]
+async fn a_log_on_a_full_disk_starts_delivers_and_keeps_its_progress() {
+    let folder = folder();
+    let Some(small) = Small::mount(folder.path()) else {
+        println!("cannot mount a small file system; a start on a full disk is not tested");
+        return;
+    };
+    let path = small.0.join("log");
+    let log = Log::open(options(&path)).unwrap();
+    fill(&log, &[&queue(&log, "a")], 0..28, 100_000).await;
+    log.close();
+    let mut filler = File::create(small.0.join("filler")).unwrap();
+    let mut fill_up = |but: u64| {
+        while filler.write_all(&[0; 1 << 12]).is_ok() {}
+        let length = filler.metadata().unwrap().len();
+        filler.set_len(length - but).unwrap();
+    };
+    // Room for RocksDB's own small files, and not for a copy of what is owed.
+    fill_up(1 << 20);
+    let log = Log::open(options(&path)).unwrap();
+    fill_up(0);
+    assert_eq!(drain(&queue(&log, "a")).await, (0..28).collect::<Vec<_>>());
+    log.close();
+    fill_up(1 << 20);
+    let log = Log::open(options(&path)).unwrap();
+    assert_eq!(queue(&log, "a").stats().unwrap().records, 0);
     log.close();
     drop(small);
 }
@@ -360,7 +391,7 @@ async fn the_reserve_refuses_before_the_disk_does() {
     let refused = log.commit(vec![append(&[&a], 3, 100)]).await;
     assert_eq!(refused, Err(CommitError::DiskFull));
     // Progress is written all the same, also without a proper end.
-    tokio::time::sleep(PROGRESS_DELAY * 20).await;
+    tokio::time::sleep(FULL_DELAY * 2).await;
     let copied = folder.path().join("copied");
     copy(folder.path(), &copied);
     let log = Log::open(super::options(&copied)).unwrap();

@@ -8,7 +8,7 @@ use super::damage::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
 use crate::frame::{BLOCK, Header, Layout};
 use crate::notes::Key;
-use crate::segment::{self, Written};
+use crate::segment::{self, Segment, Written};
 use crate::store::{Care, Changes, Store};
 use crate::{Log, Outcome, offline, recovery, replay};
 
@@ -238,6 +238,10 @@ async fn a_flipped_bit_costs_its_record_or_in_an_index_its_group() {
             let file = groups(&path).remove(0).file;
             flip(&file, at);
             assert!(!offline::check(&path).unwrap().is_sound());
+            let other = folder.path().join("repaired");
+            copy(&path, &other);
+            assert_eq!(offline::repair(&other).unwrap().lost, lost.len() as u64);
+            fs::remove_dir_all(other).unwrap();
             let log = open(&path);
             let named = &log.recovery().damage[0];
             assert_eq!(named.file.as_deref(), file.strip_prefix(&path).ok());
@@ -373,7 +377,7 @@ async fn a_checkpoint_that_was_cut_short_leaves_nothing_twice() {
     for _ in 0..2 {
         let check = offline::check(&path).unwrap();
         assert!(check.is_sound() && check.whole.records == 20, "{check:?}");
-        Log::open(options.clone()).unwrap().close();
+        Log::open(options.clone()).unwrap().checkpoint();
     }
     assert_eq!(live_on(&path, open(&path)).await, ((0..20).collect(), 0));
 }
@@ -404,5 +408,51 @@ async fn a_frame_in_a_clients_payload_is_never_taken_for_one() {
     assert_eq!(
         live_on(folder.path(), open(folder.path())).await,
         (vec![0, 1], 0)
+    );
+}
+
+#[tokio::test]
+async fn a_frame_behind_a_torn_one_does_not_come_back_in_a_later_life() {
+    let folder = folder();
+    let path = folder.path().join("log");
+    killed(&path).await;
+    // Of two frames that were not synced, the second has reached the disk.
+    let last = frames(&path).pop().unwrap();
+    let name = segment::list(&path).unwrap()[0];
+    let at = last.at + last.length + BLOCK as u64;
+    let changes = Changes {
+        forgotten: vec![Key::Queue(1)],
+        ..Changes::default()
+    };
+    let header = Header {
+        number: last.number + 2,
+        synced: last.number,
+        sequences: 0..0,
+    };
+    let mut segment = Segment::resume(&path, name, at, &[]).unwrap();
+    segment
+        .append(&Layout::new(&changes), &header, &mut Vec::new())
+        .unwrap();
+
+    let log = open(&path);
+    fill(&log, &[&queue(&log, "a")], 20..21, 200).await;
+    let later = folder.path().join("later");
+    copy(&path, &later);
+    assert_eq!(live_on(&later, open(&later)).await, ((0..21).collect(), 0));
+}
+
+#[tokio::test]
+async fn restarts_keep_four_segments_and_everything_in_order() {
+    let folder = folder();
+    for life in 0..12 {
+        let log = open(folder.path());
+        assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+        fill(&log, &[&queue(&log, "a")], life * 7..life * 7 + 7, 100_000).await;
+        log.close();
+        assert_eq!(segment::list(folder.path()).unwrap().len(), 4);
+    }
+    assert_eq!(
+        drain(&queue(&open(folder.path()), "a")).await,
+        (0..84).collect::<Vec<_>>()
     );
 }
