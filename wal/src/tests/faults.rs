@@ -13,14 +13,15 @@ use super::{append, copy, drain, fill, folder, number, open, options, queue, rec
 use crate::options::FULL_DELAY;
 use crate::{CommitError, Error, Log, Outcome, Queue};
 
-/// A small file system of its own, if this user may mount one.
+/// A small file system of its own, if this user may mount one. Each time that it runs full, the segments go to data
+/// files, and so few of those are not given back.
 struct Small<'a>(&'a Path);
 
 impl<'a> Small<'a> {
     fn mount(path: &'a Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount
-            .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
+            .args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
             .arg(path);
         mount
             .output()
