@@ -215,14 +215,11 @@ impl Written {
     /// So many bytes, or what the file has of them.
     pub(crate) fn read(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.length.saturating_sub(at).min(length as u64) as usize];
-        let file = self.name.path();
-        match self.file.read_exact_at(&mut bytes, at) {
-            Ok(()) => Ok(bytes),
-            Err(error) => Err(io::Error::other(format!(
-                "{} at byte {at}: {error}",
-                file.display()
-            ))),
-        }
+        self.file.read_exact_at(&mut bytes, at).map_err(|error| {
+            let file = self.name.path();
+            io::Error::other(format!("{} at byte {at}: {error}", file.display()))
+        })?;
+        Ok(bytes)
     }
 }
 

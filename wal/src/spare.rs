@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::book::Book;
+use crate::fields::{Reader, Writer};
 use crate::notes::Key;
 
 /// How old the copy may be while queues move. New queues and streams are copied at once.
@@ -27,13 +28,11 @@ pub(crate) fn path(log: &Path) -> PathBuf {
 
 /// Writes a copy.
 pub(crate) fn write(log: &Path, notes: &[(Key, Vec<u8>)]) -> io::Result<()> {
-    let mut bytes = MAGIC.to_vec();
+    let mut fields = Writer(MAGIC.to_vec());
     for (key, note) in notes {
-        for part in [&key.bytes(), note] {
-            bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
-            bytes.extend_from_slice(part);
-        }
+        fields.bytes(&key.bytes()).bytes(note);
     }
+    let mut bytes = fields.0;
     let sum = crc32c::crc32c(&bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());
     let beside = log.join("notes.new");
@@ -50,16 +49,10 @@ pub(crate) fn read(log: &Path) -> Option<Vec<(Key, Vec<u8>)>> {
     if u32::from_le_bytes(*sum) != crc32c::crc32c(body) {
         return None;
     }
-    let mut rest = body.strip_prefix(MAGIC)?;
-    let mut part = || {
-        let (length, after) = rest.split_first_chunk::<4>()?;
-        let (part, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        rest = after;
-        Some(part)
-    };
+    let mut fields = Reader(body.strip_prefix(MAGIC)?);
     let mut notes = Vec::new();
-    while let Some(key) = part() {
-        let note = part()?;
+    while let Some(key) = fields.bytes() {
+        let note = fields.bytes()?;
         notes.extend(Key::parse(key).map(|key| (key, note.to_vec())));
     }
     Some(notes)
