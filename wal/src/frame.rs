@@ -1,7 +1,7 @@
 //! A frame: one batch of changes as it stands in a segment.
 //!
 //! ```text
-//!   header | index: notes, trims, where the records are | records | zeros up to the end of a block
+//!   header | index: notes, trims, where the records are, their digest | records | zeros up to the end of a block
 //! ```
 //!
 //! A frame begins a block, so nothing that was acknowledged is ever written again. One checksum covers header and
@@ -57,6 +57,15 @@ pub(crate) struct Frame {
     pub(crate) changes: Changes,
     /// Where in the frame each record is, and its length.
     pub(crate) records: Vec<(Place, u64, usize)>,
+    /// Their [`digest`], which a frame need not have.
+    pub(crate) digest: Option<u32>,
+}
+
+/// Ties records to their frame. Behind an index of which alone the disk has heard there may stand whole records of a
+/// frame that an earlier crash has torn, with the same sequences.
+pub(crate) fn digest(records: &[Stored]) -> u32 {
+    let sums = records.iter().map(Stored::checksum);
+    sums.fold(0, u32::wrapping_add)
 }
 
 impl<'a> Layout<'a> {
@@ -76,7 +85,7 @@ impl<'a> Layout<'a> {
         }
         index.u64(changes.keys_below.unwrap_or(0));
         index.u32(changes.records.len() as u32);
-        let mut end = HEADER + index.0.len() + ENTRY * changes.records.len();
+        let mut end = HEADER + index.0.len() + ENTRY * changes.records.len() + size_of::<u32>();
         let mut offsets = Vec::with_capacity(changes.records.len());
         for stored in &changes.records {
             let (front, rest) = stored.pieces();
@@ -88,6 +97,7 @@ impl<'a> Layout<'a> {
             offsets.push(end);
             end += stored.bytes();
         }
+        index.u32(digest(&changes.records));
         Self {
             changes,
             index: index.0,
@@ -213,6 +223,7 @@ impl Frame {
             length,
             changes,
             records,
+            digest: fields.u32(),
         })
     }
 }

@@ -26,6 +26,12 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
+    /// A cursor may have passed sequences that the clock does not know of, and a record below it is never handed out.
+    pub(crate) fn pass_cursors(&mut self) {
+        let cursors = self.queues.values().map(|(_, progress)| progress.cursor);
+        self.clock.sequence = cursors.fold(self.clock.sequence, u64::max);
+    }
+
     /// Goes by a stream's last record where the notes are older: they were lost to damage, and the
     /// record, which is in a file, was not.
     pub(crate) fn extend(&mut self, last: &Stored) {
@@ -75,6 +81,7 @@ pub(crate) fn load(store: &Store, marked: u64) -> Result<Loaded, StoreError> {
     for (from, last) in compare(store, marked, &mut loaded)? {
         store.disown(from, last)?;
     }
+    loaded.pass_cursors();
     Ok(loaded)
 }
 

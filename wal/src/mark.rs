@@ -98,7 +98,7 @@ impl Mark {
         });
     }
 
-    /// Goes back to what was found, after it was reported that more had been acknowledged. Synced,
+    /// The first mark of a life. Synced,
     /// so that a log which was ever opened has a mark, and one without is damaged.
     pub(crate) fn reset(&mut self, sequence: u64) -> io::Result<()> {
         self.write(Marked {

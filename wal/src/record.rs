@@ -227,6 +227,11 @@ impl Stored {
         })
     }
 
+    /// That of its header, which covers its place and the one of its body.
+    pub(crate) fn checksum(&self) -> u32 {
+        number::<4>(&self.value, 4) as u32
+    }
+
     /// Its length on the disk.
     pub(crate) fn bytes(&self) -> usize {
         self.value.len() + self.shared.len()

@@ -113,7 +113,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     let mut recovery = Recovery::default();
     salvage::defuse(&store_path(path), &mut recovery.damage)
         .map_err(failed("cannot look into the log files"))?;
-    let store = open_store(options, &mut recovery)?;
+    let store = open_store(options, &mark, &mut recovery)?;
     let refused = |error: StoreError| refused(options, error);
     load::check_format(&store, refused)?;
     let mut replayed = replay::recover(path, &store, mark.marked().sequence).map_err(refused)?;
@@ -167,7 +167,9 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     for (id, queue) in &mut book.queues {
         queue.was_handed(handed.of(*id).min(book.clock.sequence));
     }
-    mark.reset(book.clock.sequence - 1)
+    // Not the clock, which may have passed an unfinished group in memory alone.
+    let heads = book.streams.values().map(|stream| stream.head.sequence);
+    mark.reset(heads.fold(marked.sequence, u64::max))
         .map_err(failed("cannot sync the mark"))?;
     let once = Once::of(&store, options);
     recovery.took = began.elapsed();
@@ -273,11 +275,11 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
     );
 }
 
-fn open_store(options: &Options, recovery: &mut Recovery) -> Result<Store, OpenError> {
+fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result<Store, OpenError> {
     let path = store_path(&options.path);
     let refused = |error| refused(options, error);
     // Without its CURRENT file RocksDB takes the directory for empty and deletes what is in it.
-    let headless = !path.join("CURRENT").exists() && has_data(&path);
+    let headless = !path.join("CURRENT").exists() && has_data(&path, mark);
     for care in [Care::Strict, Care::Tolerant] {
         if headless {
             break;
@@ -424,13 +426,16 @@ fn create_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-fn has_data(path: &Path) -> bool {
+/// A manifest alone is also what a first start leaves that is killed, and that has made no mark.
+fn has_data(path: &Path, mark: &Mark) -> bool {
     let Ok(entries) = fs::read_dir(path) else {
         return false;
     };
     entries.flatten().any(|entry| {
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        name.ends_with(".sst") || name.ends_with(".log") || name.starts_with("MANIFEST")
+        name.ends_with(".sst")
+            || name.ends_with(".log")
+            || name.starts_with("MANIFEST") && mark.was_found()
     })
 }

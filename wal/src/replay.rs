@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use crate::damage::Damage;
-use crate::frame::Frame;
+use crate::frame::{self, Frame};
 use crate::notes::{Clock, Key};
 use crate::options::Options;
 use crate::record::{Place, Stored};
@@ -282,13 +282,16 @@ impl Replay<'_> {
 
 impl Found<'_> {
     fn is_whole(&self) -> io::Result<bool> {
+        let mut records = Vec::with_capacity(self.frame.records.len());
         for &(place, offset, length) in &self.frame.records {
             let value = self.segment.read(self.at + offset, length)?;
-            if Stored::open(place, value.into()).is_err() {
-                return Ok(false);
+            match Stored::open(place, value.into()) {
+                Ok(stored) => records.push(stored),
+                Err(_) => return Ok(false),
             }
         }
-        Ok(true)
+        let found = frame::digest(&records);
+        Ok(self.frame.digest.is_none_or(|digest| digest == found))
     }
 }
 

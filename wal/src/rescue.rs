@@ -103,9 +103,7 @@ fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<
         .flat_map(|(_, progress)| &progress.below);
     let streams = read.map(|(id, _)| id).chain(loaded.streams.keys());
     let streams = streams.max().map_or(1, |last| last + 1);
-    // A cursor may have passed records that are gone, and new ones must not be numbered below it.
-    let cursors = loaded.queues.values().map(|(_, progress)| progress.cursor);
-    loaded.clock.sequence = cursors.fold(loaded.clock.sequence, u64::max);
+    loaded.pass_cursors();
     loaded.clock.queue = loaded.clock.queue.max(queues);
     loaded.clock.stream = loaded.clock.stream.max(streams);
     loaded.streams.retain(|_, stream| stream.defined);

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::appender::Appender;
 use crate::damage::Damage;
 use crate::error::CommitError;
+use crate::load::Loaded;
 use crate::once::Once;
 use crate::store::{Care, Changes, Store, StoreError};
 use crate::writer::Writer;
@@ -142,6 +143,19 @@ impl Writer {
         }
     }
 
+    /// While a disk goes away it may say once more that it has something. More than that one group is never missing
+    /// from the same disk.
+    fn check_disk(&self, found: &Loaded) -> Result<(), StoreError> {
+        if found.clock.sequence > self.mark.before() {
+            return Ok(());
+        }
+        Err(StoreError::other(&format!(
+            "the WAL in {} has less than was acknowledged; is it the right disk? A restart goes \
+             on with what is there",
+            recovery::store_path(&self.shared.options.path).display()
+        )))
+    }
+
     fn reopen(&mut self, care: Care) -> Result<(), StoreError> {
         let path = recovery::store_path(&self.shared.options.path);
         // An empty folder is what a disk leaves that was taken away. A new log in it would forget all
@@ -155,6 +169,12 @@ impl Writer {
         let store = Store::open(&path, &self.shared.options, care)?;
         let marked = self.mark.marked();
         let mut replayed = replay::recover(&self.shared.options.path, &store, marked.sequence)?;
+        if !replayed.has_gaps {
+            // Before anything is written to another disk, which each attempt would do again.
+            let mut found = load::parse(store.notes()?)?;
+            load::compare(&store, marked.sequence, &mut found)?;
+            self.check_disk(&found)?;
+        }
         // After a failed sync the kernel may show pages of a segment that the disk does not have.
         replayed.store(&store, &self.shared.options)?;
         if replayed.has_gaps {
@@ -162,15 +182,7 @@ impl Writer {
             rescue::load(&store, path, marked, &mut replayed.damage)?;
         }
         let loaded = load::load(&store, marked.sequence)?;
-        // While a disk goes away it may say once more that it has something. More than that one group is never
-        // missing from the same disk.
-        if loaded.clock.sequence <= self.mark.before() {
-            return Err(StoreError::other(&format!(
-                "the WAL in {} has less than was acknowledged; is it the right disk? A restart goes \
-                 on with what is there",
-                path.display()
-            )));
-        }
+        self.check_disk(&loaded)?;
         let is_short = loaded.clock.sequence <= marked.sequence;
         if is_short {
             self.shared.meters.found(Damage {

@@ -364,11 +364,14 @@ impl Writer {
             self.shared.take_nudge();
             return;
         }
-        let changes = self.changes(None);
+        let mut changes = self.changes(None);
         let nothing = changes.notes.is_empty() && changes.trims.is_empty();
         if nothing && changes.keys_below.is_none() && !sync {
             return;
         }
+        // Cursors and the mark pass the sequences of a group that has failed, so the next life must not give them out.
+        let clock = self.shared.book().clock;
+        changes.notes.push((Key::Clock, clock.encode()));
         match self.put(&changes, sync) {
             Ok(()) => self.trimmer.done(&mut self.shared.book(), &changes.trims),
             Err(error) => drop(self.broken(&error)),

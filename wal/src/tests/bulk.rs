@@ -14,7 +14,7 @@ use super::{
 use crate::counts::Counts;
 use crate::record::{Draft, Place, Stored};
 use crate::store::{Care, Store};
-use crate::{Log, recovery};
+use crate::{Log, offline, recovery};
 
 fn with_files(path: &Path) -> Log {
     let mut options = options(path);
@@ -99,6 +99,33 @@ async fn a_file_without_its_notes_does_not_count() {
         }
         log.close();
     }
+}
+
+#[tokio::test]
+async fn a_file_that_did_not_count_is_missed_by_no_later_life() {
+    let folder = folder();
+    let mut path = folder.path().join("0");
+    let log = with_files(&path);
+    fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
+    log.close();
+    let store = Store::open(&recovery::store_path(&path), &options(&path), Care::Strict).unwrap();
+    for (stream, sequence) in [(2, 3), (1, 4)] {
+        let draft = Draft::new(&record(666, 12_000));
+        let orphan = draft.seal(Place { stream, sequence }, 0, Counts::default());
+        store.ingest(&[orphan]).unwrap();
+    }
+    drop(store);
+    // Each is killed before it has written a frame.
+    for life in 1..4 {
+        let log = with_files(&path);
+        assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+        let killed = folder.path().join(life.to_string());
+        copy(&path, &killed);
+        let check = offline::check(&killed).unwrap();
+        assert!(check.is_sound(), "{check:?}");
+        path = killed;
+    }
+    assert_eq!(drain(&queue(&with_files(&path), "a")).await, [0, 1]);
 }
 
 #[tokio::test]

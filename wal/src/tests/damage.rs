@@ -368,3 +368,21 @@ async fn ledgers_survive_any_number_of_restarts() {
         assert_eq!((stats.accepted, stats.records), (accepted, (life + 1) * 3));
     }
 }
+
+#[tokio::test]
+async fn a_first_start_that_was_killed_before_its_store_was_whole_is_no_damage() {
+    let (folder, whole) = (folder(), folder());
+    open(whole.path()).close();
+    let store = recovery::store_path(folder.path());
+    fs::create_dir(&store).unwrap();
+    let files = fs::read_dir(recovery::store_path(whole.path())).unwrap();
+    let mut files = files.map(|entry| entry.unwrap().path());
+    let manifest = files.find(|file| file.to_string_lossy().contains("MANIFEST"));
+    fs::copy(manifest.unwrap(), store.join("MANIFEST-000001")).unwrap();
+    File::create(recovery::mark_path(folder.path())).unwrap();
+    let log = open(folder.path());
+    assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+    let a = queue(&log, "a");
+    fill(&log, &[&a], 0..2, 100).await;
+    assert_eq!(drain(&a).await, [0, 1]);
+}

@@ -9,9 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::{append, copy, drain, fill, folder, number, open, options, queue, record};
+use super::{
+    append, copy, drain, fill, folder, next, nothing, number, open, options, queue, record,
+};
+use crate::notes::Clock;
 use crate::options::FULL_DELAY;
-use crate::{CommitError, Error, Log, Outcome, Queue};
+use crate::store::{Care, Store};
+use crate::{CommitError, Error, Log, Outcome, Queue, offline, recovery};
 
 /// A small file system of its own, if this user may mount one. Each time that it runs full, the segments go to data
 /// files, and so few of those are not given back.
@@ -315,6 +319,52 @@ async fn a_disk_that_lost_only_what_it_took_last_is_gone_on_with() {
 }
 
 #[tokio::test]
+async fn the_sequences_of_a_failed_group_cost_the_next_life_nothing() {
+    let (folder, kept) = (folder(), folder());
+    let Some(_small) = Small::mount(folder.path()) else {
+        println!("cannot mount a small file system; a failed group is not tested");
+        return;
+    };
+    let (path, killed) = (folder.path().join("log"), kept.path().join("log"));
+    let log = open(&path);
+    let a = queue(&log, "a");
+    fill(&log, &[&a], 1..2, 1000).await;
+    let mut filler = File::create(folder.path().join("filler")).unwrap();
+    while filler.write_all(&[0; 1 << 12]).is_ok() {}
+    let refused = log.commit(vec![append(&[&a], 2, 6_000_000)]).await;
+    assert!(
+        matches!(refused, Err(CommitError::Unavailable(_))),
+        "{refused:?}"
+    );
+    filler.set_len(0).unwrap();
+    let reopened = async {
+        while log.stats().reopened == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), reopened)
+        .await
+        .unwrap();
+    // The cursor passes the failed group, and no other group follows.
+    let mut reader = a.reader().unwrap();
+    let entry = next(&mut reader).await;
+    nothing(&mut reader).await;
+    a.settle(entry.position, Outcome::Delivered);
+    let mark = fs::read(recovery::mark_path(&path)).unwrap();
+    log.close();
+    copy(&path, &killed);
+    fs::write(recovery::mark_path(&killed), mark).unwrap();
+    for path in [killed, path] {
+        assert!(offline::check(&path).unwrap().is_sound());
+        let log = open(&path);
+        assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+        let a = queue(&log, "a");
+        fill(&log, &[&a], 3..5, 1000).await;
+        assert_eq!(drain(&a).await, [3, 4]);
+    }
+}
+
+#[tokio::test]
 async fn a_disk_that_lacks_more_is_another_one() {
     let Some((log, a, folder, _kept)) = returned_with(1, false).await else {
         println!("cannot mount a small file system; a disk that comes back is not tested");
@@ -329,6 +379,12 @@ async fn a_disk_that_lacks_more_is_another_one() {
     let health = log.stats().health.unwrap();
     assert!(health.contains("is it the right disk"), "{health}");
     log.close();
+    // No attempt has made a checkpoint of its record.
+    let path = folder.path().join("log");
+    let store = Store::open(&recovery::store_path(&path), &options(&path), Care::Strict).unwrap();
+    let stream = Clock::default().stream;
+    assert!(store.last(stream, 3).unwrap().is_none());
+    drop(store);
     drop(small);
 }
 

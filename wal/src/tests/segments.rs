@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::damage::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
 use crate::frame::{BLOCK, Header, Layout};
-use crate::notes::Key;
+use crate::notes::{Key, Progress};
 use crate::segment::{self, Segment, Written};
 use crate::store::{Care, Changes, Store};
 use crate::{Log, Outcome, offline, recovery, replay};
@@ -439,6 +439,61 @@ async fn a_frame_behind_a_torn_one_does_not_come_back_in_a_later_life() {
     let later = folder.path().join("later");
     copy(&path, &later);
     assert_eq!(live_on(&later, open(&later)).await, ((0..21).collect(), 0));
+}
+
+#[tokio::test]
+async fn a_record_of_an_earlier_torn_group_does_not_make_a_later_one_whole() {
+    let folder = folder();
+    let [base, first, second] = ["base", "first", "second"].map(|name| folder.path().join(name));
+    killed(&base).await;
+    let torn = async |path: &Path, number| {
+        let running = path.with_extension("running");
+        copy(&base, &running);
+        let log = open(&running);
+        let mark = fs::read(recovery::mark_path(&running)).unwrap();
+        fill(&log, &[&queue(&log, "a")], number..number + 1, 3000).await;
+        copy(&running, path);
+        // Nobody was answered for it.
+        fs::write(recovery::mark_path(path), mark).unwrap();
+        groups(path).pop().unwrap()
+    };
+    let (old, new) = (torn(&first, 21).await, torn(&second, 28).await);
+    assert_eq!(old.records, new.records);
+    let (at, length) = old.records[0];
+    let record = &fs::read(old.file).unwrap()[at as usize..][..length as usize];
+    writable(&new.file).write_all_at(record, at).unwrap();
+    let log = open(&second);
+    assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
+    assert_eq!(live_on(&second, log).await, ((0..20).collect(), 0));
+}
+
+#[tokio::test]
+async fn new_records_are_not_numbered_below_a_cursor_that_is_ahead_of_the_clock() {
+    let folder = folder();
+    let log = open(folder.path());
+    queue(&log, "a");
+    log.close();
+    let progress = Progress {
+        cursor: 5,
+        ..Progress::default()
+    };
+    let changes = Changes {
+        notes: vec![(Key::Progress(1), progress.encode())],
+        ..Changes::default()
+    };
+    let last = frames(folder.path()).pop().unwrap();
+    let header = Header {
+        number: last.number + 1,
+        ..Header::default()
+    };
+    let name = segment::list(folder.path()).unwrap()[0];
+    let mut segment = Segment::resume(folder.path(), name, last.at + last.length, &[]).unwrap();
+    let layout = Layout::new(&changes);
+    segment.append(&layout, &header, &mut Vec::new()).unwrap();
+    assert_eq!(
+        live_on(folder.path(), open(folder.path())).await,
+        (vec![], 0)
+    );
 }
 
 #[tokio::test]
