@@ -38,10 +38,7 @@ pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 impl Submission {
     /// The refusal of a commit to a queue that was removed.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
-        let mut queues = self
-            .appends
-            .iter()
-            .flat_map(|(queues, _)| queues.queues.iter());
+        let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
         let queue = queues.find(|queue| queue.id == id);
         let queue = queue.map_or_else(String::new, |queue| queue.name.to_string());
         CommitError::QueueRemoved { queue }
@@ -137,12 +134,16 @@ impl Book {
         options: &Options,
         now_ms: u64,
     ) -> Result<(), Refusal> {
+        let (appends, mut bytes) = (&submission.appends, 0);
         let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
-        let mut bytes = 0;
-        for (queues, draft) in &submission.appends {
+        for (queues, draft) in appends {
             bytes += draft.counts().bytes;
-            for id in queues.ids.iter() {
-                *wanted.entry(*id).or_default() += draft.counts();
+            for id in queues.ids() {
+                match appends.len() {
+                    // The usual commit has nothing to add up.
+                    1 => self.admit_queue(*id, draft.counts(), group, now_ms)?,
+                    _ => *wanted.entry(*id).or_default() += draft.counts(),
+                }
             }
         }
         for (id, wanted) in wanted {
@@ -217,11 +218,11 @@ impl Book {
     /// Gives every record of an admitted commit its place.
     pub(crate) fn enter(&mut self, group: &mut Group, submission: Submission) {
         for (queues, draft) in submission.appends {
-            if queues.ids.is_empty() {
+            if queues.ids().is_empty() {
                 continue;
             }
             let counts = draft.counts();
-            let stream = self.stream_of(&queues.ids);
+            let stream = self.stream_of(queues.ids());
             let sequence = self.clock.sequence;
             self.clock.sequence += 1;
             let head = group.heads.entry(stream).or_insert_with(|| {
@@ -235,7 +236,7 @@ impl Book {
                 total: stored.total,
             };
             group.records.push(stored);
-            for id in queues.ids.iter() {
+            for id in queues.ids() {
                 *group.added.entry(*id).or_default() += counts;
             }
             group.bytes += counts.bytes;

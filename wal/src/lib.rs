@@ -79,7 +79,7 @@ pub use counts::Counts;
 pub use damage::Damage;
 pub use error::{CommitError, Error, OpenError};
 pub use ledger::{Outcome, REASON_BYTES_MAX, REASONS_MAX};
-pub use log::{Append, Log, NAME_BYTES_MAX};
+pub use log::{Append, Log, NAME_BYTES_MAX, SHARED_BYTES_MIN};
 pub use meters::Latency;
 pub use once::{Committed, RequestKey};
 pub use options::{

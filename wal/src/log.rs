@@ -19,7 +19,7 @@ use crate::lock::Lock;
 use crate::once::{Committed, RequestKey};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
 use crate::queue::{Queue, QueueSet};
-use crate::record::{Draft, HEADER, Record};
+use crate::record::{Draft, HEADER, LARGE, Record};
 use crate::recovery::{self, Opened, Recovery};
 use crate::segment;
 use crate::share::Share;
@@ -31,6 +31,9 @@ use crate::writer::{Job, Writer};
 
 /// The longest name of a queue, in bytes. It is a key of a metric as well.
 pub const NAME_BYTES_MAX: usize = 512;
+
+/// Bytes of the smallest payload that [`Log::commit_sharing`] does not copy.
+pub const SHARED_BYTES_MIN: usize = LARGE;
 
 /// One record for a set of queues.
 #[derive(Clone, Debug)]
@@ -287,7 +290,7 @@ impl Log {
                 .saturating_add(record.attributes.len());
             if let Some(queue) = append
                 .queues
-                .queues
+                .queues()
                 .iter()
                 .find(|queue| !Arc::ptr_eq(&queue.shared, shared))
             {

@@ -182,25 +182,53 @@ impl fmt::Debug for Queue {
 
 /// The queues of an append, put in order once for any number of appends.
 #[derive(Clone, Debug)]
-pub struct QueueSet {
-    pub(crate) queues: Arc<[Queue]>,
-    pub(crate) ids: Arc<[u32]>,
+pub struct QueueSet(Members);
+
+#[derive(Clone, Debug)]
+enum Members {
+    /// The usual set, which takes no allocation.
+    One(Queue),
+    Any {
+        queues: Arc<[Queue]>,
+        ids: Arc<[u32]>,
+    },
+}
+
+impl QueueSet {
+    /// Adds a queue, unless it is there.
+    pub fn insert(&mut self, queue: &Queue) {
+        *self = self.queues().iter().chain([queue]).cloned().collect();
+    }
+
+    pub(crate) fn queues(&self) -> &[Queue] {
+        match &self.0 {
+            Members::One(queue) => std::slice::from_ref(queue),
+            Members::Any { queues, .. } => queues,
+        }
+    }
+
+    pub(crate) fn ids(&self) -> &[u32] {
+        match &self.0 {
+            Members::One(queue) => std::slice::from_ref(&queue.id),
+            Members::Any { ids, .. } => ids,
+        }
+    }
 }
 
 impl From<Vec<Queue>> for QueueSet {
     fn from(mut queues: Vec<Queue>) -> Self {
         queues.sort_unstable_by_key(|queue| queue.id);
         queues.dedup_by_key(|queue| queue.id);
-        Self {
+        Self(Members::Any {
             ids: queues.iter().map(|queue| queue.id).collect(),
             queues: queues.into(),
-        }
+        })
     }
 }
 
 impl From<&Queue> for QueueSet {
     fn from(queue: &Queue) -> Self {
-        vec![queue.clone()].into()
+        Self(Members::One(queue.clone()))
     }
 }
 
