@@ -10,5 +10,6 @@ mod connections;
 mod gateway;
 mod grpc;
 mod http;
+mod http2;
 mod identity;
 mod tls;

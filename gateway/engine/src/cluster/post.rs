@@ -3,7 +3,6 @@
 
 use std::{
     collections::HashMap,
-    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -11,8 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, uri::PathAndQuery};
-use hyper::body::Incoming;
+use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
 use protos::Signal;
 use ring::{Member, View};
 use tokio::{
@@ -35,6 +33,7 @@ use crate::{
         dial,
         grpc::{self, Message, Reply},
         grpc_client::{Call, Channel, Fault},
+        grpc_server::{self, CallBody},
         peers::{self, Balancing, Pings},
         pinned::{Fingerprint, Identity},
         server::{Limits, Versions},
@@ -56,9 +55,6 @@ const PINGS: Pings = Pings {
     timeout: Duration::from_secs(2),
     while_idle: false,
 };
-
-/// Bytes of parcels that are read from the system at once.
-const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Bytes of an HTTP/2 frame: most calls fit into one. Peers are few, known, and near.
 const FRAME_BYTES: u32 = 1 << 20;
@@ -279,18 +275,12 @@ pub(super) async fn serve(
         limits: Limits {
             age: None,
             frame_size: FRAME_BYTES,
-            read_buffer: Some(READ_BUFFER_BYTES),
             ..Limits::default()
         },
         versions: Versions::Http2,
         tls: Some(tls).into(),
     };
-    let counter = Arc::new(counter);
-    let service = tower::service_fn(move |request: Request<Incoming>| {
-        let counter = counter.clone();
-        async move { Ok::<_, Infallible>(counter.answer(request).await) }
-    });
-    server.serve(listener, service, stop).await;
+    server.serve_grpc(listener, counter, stop).await;
     Ok(())
 }
 
@@ -303,14 +293,14 @@ pub(super) struct Counter {
 
 // === impl Counter ===
 
-impl Counter {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Reply> {
-        if request.method() != Method::POST || request.uri().path() != METHOD {
+impl grpc_server::Service for Counter {
+    async fn answer(&self, call: &mut grpc_server::Call) -> Response<Reply> {
+        if call.head.method != Method::POST || call.head.uri.path() != METHOD {
             let mut response = Response::new(Reply::default());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return response;
         }
-        match self.take(request.into_body()).await {
+        match self.take(call.body()).await {
             Ok(results) => grpc::succeed(grpc::frame(&Message {
                 compressed: false,
                 bytes: parcel::answer(results),
@@ -318,9 +308,14 @@ impl Counter {
             Err(refusal) => grpc::refuse(grpc::status(&refusal)),
         }
     }
+}
 
+impl Counter {
     /// Takes each parcel of a load for itself, all at the same time.
-    async fn take(&self, body: Incoming) -> Result<Vec<Result<Taken, Refusal>>, Refusal> {
+    async fn take(
+        &self,
+        body: Pace<&mut CallBody>,
+    ) -> Result<Vec<Result<Taken, Refusal>>, Refusal> {
         let (bytes, reservation) = self.read(body).await?;
         let parcels = parcel::decode(bytes)?.into_iter();
         let tasks = parcels.map(|parcel| {
@@ -335,12 +330,14 @@ impl Counter {
     }
 
     /// Reads a message within the memory budget of the process.
-    async fn read(&self, body: Incoming) -> Result<(Bytes, Option<Arc<Reservation>>), Refusal> {
+    async fn read(
+        &self,
+        mut body: Pace<&mut CallBody>,
+    ) -> Result<(Bytes, Option<Arc<Reservation>>), Refusal> {
         let mut share = Share::new(self.memory.clone());
-        let mut pace = Pace::new(body, None);
         let message = {
             let mut admit = |bytes| share.take(bytes);
-            grpc::read(&mut pace, LOAD_BYTES_MAX, &mut admit).await
+            grpc::read(&mut body, LOAD_BYTES_MAX, &mut admit).await
         };
         let message = message.map_err(|error| match error {
             grpc::Error::Body(error) => share.unread(error),

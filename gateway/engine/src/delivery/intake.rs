@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use tracing::{Instrument, Span, debug_span};
 
 use super::repeat;
@@ -62,8 +63,8 @@ impl Intake {
         }
     }
 
-    /// The intake of a server that reads each large body of OTLP into a buffer of its own. The log keeps such a body
-    /// without a copy; of a slice of something larger it would keep all, and count a part.
+    /// The intake of a server whose bodies of OTLP went through [`in_own_buffer`]. The log keeps a large one without a
+    /// copy; of a slice of something larger it would keep all, and count a part.
     pub fn with_own_buffers(site: &Site) -> Self {
         Self {
             has_own_buffers: true,
@@ -92,8 +93,12 @@ impl Intake {
     ///
     /// # Errors
     /// If it was not taken; nothing of it is kept then.
-    pub async fn submit(&self, to: &dyn Consumer, batch: Batch) -> Result<Accepted, Refusal> {
-        self.submit_noting(to, batch, Vec::new()).await
+    pub fn submit(
+        &self,
+        to: &dyn Consumer,
+        batch: Batch,
+    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+        self.submit_noting(to, batch, Vec::new())
     }
 
     /// The same for a source that has something to note in the very commit with which the batch is
@@ -101,12 +106,13 @@ impl Intake {
     ///
     /// # Errors
     /// As [`Intake::submit`].
-    pub async fn submit_noting(
+    pub fn submit_noting(
         &self,
         to: &dyn Consumer,
         batch: Batch,
         notes: Vec<(wal::Tally, u64)>,
-    ) -> Result<Accepted, Refusal> {
+    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+        // Not `async`: each such layer has room for the batch once more, and moves all that is inside.
         let span = match batch.context.own {
             true => Span::none(),
             false => debug_span!(
@@ -117,7 +123,7 @@ impl Intake {
                 items = batch.items(),
             ),
         };
-        self.take(to, batch, notes).instrument(span).await
+        self.take(to, batch, notes).instrument(span)
     }
 
     async fn take(
@@ -237,7 +243,7 @@ impl Intake {
         let mut missing: Vec<(String, u64)> = Vec::new();
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
-            let appends = combine(staged.appends.clone());
+            let appends = combine(&staged.appends);
             match self.write(key, appends, counts.clone(), shares).await {
                 // A destination that is away does not keep from others what they want, too.
                 Err(wal::CommitError::QueueFull { queue }) if goes_elsewhere(&staged, &queue) => {
@@ -300,6 +306,21 @@ impl Intake {
     }
 }
 
+/// A body that the log would keep without a copy, in little more memory than its length. It is copied unless it is so
+/// already, and nobody else has a part of its buffer.
+pub fn in_own_buffer(body: Bytes) -> Bytes {
+    if body.len() < wal::SHARED_BYTES_MIN {
+        return body;
+    }
+    match body.try_into_mut() {
+        Ok(mut own) => match own.try_reclaim(own.len() / 4) {
+            true => Bytes::copy_from_slice(&own),
+            false => own.freeze(),
+        },
+        Err(shared) => Bytes::copy_from_slice(&shared),
+    }
+}
+
 /// Whether what is staged also goes to another destination than the one that this queue is for. A journal is none.
 fn goes_elsewhere(staged: &Staged, full: &str) -> bool {
     let owner = |name| QueueKey::parse(name).map(|(owner, _)| owner);
@@ -308,24 +329,22 @@ fn goes_elsewhere(staged: &Staged, full: &str) -> bool {
 }
 
 /// Appends in which a record that goes to several queues stands once: a fan-out shares its bytes.
-fn combine(staged: Vec<(wal::Queue, wal::Record)>) -> Vec<wal::Append> {
-    let mut combined: Vec<(Vec<wal::Queue>, wal::Record)> = Vec::with_capacity(staged.len());
+fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
+    let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.len());
     for (queue, record) in staged {
-        let same = |(_, other): &&mut (Vec<wal::Queue>, wal::Record)| {
-            other.payload.as_ptr() == record.payload.as_ptr()
-                && other.payload.len() == record.payload.len()
+        let same = |wal::Append { record: other, .. }: &&mut wal::Append| {
+            other.payload.as_ptr_range() == record.payload.as_ptr_range()
                 && other.attributes == record.attributes
         };
         match combined.iter_mut().find(same) {
-            Some((queues, _)) => queues.push(queue),
-            None => combined.push((vec![queue], record)),
+            Some(append) => append.queues.insert(queue),
+            None => combined.push(wal::Append {
+                queues: queue.into(),
+                record: record.clone(),
+            }),
         }
     }
-    let append = |(queues, record): (Vec<wal::Queue>, _)| wal::Append {
-        queues: queues.into(),
-        record,
-    };
-    combined.into_iter().map(append).collect()
+    combined
 }
 
 /// The log's refusal as the client should hear it.

@@ -43,7 +43,7 @@ pub use dead_letters::{DeadLetters, Kept, Moved, Selection};
 pub use destination::{Destination, Refused, Request, SendFuture, Verdict, admit};
 pub use endpoints::{Endpoint, Endpoints, QueueName};
 pub use form::Family;
-pub use intake::{Accepted, Intake};
+pub use intake::{Accepted, Intake, in_own_buffer};
 pub use letter::Letter;
 pub use pauses::Pauses;
 pub use record::describe;

@@ -459,7 +459,7 @@ impl Consumer for Sender {
             if self.settings.queue.is_some() {
                 self.stage(&batch, &frame).await
             } else {
-                self.send_now(batch, frame).await
+                Box::pin(self.send_now(batch, frame)).await
             }
         })
     }

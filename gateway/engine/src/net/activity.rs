@@ -31,6 +31,10 @@ pub struct Activity {
     pub(super) opened: Instant,
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
+    /// The same of the last bytes from a client of gRPC.
+    heard: AtomicU64,
+    /// All bytes from it.
+    received: AtomicU64,
     requests: AtomicU64,
     answered: AtomicU64,
     in_flight: AtomicUsize,
@@ -42,6 +46,8 @@ impl Activity {
         Self {
             opened: Instant::now(),
             last: AtomicU64::new(0),
+            heard: AtomicU64::new(0),
+            received: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             answered: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
@@ -76,12 +82,36 @@ impl Activity {
 
     /// When the last request began or ended.
     pub(super) fn last(&self) -> Instant {
-        self.opened + Duration::from_millis(self.last.load(Ordering::Relaxed))
+        self.time(&self.last)
+    }
+
+    /// Bytes have come from a client of gRPC.
+    pub(super) fn hear(&self, bytes: usize) {
+        self.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.set_to_now(&self.heard);
+    }
+
+    /// How many these were.
+    pub(super) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// When the last of them came.
+    pub(super) fn heard(&self) -> Instant {
+        self.time(&self.heard)
     }
 
     fn touch(&self) {
+        self.set_to_now(&self.last);
+    }
+
+    fn time(&self, milliseconds: &AtomicU64) -> Instant {
+        self.opened + Duration::from_millis(milliseconds.load(Ordering::Relaxed))
+    }
+
+    fn set_to_now(&self, milliseconds: &AtomicU64) {
         let now = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.last.store(now, Ordering::Relaxed);
+        milliseconds.store(now, Ordering::Relaxed);
     }
 
     /// Counts a request until what is returned is dropped.

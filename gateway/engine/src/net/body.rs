@@ -3,13 +3,14 @@
 //! A body that arrives in one piece is not copied. One that trickles is given up, because a
 //! thousand senders of one byte a second would otherwise hold a thousand reservations.
 
-use std::{fmt, future::poll_fn, pin::Pin, task::Poll, time::Duration};
+use std::{fmt, future::poll_fn, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, header};
 use http_body::{Body, Frame};
 use tokio::time::{Instant, timeout_at};
 
+use super::{activity::Activity, large_frames::FRAME_MAX};
 use crate::batch::Exhausted;
 
 /// Silence in the middle of a body after which its sender is given up.
@@ -21,6 +22,11 @@ pub const RATE_MIN: u64 = 1024;
 
 /// Time in which the rate is not looked at.
 pub const RATE_FREE: Duration = Duration::from_secs(20);
+
+/// Bytes that a connection carries for each of its bodies while one waits for a frame: enough for it to be busy, and not
+/// more than two turns of the largest frames.
+const SHARE_MIN: u64 = RATE_MIN * STALL.as_secs();
+const SHARES_MAX: u64 = 2 * FRAME_MAX as u64;
 
 /// First room for a body of unknown length, in bytes.
 const ROOM_MIN: usize = 8 * 1024;
@@ -79,6 +85,7 @@ pub struct Pace<B> {
     deadline: Option<Instant>,
     strict: bool,
     received: u64,
+    connection: Option<Arc<Activity>>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
@@ -92,6 +99,16 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
             deadline,
             strict: true,
             received: 0,
+            connection: None,
+        }
+    }
+
+    /// Starts the clock of a body on a connection with large frames. These show only when they are whole, and streams
+    /// take turns by them; so while it waits, its share of what the connection carries counts as its own.
+    pub(super) fn sharing(body: B, connection: Arc<Activity>) -> Self {
+        Self {
+            connection: Some(connection),
+            ..Self::new(body, None)
         }
     }
 
@@ -118,14 +135,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         let ready = poll_fn(|context| Poll::Ready(Pin::new(&mut *body).poll_frame(context))).await;
         let frame = match ready {
             Poll::Ready(frame) => frame,
-            Poll::Pending => {
-                let patience = self.patience(Instant::now());
-                let next = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context));
-                match patience {
-                    Some(end) => timeout_at(end, next).await.map_err(|_| Error::Slow)?,
-                    None => next.await,
-                }
-            }
+            Poll::Pending => self.wait().await?,
         };
         let frame = frame.transpose().map_err(|_| Error::Broken)?;
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
@@ -147,6 +157,34 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
             }
         }
         Ok(None)
+    }
+
+    async fn wait(&mut self) -> Result<Option<Result<Frame<Bytes>, B::Error>>, Error> {
+        let (mut bodies, mut shares) = (1, 0);
+        loop {
+            let (before, patience) = (self.carried(&mut bodies), self.patience(Instant::now()));
+            let next = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context));
+            let Some(end) = patience else {
+                return Ok(next.await);
+            };
+            if let Ok(frame) = timeout_at(end, next).await {
+                return Ok(frame);
+            }
+            let share = (self.carried(&mut bodies) - before) / bodies;
+            shares += share;
+            if share < SHARE_MIN || shares > SHARES_MAX {
+                return Err(Error::Slow);
+            }
+            self.received += share;
+        }
+    }
+
+    /// Bytes that its connection has carried so far; notes the most bodies that were seen on it.
+    fn carried(&self, bodies: &mut u64) -> u64 {
+        self.connection.as_ref().map_or(0, |connection| {
+            *bodies = (*bodies).max(connection.in_flight() as u64);
+            connection.received()
+        })
     }
 
     /// Until when the next frame is waited for.
@@ -359,5 +397,37 @@ mod tests {
         }
         let body = Pace::patient(Drip::new(&[], None), None);
         assert_eq!(body.patience(body.started), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_waits_for_its_turn_while_its_connection_is_busy() {
+        // Bodies on the connection, its bytes in a second, and the seconds after which one without a frame is given up.
+        for (bodies, rate, seconds) in [
+            (1, 0, 10),
+            (1, 1000, 10),
+            (1, 60_000, 40),
+            (10, 250_000, 90),
+            (100, 100_000, 10),
+            (2, 10_000_000, 10),
+        ] {
+            let connection = Arc::new(Activity::new());
+            let _in_flight: Vec<_> = (0..bodies).map(|_| connection.begin()).collect();
+            let silent = futures::stream::pending::<Result<Frame<Bytes>, std::io::Error>>();
+            let mut body =
+                Pace::sharing(http_body_util::StreamBody::new(silent), connection.clone());
+            let carry = async {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                loop {
+                    connection.hear(rate);
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            };
+            let began = Instant::now();
+            tokio::select! {
+                frame = body.frame() => assert_eq!(frame.err(), Some(Error::Slow)),
+                () = carry => {}
+            }
+            assert_eq!(began.elapsed().as_secs(), seconds, "{bodies} at {rate}");
+        }
     }
 }

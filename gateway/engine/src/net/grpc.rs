@@ -151,7 +151,7 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
         if buffer.is_empty() && data.len() >= PREFIX {
             let (compressed, length) = parse_prefix(&data, limit)?;
             admit(length as u64).map_err(body::Error::from)?;
-            // The usual small message comes in one frame, and is not copied.
+            // A message that comes in one frame is not copied.
             if data.len() == PREFIX + length {
                 let bytes = data.slice(PREFIX..);
                 return finish(body, Message { compressed, bytes }).await;
@@ -221,8 +221,8 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
 /// The body of an answer: at most one message, then the status.
 #[derive(Debug, Default)]
 pub struct Reply {
-    message: Option<Bytes>,
-    trailers: Option<HeaderMap>,
+    pub(super) message: Option<Bytes>,
+    pub(super) trailers: Option<HeaderMap>,
 }
 
 impl Body for Reply {

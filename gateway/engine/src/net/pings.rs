@@ -1,7 +1,7 @@
 //! Watching the frames of gRPC clients: that HTTP/2 was begun, and that pings keep to a rate, as
 //! grpc-go's servers do.
 //!
-//! hyper answers pings by itself and does not say so, so the frames are counted on their way in. A client
+//! h2 answers pings by itself and does not say so, so the frames are counted on their way in. A client
 //! that pings too often is told so before its connection is closed: only then does it ping less from then on.
 
 use std::{
@@ -78,6 +78,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Policed<S> {
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+        this.activity.hear(buffer.filled().len() - before);
         if this.police.is_none() && this.frames.has_begun {
             return Poll::Ready(Ok(()));
         }
@@ -216,10 +217,10 @@ fn go_away(last_stream: u32) -> Vec<u8> {
 // === frames ===
 
 /// Bytes of the text with which a client opens HTTP/2.
-const PREFACE: usize = 24;
+pub(super) const PREFACE: usize = 24;
 
 /// Bytes in front of each frame: length, type, flags, stream.
-const HEADER: usize = 9;
+pub(super) const HEADER: usize = 9;
 
 const TYPE_HEADERS: u8 = 1;
 const TYPE_PING: u8 = 6;

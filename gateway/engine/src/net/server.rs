@@ -1,9 +1,16 @@
 //! Accepting connections and serving HTTP/1 and HTTP/2 on them, within limits.
 //!
-//! hyper bounds the parts of a request; how long a connection may stay is decided by its watch, in
+//! hyper and h2 bound the parts of a request; how long a connection may stay is decided by its watch, in
 //! one place for both versions.
 
-use std::{convert::Infallible, future::poll_fn, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    fmt::Display,
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -14,7 +21,8 @@ use hyper_util::{
     server::conn::auto,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, BufReader},
+    io::{AsyncRead, AsyncWrite},
+    sync::Semaphore,
     time::{sleep, sleep_until, timeout},
 };
 use tokio_rustls::TlsAcceptor;
@@ -24,9 +32,13 @@ use tower::Service;
 use super::{
     accept::accept,
     activity::{Activity, ClientAddress, Counted},
+    grpc_server,
+    large_frames::{LargeFrames, WHOLE_CONNECTIONS},
     linger::Lingering,
     listener::{Listener, Stream},
     pings::{Policed, Policy},
+    read_ahead::ReadAhead,
+    reading::Reader,
     service::{AnyError, AnyService, Typed},
     subtasks::{RequestExecutor, Subtasks},
     tls::Encryption,
@@ -45,23 +57,26 @@ const CONCURRENT_STREAMS: u32 = 256;
 
 /// Flow-control window of one stream: a large request goes out without waiting for the network's
 /// round trip. It is filled only while a handler reads, against the memory budget.
-const STREAM_WINDOW: u32 = 4 << 20;
+pub(super) const STREAM_WINDOW: u32 = 4 << 20;
 
 /// Flow-control window of a connection: two streams at full speed.
-const CONNECTION_WINDOW: u32 = 8 << 20;
+pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
 
 /// Largest HTTP/2 frame taken: fewer wake-ups for large requests than the standard's 16 KiB. Half a frame is
 /// outside the memory budget, and a slow client is not heard of until it is whole.
 const FRAME_SIZE: u32 = 64 << 10;
 
 /// Headers of a request, decoded, in bytes: tokens and a few dozen fields.
-const HEADER_LIST_SIZE: u32 = 16 << 10;
+pub(super) const HEADER_LIST_SIZE: u32 = 16 << 10;
 
 /// Header fields of a request over HTTP/1.
 const HEADERS_MAX: usize = 100;
 
 /// Streams that a client may open and reset before they are accepted (CVE-2023-44487).
-const PENDING_RESETS: usize = 20;
+pub(super) const PENDING_RESETS: usize = 20;
+
+/// Bytes that are read from a client of gRPC at once, where nothing else is said: a burst of small calls.
+const GRPC_READ_BUFFER: usize = 64 << 10;
 
 /// Read buffer of an HTTP/1 connection at most, which also bounds its headers.
 const HTTP1_BUFFER: usize = 64 << 10;
@@ -103,7 +118,8 @@ pub struct Limits {
     pub keep_alive: bool,
     /// Calls in progress on one HTTP/2 connection.
     pub concurrent_streams: u32,
-    /// Largest HTTP/2 frame, in bytes. A message that comes in one is not copied.
+    /// Largest HTTP/2 frame that any connection may hold outside the memory budget, in bytes. A message that comes in
+    /// one is not copied.
     pub frame_size: u32,
     /// How often a silent HTTP/2 client is pinged; none is never.
     pub ping_interval: Option<Duration>,
@@ -111,9 +127,9 @@ pub struct Limits {
     pub ping_timeout: Duration,
     /// What HTTP/2 clients may do with pings of their own; none is anything.
     pub ping_policy: Option<Policy>,
-    /// Read buffer beyond hyper's own, in bytes; none is no other buffer.
+    /// Bytes that are read from the system at once; none is what suits the protocol.
     pub read_buffer: Option<usize>,
-    /// Bytes of answers that may wait for one HTTP/2 stream; none is hyper's number.
+    /// Bytes of answers that may wait for one HTTP/2 stream; none is the library's number.
     pub write_buffer: Option<usize>,
 }
 
@@ -164,30 +180,33 @@ impl Server {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<AnyError>,
     {
-        self.serve_any(listener, Arc::new(Typed(service)), stop)
+        self.serve_any(listener, Served::Http(Arc::new(Typed(service))), stop)
+    }
+
+    /// The same for unary calls of gRPC.
+    pub fn serve_grpc(
+        self,
+        listener: Listener,
+        service: impl grpc_server::Service,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let served = Served::Grpc {
+            service: Arc::new(service),
+            whole_frames: Arc::new(Semaphore::new(WHOLE_CONNECTIONS)),
+        };
+        self.serve_any(listener, served, stop)
     }
 
     #[boxed]
-    async fn serve_any(
-        self,
-        listener: Listener,
-        service: Arc<dyn AnyService>,
-        stop: CancellationToken,
-    ) {
+    async fn serve_any(self, listener: Listener, served: Served, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
-        let serve = |stream, stop| this.clone().connection(stream, service.clone(), stop);
+        let serve = |stream, stop| this.clone().connection(stream, served.clone(), stop);
         accept(listener, limit, stop, serve).await;
     }
 
-    async fn connection(
-        self: Arc<Self>,
-        stream: Stream,
-        service: Arc<dyn AnyService>,
-        stop: CancellationToken,
-    ) {
-        let activity = Arc::new(Activity::new());
-        let client = stream.peer().map(ClientAddress);
+    async fn connection(self: Arc<Self>, stream: Stream, served: Served, stop: CancellationToken) {
+        let (activity, client) = (Arc::new(Activity::new()), stream.peer());
         let late = async {
             stop.cancelled().await;
             sleep(FIRST_REQUEST).await;
@@ -199,36 +218,50 @@ impl Server {
         let Some(wire) = opened else {
             return;
         };
-        let service = Counted::new(service, activity.clone(), client);
-        let mut subtasks = Subtasks::new();
-        let builder = self.builder(subtasks.executor().of_requests());
-        let mut connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
-        let mut watch = Watch::new(&self.limits, &activity);
-        loop {
-            tokio::select! {
-                result = poll_fn(|context| subtasks.poll_with(connection.as_mut(), context)) => {
-                    if let Err(error) = result {
-                        tracing::debug!(%error, "connection ended");
-                    }
-                    return;
-                }
-                () = stop.cancelled(), if !watch.is_stopping() => watch.stop(),
-                () = sleep_until(watch.next()) => {}
+        let (limits, subtasks) = (&self.limits, Subtasks::new());
+        let (executor, watch) = (
+            subtasks.executor().of_requests(),
+            Watch::new(limits, &activity),
+        );
+        match served {
+            Served::Http(service) => {
+                let service = Counted::new(service, activity.clone(), client.map(ClientAddress));
+                let builder = self.builder(executor);
+                let connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
+                let shut_down = auto::Connection::graceful_shutdown;
+                run(connection, shut_down, subtasks, watch, &stop).await;
             }
-            match watch.verdict() {
-                Verdict::Stay => {}
-                Verdict::Leave => connection.as_mut().graceful_shutdown(),
-                Verdict::Close => return,
+            Served::Grpc {
+                service,
+                whole_frames,
+            } => {
+                let wire = Box::new(LargeFrames::new(limits.frame_size, whole_frames).over(wire));
+                let activity = activity.clone();
+                let connection = pin!(grpc_server::Connection::new(
+                    wire, limits, service, executor, activity, client
+                ));
+                run(
+                    connection,
+                    |mut own| own.graceful_shutdown(),
+                    subtasks,
+                    watch,
+                    &stop,
+                )
+                .await;
             }
         }
     }
 
     /// Wraps a connection in what the settings ask for.
     async fn open(&self, stream: Stream, activity: &Arc<Activity>) -> Option<Box<dyn Wire>> {
-        let stream = Lingering::new(stream);
+        let (stream, is_grpc) = (Lingering::new(stream), self.versions == Versions::Http2);
         // Below TLS, which by itself asks the system for 4 KiB at a time.
-        let stream: Box<dyn Wire> = match self.limits.read_buffer {
-            Some(capacity) => Box::new(BufReader::with_capacity(capacity, stream)),
+        let read_buffer = self
+            .limits
+            .read_buffer
+            .or(is_grpc.then_some(GRPC_READ_BUFFER));
+        let stream: Box<dyn Wire> = match read_buffer {
+            Some(capacity) => Box::new(ReadAhead::new(capacity).over(stream)),
             None => Box::new(stream),
         };
         let mut wire = match self.tls.config() {
@@ -245,7 +278,7 @@ impl Server {
                 }
             }
         };
-        if self.versions == Versions::Http2 {
+        if is_grpc {
             let policy = self.limits.ping_policy;
             wire = Box::new(Policed::new(wire, policy, activity.clone()));
         }
@@ -287,7 +320,45 @@ impl Server {
     }
 }
 
+/// Who answers.
+#[derive(Clone)]
+enum Served {
+    Http(Arc<dyn AnyService>),
+    Grpc {
+        service: Arc<dyn grpc_server::AnyService>,
+        /// For the connections whose large frames stay whole.
+        whole_frames: Arc<Semaphore>,
+    },
+}
+
+/// Runs a connection and its subtasks until it ends, or its watch closes it.
+async fn run<C: Future<Output = Result<(), impl Display>>>(
+    mut connection: Pin<&mut C>,
+    shut_down: fn(Pin<&mut C>),
+    mut subtasks: Subtasks,
+    mut watch: Watch<'_>,
+    stop: &CancellationToken,
+) {
+    loop {
+        tokio::select! {
+            result = poll_fn(|context| subtasks.poll_with(connection.as_mut(), context)) => {
+                if let Err(error) = result {
+                    tracing::debug!(%error, "connection ended");
+                }
+                return;
+            }
+            () = stop.cancelled(), if !watch.is_stopping() => watch.stop(),
+            () = sleep_until(watch.next()) => {}
+        }
+        match watch.verdict() {
+            Verdict::Stay => {}
+            Verdict::Leave => shut_down(connection.as_mut()),
+            Verdict::Close => return,
+        }
+    }
+}
+
 /// A connection's bytes, encrypted or not.
-trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Wire for S {}

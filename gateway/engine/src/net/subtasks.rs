@@ -1,4 +1,4 @@
-//! The futures that hyper starts for an HTTP/2 connection, run by the task of that connection.
+//! The futures that are started for an HTTP/2 connection, run by the task of that connection.
 //!
 //! As tasks of their own they share the connection's state from other threads, and each wakes the connection
 //! to write a few bytes. Polled in turn with it they cost no hand-over, and what they have to say leaves in one

@@ -83,7 +83,9 @@ impl<'a> Watch<'a> {
             return Instant::now() + AFTER_ONE;
         }
         let silent = if self.activity.is_silent() {
-            self.activity.opened + self.limits.header_timeout
+            // Nobody tells of its first request, with which its idle time may begin.
+            let idle = self.limits.idle_timeout.unwrap_or(FAR).min(FAR);
+            (self.activity.opened + self.limits.header_timeout).min(Instant::now() + idle)
         } else {
             match self.limits.idle_timeout {
                 None => far,

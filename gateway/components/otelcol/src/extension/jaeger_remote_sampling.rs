@@ -24,14 +24,14 @@ use std::{convert::Infallible, sync::Arc};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use engine::{
-    batch::Refusal,
+    batch::{MemoryBudget, Refusal},
     graph::{self, Site},
     net::{
         Address,
         answer::{Answer, plain, refuse},
-        body::Pace,
         cors::Cors,
         grpc::{self, Reply},
+        grpc_server::{Call, Service},
         share::Share,
     },
 };
@@ -227,19 +227,15 @@ impl Component {
             return Ok(());
         };
         let server = grpc.settings.server()?;
-        let service = Arc::new(GrpcService {
+        let service = GrpcService {
             identification: grpc.identification()?,
             message_max: grpc.settings.message_max(),
+            memory: self.site.services().memory().clone(),
             teller,
-        });
-        let memory = self.site.services().memory().clone();
-        let service = tower::service_fn(move |request: Request<Incoming>| {
-            let (service, share) = (service.clone(), Share::new(memory.clone()));
-            async move { Ok::<_, Infallible>(service.answer(request, share).await) }
-        });
+        };
         let address = grpc.settings.address(&grpc.endpoint)?;
         let listener = self.site.services().listeners().open(&address).await?;
-        server.serve(listener, service, stop).await;
+        server.serve_grpc(listener, service, stop).await;
         Ok(())
     }
 }
@@ -321,17 +317,18 @@ async fn tell(head: &Parts, teller: &Teller) -> Answer {
 struct GrpcService {
     identification: Identification,
     message_max: u64,
+    memory: MemoryBudget,
     teller: Arc<Teller>,
 }
 
-impl GrpcService {
-    async fn answer(&self, request: Request<Incoming>, share: Share) -> Response<Reply> {
-        if !is_grpc(request.headers()) {
+impl Service for GrpcService {
+    async fn answer(&self, call: &mut Call) -> Response<Reply> {
+        if !is_grpc(&call.head.headers) {
             let mut response = Response::new(Reply::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
-        match self.call(request, share).await {
+        match self.strategy(call).await {
             Ok(strategy) => grpc::succeed(grpc::frame(&grpc::Message {
                 compressed: false,
                 bytes: Bytes::from(strategy.encode_to_vec()),
@@ -339,9 +336,11 @@ impl GrpcService {
             Err(status) => grpc::refuse(status),
         }
     }
+}
 
-    async fn call(&self, request: Request<Incoming>, mut share: Share) -> Result<Strategy, Status> {
-        let (head, body) = request.into_parts();
+impl GrpcService {
+    async fn strategy(&self, call: &mut Call) -> Result<Strategy, Status> {
+        let head = &call.head;
         if head.uri.path() != source::METHOD {
             let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
             return Err(Status::unimplemented(message));
@@ -349,7 +348,7 @@ impl GrpcService {
         let told = |refusal: Refusal| grpc::status(&refusal);
         self.identification.name(&head.headers).map_err(told)?;
         let codec = encoding(&head.headers)?;
-        let mut body = Pace::new(body, None);
+        let (mut body, mut share) = (call.body(), Share::new(self.memory.clone()));
         let (codec, body) = grpc::take(&mut body, codec, self.message_max, &mut share)
             .await
             .map_err(told)?;

@@ -7,7 +7,7 @@ use engine::{
     batch::{
         Batch, Codec, CodecError, Context, Frame, MemoryBudget, Otlp, Payload, Refusal, Tenant,
     },
-    delivery::{Accepted, Intake},
+    delivery::{Accepted, Intake, in_own_buffer},
     graph::Site,
     net::share::Share,
 };
@@ -97,7 +97,8 @@ impl Admission {
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
         let mut accepted = match (batch, &self.sharing) {
-            (Some(batch), Some(sharing)) => sharing.submit(batch).await?,
+            // Its future is several times as large as the other, and every request would move it.
+            (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
             (Some(batch), None) => self.intake.submit(self.outputs.of(signal), batch).await?,
             (None, _) => Accepted::default(),
         };
@@ -176,12 +177,14 @@ impl Arrival {
         let otlp = if as_it_came {
             let frame = Frame {
                 codec,
-                bytes: body,
+                bytes: in_own_buffer(body),
                 plain_length,
             };
             Otlp::new(signal, items, frame, Some(plain))
         } else {
-            Otlp::plain(signal, items, plain)
+            // Without compression the two are one buffer.
+            drop(body);
+            Otlp::plain(signal, items, in_own_buffer(plain))
         };
         let compressed = if as_it_came {
             otlp.frame().bytes.len() as u64

@@ -1,24 +1,19 @@
 //! The gRPC servers of receivers.
 
-use std::{convert::Infallible, sync::Arc};
+use std::pin::pin;
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Refusal, Tenant},
+    batch::{Codec, Tenant},
     delivery::Accepted,
     net::{
-        body::Pace,
         grpc::{self, Message, Reply},
+        grpc_server::{Call, Service},
     },
 };
-use http::{
-    HeaderMap, HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE, request::Parts,
-};
-use http_body::Body;
-use hyper::body::Incoming;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use protos::{Signal, response::PartialSuccess};
 use tonic::Status;
-use tower::Service;
 
 use super::{
     admission::{Admission, Arrival, Form},
@@ -30,7 +25,6 @@ use super::{
 const ENCODINGS: HeaderValue = HeaderValue::from_static("identity,gzip,zstd,deflate,snappy,lz4");
 
 /// A method with one message and one answer.
-#[derive(Clone)]
 pub(super) struct Method {
     pub(super) path: &'static str,
     pub(super) signal: Signal,
@@ -62,44 +56,55 @@ impl GrpcService {
         }
     }
 
-    pub(super) fn into_service(
-        self,
-    ) -> impl Service<
-        Request<Incoming>,
-        Response = Response<Reply>,
-        Error = Infallible,
-        Future: Send,
-    > + Clone {
-        let this = Arc::new(self);
-        tower::service_fn(move |request| {
-            let this = this.clone();
-            async move { Ok(this.answer(request).await) }
-        })
+    async fn take(&self, method: &Method, call: &mut Call) -> Result<Accepted, Status> {
+        let refuse = |tenant: &Tenant, refusal| {
+            grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
+        };
+        // What an unknown client says of its tenant is not to be believed.
+        let sender = self.identification.name(&call.head.headers);
+        let sender = Sender {
+            client: call.client,
+            ..sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?
+        };
+        let (encoding, mut share) = (encoding(&call.head.headers)?, self.admission.share());
+        let (codec, body) = grpc::take(&mut call.body(), encoding, self.message_max, &mut share)
+            .await
+            .map_err(|refusal| refuse(&sender.tenant, refusal))?;
+        let admitted = self.admission.admit(Arrival {
+            signal: method.signal,
+            sender,
+            codec,
+            body,
+            form: method.form.clone(),
+            plain_max: self.plain_max,
+            share,
+        });
+        admitted.await.map_err(|refusal| grpc::status(&refusal))
     }
+}
 
-    async fn answer<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Response<Reply> {
-        let (head, body) = request.into_parts();
+impl Service for GrpcService {
+    async fn answer(&self, call: &mut Call) -> Response<Reply> {
+        let (head, path) = (&call.head, call.head.uri.path());
         if head.method != http::Method::POST || !is_grpc(&head.headers) {
             let mut response = Response::new(Reply::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
-        let method = self
-            .methods
-            .iter()
-            .find(|method| method.path == head.uri.path());
-        let Some(Method { signal, form, .. }) = method.cloned() else {
-            let message = format!("unknown method {}", grpc::shorten(head.uri.path()));
+        let Some(method) = self.methods.iter().find(|method| method.path == path) else {
+            let message = format!("unknown method {}", grpc::shorten(path));
             return grpc::refuse(Status::unimplemented(message));
         };
-        if let Some(reason) = self.admission.refuse_unrouted(signal) {
-            let message = format!("unknown service {}: {reason}", service_of(head.uri.path()));
+        if let Some(reason) = self.admission.refuse_unrouted(method.signal) {
+            let message = format!("unknown service {}: {reason}", service_of(path));
             return grpc::refuse(Status::unimplemented(message));
         }
-        let call = self.call(signal, form, &head, body);
-        let result = match grpc::timeout(&head.headers) {
-            Ok(None) => call.await,
-            Ok(Some(timeout)) => match tokio::time::timeout(timeout, call).await {
+        let timeout = grpc::timeout(&head.headers);
+        // Pinned, so that it stands once in this future, which is moved for every call.
+        let taken = pin!(self.take(method, call));
+        let result = match timeout {
+            Ok(None) => taken.await,
+            Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
                 Ok(result) => result,
                 Err(_) => Err(Status::deadline_exceeded(
                     "not durable before the call's deadline",
@@ -117,56 +122,6 @@ impl GrpcService {
                 response
             }
         }
-    }
-
-    async fn call<B: Body<Data = Bytes> + Unpin>(
-        &self,
-        signal: Signal,
-        form: Form,
-        head: &Parts,
-        body: B,
-    ) -> Result<Accepted, Status> {
-        let refuse = |tenant: &Tenant, refusal| {
-            let refusal = self.admission.refuse(signal, tenant, refusal);
-            grpc::status(&refusal)
-        };
-        // What an unknown client says of its tenant is not to be believed.
-        let sender = self
-            .identification
-            .identify(head)
-            .map_err(|refusal| refuse(&Tenant::default(), refusal))?;
-        let (encoding, tenant) = (encoding(&head.headers)?, sender.tenant.clone());
-        let arrival = self
-            .arrival(signal, form, sender, encoding, body)
-            .await
-            .map_err(|refusal| refuse(&tenant, refusal))?;
-        self.admission
-            .admit(arrival)
-            .await
-            .map_err(|refusal| grpc::status(&refusal))
-    }
-
-    /// Reads the message of a call.
-    async fn arrival<B: Body<Data = Bytes> + Unpin>(
-        &self,
-        signal: Signal,
-        form: Form,
-        sender: Sender,
-        encoding: Codec,
-        body: B,
-    ) -> Result<Arrival, Refusal> {
-        let mut share = self.admission.share();
-        let mut pace = Pace::new(body, None);
-        let (codec, body) = grpc::take(&mut pace, encoding, self.message_max, &mut share).await?;
-        Ok(Arrival {
-            signal,
-            sender,
-            codec,
-            body,
-            form,
-            plain_max: self.plain_max,
-            share,
-        })
     }
 }
 

@@ -283,7 +283,7 @@ impl Component {
         let listeners = self.site.services().listeners();
         let (server, service) = (settings.server()?, self.grpc(settings)?);
         let listener = listeners.open(&settings.address(endpoint)?).await?;
-        server.serve(listener, service.into_service(), stop).await;
+        server.serve_grpc(listener, service, stop).await;
         Ok(())
     }
 

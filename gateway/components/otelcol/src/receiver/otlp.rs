@@ -97,9 +97,7 @@ impl graph::Component for Component {
         let http = open(listeners, self.http()?).await?;
         let serve_grpc = async {
             if let Some((listener, server, service)) = grpc {
-                server
-                    .serve(listener, service.into_service(), stop.clone())
-                    .await;
+                server.serve_grpc(listener, service, stop.clone()).await;
             }
         };
         let serve_http = async {

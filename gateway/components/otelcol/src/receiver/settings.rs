@@ -43,11 +43,12 @@ pub struct GrpcSettings {
     /// 64 MiB, or this where it is more.
     #[attr(default = "4MiB")]
     pub max_recv_msg_size: ByteSize,
-    /// Read buffer of each connection. Without it the buffer grows with the frames that come, which
-    /// is as fast and takes no memory while nothing comes.
+    /// Bytes that are read from a connection at once: 64 KiB without it. They take no memory while
+    /// nothing comes.
     #[attr]
     pub read_buffer_size: Option<ByteSize>,
-    /// `tcp`, or `unix` where `endpoint` is the path of a socket.
+    /// `tcp`, or `unix` where `endpoint` is the path of a socket. There Python's grpcio needs the
+    /// option `grpc.default_authority`, for the path that it sends instead is no host name.
     #[attr(default = "tcp")]
     pub transport: String,
     /// Bytes of answers that may wait for one client.

@@ -181,3 +181,26 @@ async fn what_components_count_happens_once_and_only_with_the_batch() {
         assert!(metrics.contains(&row), "{row}: {metrics}");
     }
 }
+
+#[test]
+fn a_large_body_is_copied_only_if_it_would_hold_on_to_more() {
+    const LARGE: usize = wal::SHARED_BYTES_MIN;
+    // Bytes before the body in its buffer, its own, and behind it; whether these are still in use.
+    for (before, length, behind, is_shared, is_copied) in [
+        (9, LARGE, 0, false, false),
+        (9, LARGE, 0, true, true),
+        (9, LARGE, LARGE, false, true),
+        (4 * LARGE, LARGE, 0, false, true),
+        (9, LARGE - 1, 1 << 20, true, false),
+    ] {
+        let mut buffer = bytes::BytesMut::zeroed(before + length + behind);
+        buffer[before] = 7;
+        drop(buffer.split_to(before));
+        let body = buffer.split_to(length).freeze();
+        let _rest = is_shared.then_some(buffer);
+        let (address, wanted) = (body.as_ptr(), body.to_vec());
+        let own = in_own_buffer(body);
+        assert!(own == wanted);
+        assert_eq!(own.as_ptr() != address, is_copied, "{before} {behind}");
+    }
+}

@@ -1,0 +1,225 @@
+//! One connection of a gRPC server, on h2 itself.
+//!
+//! A unary call is a head, a message and an answer that is there as a whole. hyper's way from a stream to a service and
+//! back is made for bodies of any kind, with boxes, copies and headers that a call has no use for.
+
+use std::{
+    future::poll_fn,
+    net::IpAddr,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use h2::{
+    RecvStream,
+    server::{Handshake, SendResponse},
+};
+use http::{Response, request::Parts};
+use http_body::{Body, Frame};
+use hyper::rt::Executor;
+
+use super::{
+    activity::{Activity, InFlight},
+    body::Pace,
+    grpc::Reply,
+    keepalive::Keepalive,
+    large_frames::FRAME_MAX,
+    server::{CONNECTION_WINDOW, HEADER_LIST_SIZE, Limits, PENDING_RESETS, STREAM_WINDOW, Wire},
+    subtasks::RequestExecutor,
+};
+
+/// The methods of a server.
+pub trait Service: Send + Sync + 'static {
+    /// The answer to a call. The future is dropped when the client gives the call up.
+    fn answer(&self, call: &mut Call) -> impl Future<Output = Response<Reply>> + Send;
+}
+
+/// What a client asks.
+#[derive(Debug)]
+pub struct Call {
+    /// Its method and metadata.
+    pub head: Parts,
+    /// Where it came from, if that has an address.
+    pub client: Option<IpAddr>,
+    body: CallBody,
+    connection: Arc<Activity>,
+}
+
+impl Call {
+    /// Its message, which is given up if it comes too slowly.
+    pub fn body(&mut self) -> Pace<&mut CallBody> {
+        Pace::sharing(&mut self.body, self.connection.clone())
+    }
+}
+
+/// The body of a call as it comes. The client may send more as this is read.
+#[derive(Debug)]
+pub struct CallBody(RecvStream);
+
+impl Body for CallBody {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let data = ready!(self.0.poll_data(context)).transpose()?;
+        if let Some(data) = &data {
+            self.0.flow_control().release_capacity(data.len())?;
+        }
+        Poll::Ready(data.map(|data| Ok(Frame::data(data))))
+    }
+}
+
+/// A service without its type.
+pub(super) trait AnyService: Send + Sync {
+    fn handle(
+        self: Arc<Self>,
+        call: Call,
+        respond: SendResponse<Bytes>,
+        in_flight: InFlight,
+    ) -> BoxFuture<'static, ()>;
+}
+
+impl<S: Service> AnyService for S {
+    fn handle(
+        self: Arc<Self>,
+        mut call: Call,
+        mut respond: SendResponse<Bytes>,
+        in_flight: InFlight,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut answer = pin!(self.answer(&mut call));
+            // Calls that were reset do not count for the limit, so their work must end with them.
+            let response = poll_fn(|context| match answer.as_mut().poll(context) {
+                Poll::Ready(response) => Poll::Ready(Some(response)),
+                Poll::Pending => respond.poll_reset(context).map(|_| None),
+            });
+            if let Some(response) = response.await
+                && let Err(error) = send(&mut respond, response)
+            {
+                tracing::debug!(%error, "a call has ended before its answer");
+            }
+            drop(in_flight);
+        })
+    }
+}
+
+/// h2 holds what the client has no room for, and the call counts for the limit until then.
+fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<(), h2::Error> {
+    let (head, reply) = response.into_parts();
+    let mut stream =
+        respond.send_response(Response::from_parts(head, ()), reply.is_end_stream())?;
+    if let Some(message) = reply.message {
+        stream.send_data(message, reply.trailers.is_none())?;
+    }
+    reply
+        .trailers
+        .map_or(Ok(()), |trailers| stream.send_trailers(trailers))
+}
+
+/// Serves until the connection ends.
+pub(super) struct Connection<'a> {
+    limits: &'a Limits,
+    service: Arc<dyn AnyService>,
+    executor: RequestExecutor,
+    activity: Arc<Activity>,
+    client: Option<IpAddr>,
+    state: State,
+    keepalive: Option<Keepalive>,
+    /// Whether the client is to be told to go.
+    is_shutdown_due: bool,
+}
+
+enum State {
+    Opening(Box<Handshake<Box<dyn Wire>>>),
+    Open(Box<h2::server::Connection<Box<dyn Wire>, Bytes>>),
+}
+
+impl<'a> Connection<'a> {
+    pub(super) fn new(
+        wire: Box<dyn Wire>,
+        limits: &'a Limits,
+        service: Arc<dyn AnyService>,
+        executor: RequestExecutor,
+        activity: Arc<Activity>,
+        client: Option<IpAddr>,
+    ) -> Self {
+        let mut builder = h2::server::Builder::new();
+        builder
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(limits.frame_size.max(FRAME_MAX))
+            .max_header_list_size(HEADER_LIST_SIZE)
+            .max_concurrent_streams(limits.concurrent_streams)
+            .max_pending_accept_reset_streams(PENDING_RESETS);
+        if let Some(bytes) = limits.write_buffer {
+            builder.max_send_buffer_size(bytes.min(u32::MAX as usize));
+        }
+        Self {
+            limits,
+            service,
+            executor,
+            activity,
+            client,
+            state: State::Opening(Box::new(builder.handshake(wire))),
+            keepalive: None,
+            is_shutdown_due: false,
+        }
+    }
+
+    /// Tells the client to begin no more calls; the connection ends with the last one.
+    pub(super) fn graceful_shutdown(&mut self) {
+        self.is_shutdown_due = true;
+    }
+}
+
+impl Future for Connection<'_> {
+    type Output = Result<(), h2::Error>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        let connection = loop {
+            let mut opened = match &mut this.state {
+                State::Open(connection) => break connection,
+                State::Opening(handshake) => ready!(Pin::new(handshake).poll(context))?,
+            };
+            let pings = opened.ping_pong().zip(this.limits.ping_interval);
+            this.keepalive = pings.map(|(pings, interval)| {
+                let activity = this.activity.clone();
+                Keepalive::new(pings, activity, interval, this.limits.ping_timeout)
+            });
+            this.state = State::Open(Box::new(opened));
+        };
+        if std::mem::take(&mut this.is_shutdown_due) {
+            connection.graceful_shutdown();
+        }
+        while let Poll::Ready(accepted) = connection.poll_accept(context) {
+            let Some((request, respond)) = accepted.transpose()? else {
+                return Poll::Ready(Ok(()));
+            };
+            let (head, body) = request.into_parts();
+            let call = Call {
+                head,
+                body: CallBody(body),
+                client: this.client,
+                connection: this.activity.clone(),
+            };
+            let (service, in_flight) = (this.service.clone(), this.activity.begin());
+            this.executor
+                .execute(service.handle(call, respond, in_flight));
+        }
+        // Behind the reading: a process that stood still finds the answer there.
+        let keepalive = this.keepalive.as_mut();
+        ready!(keepalive.map_or(Poll::Pending, |pings| pings.poll_gone(context)));
+        tracing::debug!("a client does not answer pings");
+        // It is told if that takes no waiting.
+        connection.abrupt_shutdown(h2::Reason::NO_ERROR);
+        let _ = connection.poll_closed(context);
+        Poll::Ready(Ok(()))
+    }
+}

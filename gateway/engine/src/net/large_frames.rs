@@ -1,0 +1,261 @@
+//! Which HTTP/2 frames above the usual size reach h2 in one piece.
+//!
+//! A message that comes in one frame is not copied. But h2 shows a frame only when it is whole, and until then its
+//! memory is outside the budget. So clients may send large frames, and on all but a few connections these are cut into
+//! usual ones on their way in.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, ReadBuf},
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+
+use super::{
+    pings::{HEADER, PREFACE},
+    reading::Reader,
+};
+
+/// Bytes of the largest frame that clients are told they may send: a batch of an SDK fits.
+pub(super) const FRAME_MAX: u32 = 1 << 20;
+
+/// Connections of a server whose large frames stay whole. h2 may keep the memory of one until its connection ends.
+pub(super) const WHOLE_CONNECTIONS: usize = 32;
+
+const TYPE_DATA: u8 = 0;
+const FLAG_END_STREAM: u8 = 1;
+const FLAG_PADDED: u8 = 8;
+
+/// What stands in front of a frame: length (3), type, flags, stream (4).
+type Header = [u8; HEADER];
+
+pub(super) struct LargeFrames {
+    /// Bytes of the largest usual frame.
+    usual: u32,
+    permits: Arc<Semaphore>,
+    permit: Option<OwnedSemaphorePermit>,
+    /// Bytes until the reader gets the next header.
+    left: usize,
+    /// What is left then of a frame that is cut.
+    rest: Option<Header>,
+    /// A header that did not come in one piece or does not come at all; how much of it is there while it is not whole,
+    /// and how much of it the reader has still to get.
+    header: Header,
+    have: usize,
+    unread: usize,
+}
+
+impl LargeFrames {
+    /// For a connection from its first byte.
+    pub(super) fn new(usual: u32, permits: Arc<Semaphore>) -> Self {
+        Self {
+            usual,
+            permits,
+            permit: None,
+            left: PREFACE,
+            rest: None,
+            header: [0; HEADER],
+            have: 0,
+            unread: 0,
+        }
+    }
+
+    /// Goes through bytes that have come; how many of them the reader gets now.
+    fn walk(&mut self, bytes: &mut [u8]) -> usize {
+        let mut at = 0;
+        loop {
+            let passed = self.left.min(bytes.len() - at);
+            (self.left, at) = (self.left - passed, at + passed);
+            let Some(header) = bytes[at..].first_chunk_mut() else {
+                self.have = bytes.len() - at;
+                self.header[..self.have].copy_from_slice(&bytes[at..]);
+                return at;
+            };
+            *header = self.begin(*header);
+            at += HEADER;
+        }
+    }
+
+    /// The header that the reader gets for a client's.
+    fn begin(&mut self, header: Header) -> Header {
+        let (length, [_, _, _, kind, flags, ..]) = (length(header), header);
+        self.left = length as usize;
+        if length <= self.usual || length > FRAME_MAX || self.has_permit() {
+            return header;
+        }
+        match kind == TYPE_DATA && flags & FLAG_PADDED == 0 {
+            true => self.cut(header),
+            // No known client sends one. h2 ends the connection, and says that it is for a frame's size.
+            false => with_length(header, FRAME_MAX + 1),
+        }
+    }
+
+    fn has_permit(&mut self) -> bool {
+        if self.permit.is_none() {
+            self.permit = self.permits.clone().try_acquire_owned().ok();
+        }
+        self.permit.is_some()
+    }
+
+    /// The header of the first piece of a frame.
+    fn cut(&mut self, mut header: Header) -> Header {
+        let (length, first) = (length(header), length(header).min(self.usual));
+        self.left = first as usize;
+        if length > first {
+            self.rest = Some(with_length(header, length - first));
+            header[4] &= !FLAG_END_STREAM;
+        }
+        with_length(header, first)
+    }
+}
+
+impl Reader for LargeFrames {
+    fn poll_read(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        while buffer.filled().len() == before && buffer.remaining() > 0 {
+            if self.unread > 0 {
+                let length = self.unread.min(buffer.remaining());
+                buffer.put_slice(&self.header[HEADER - self.unread..][..length]);
+                self.unread -= length;
+            } else if let Some(rest) = self.rest.take_if(|_| self.left == 0) {
+                (self.header, self.unread) = (self.cut(rest), HEADER);
+            } else if self.have == HEADER {
+                (self.header, self.have, self.unread) = (self.begin(self.header), 0, HEADER);
+            } else if self.have > 0 {
+                let mut missing = ReadBuf::new(&mut self.header[self.have..]);
+                ready!(Pin::new(&mut *stream).poll_read(context, &mut missing))?;
+                match missing.filled().len() {
+                    0 => break,
+                    length => self.have += length,
+                }
+            } else {
+                // Never past a place where a header may have to be put in.
+                let beyond = self.rest.map_or(self.usual, |_| 0);
+                let mut stream = (&mut *stream).take(self.left as u64 + u64::from(beyond));
+                ready!(Pin::new(&mut stream).poll_read(context, buffer))?;
+                let shown = match &mut buffer.filled_mut()[before..] {
+                    [] => break,
+                    bytes => self.walk(bytes),
+                };
+                buffer.set_filled(before + shown);
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn length([high, middle, low, ..]: Header) -> u32 {
+    u32::from_be_bytes([0, high, middle, low])
+}
+
+fn with_length(mut header: Header, length: u32) -> Header {
+    header[..3].copy_from_slice(&length.to_be_bytes()[1..]);
+    header
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
+    use super::{super::reading::Pieces, *};
+
+    const USUAL: u32 = 100;
+
+    fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+        let header = [0, 0, 0, kind, flags, 0, 0, 0, stream];
+        [&with_length(header, payload.len() as u32)[..], payload].concat()
+    }
+
+    fn frames(permits: usize) -> LargeFrames {
+        LargeFrames::new(USUAL, Arc::new(Semaphore::new(permits)))
+    }
+
+    /// The lengths of the frames that a reader gets of so many bytes of data.
+    async fn lengths(stream: &mut (impl AsyncRead + Unpin), mut bytes: u32) -> Vec<u32> {
+        let (mut lengths, mut header) = (Vec::new(), [0; HEADER]);
+        while bytes > 0 {
+            stream.read_exact(&mut header).await.unwrap();
+            let mut payload = vec![0; length(header) as usize];
+            stream.read_exact(&mut payload).await.unwrap();
+            lengths.push(length(header));
+            bytes -= length(header);
+        }
+        lengths
+    }
+
+    #[tokio::test]
+    async fn frames_are_cut_alike_however_they_come_and_are_read() {
+        for seed in 0..300 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let permits = seed as usize % 2;
+            let (mut sent, mut wanted) = (vec![0xff; PREFACE], vec![0xff; PREFACE]);
+            for stream in 0..20 {
+                let length = [0, 1, 99, 100, 101, 200, 201, 777][random.random_range(0..8)];
+                let payload: Vec<u8> = (0..length).map(|_| random.random()).collect();
+                let flags = random.random_range(0..=FLAG_END_STREAM);
+                if length <= USUAL || permits > 0 {
+                    let kind = random.random_range(0..10);
+                    sent.extend(frame(kind, flags, stream, &payload));
+                    wanted.extend(frame(kind, flags, stream, &payload));
+                    continue;
+                }
+                sent.extend(frame(TYPE_DATA, flags, stream, &payload));
+                let mut pieces = payload.chunks(USUAL as usize).peekable();
+                while let Some(piece) = pieces.next() {
+                    let flags = pieces.peek().map_or(flags, |_| 0);
+                    wanted.extend(frame(TYPE_DATA, flags, stream, piece));
+                }
+            }
+            let (longest, most_room) = (1 << (seed / 2 % 12), 1 << (seed / 24));
+            let pieces = Pieces::new(&sent, || random.random_range(1..=longest));
+            let (mut stream, mut got) = (frames(permits).over(pieces), Vec::new());
+            loop {
+                let mut room = vec![0; random.random_range(1..=most_room)];
+                match stream.read(&mut room).await.unwrap() {
+                    0 => break,
+                    length => got.extend_from_slice(&room[..length]),
+                }
+            }
+            assert!(got == wanted, "seed {seed}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_has_its_permit_until_it_ends() {
+        let permits = Arc::new(Semaphore::new(1));
+        let large = frame(TYPE_DATA, 0, 1, &[7; 150]);
+        let sent = [&[0; PREFACE][..], &large, &large].concat();
+        let connect = async || {
+            let mut stream = LargeFrames::new(USUAL, permits.clone()).over(&sent[..]);
+            stream.read_exact(&mut [0; PREFACE]).await.unwrap();
+            (lengths(&mut stream, 300).await, stream)
+        };
+        let (first, open) = connect().await;
+        assert_eq!(first, [150, 150]);
+        assert_eq!(connect().await.0, [100, 50, 100, 50]);
+        drop(open);
+        assert_eq!(connect().await.0, first);
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_cut_is_too_large_without_a_permit() {
+        for (kind, flags) in [(TYPE_DATA, FLAG_PADDED), (1, 0), (0x42, 0)] {
+            for (permits, shown) in [(0, FRAME_MAX + 1), (1, 150)] {
+                let sent = [vec![0; PREFACE], frame(kind, flags, 1, &[7; 150])].concat();
+                let (mut stream, mut got) = (frames(permits).over(&sent[..]), Vec::new());
+                stream.read_to_end(&mut got).await.unwrap();
+                assert_eq!(length(*got[PREFACE..].first_chunk().unwrap()), shown);
+            }
+        }
+    }
+}

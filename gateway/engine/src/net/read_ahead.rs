@@ -1,0 +1,132 @@
+//! A read buffer that a connection has only while something is in it.
+//!
+//! h2 asks the system for 8 KiB at a time and TLS for 4, and a call of the system costs as much as a copy of ten times
+//! that. A buffer for each of thousands of connections would mostly stand empty, so each thread has one to lend.
+
+use std::{
+    cell::Cell,
+    io,
+    ops::Range,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::reading::Reader;
+
+/// Room from which on a reader is served without a copy.
+const DIRECT_MIN: usize = 32 << 10;
+
+thread_local! {
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+pub(super) struct ReadAhead {
+    capacity: usize,
+    bytes: Vec<u8>,
+    unread: Range<usize>,
+    /// Whether the last read was a large one. The next is for a header then, behind which another large one comes.
+    was_direct: bool,
+}
+
+impl ReadAhead {
+    /// Reads up to so many bytes at once.
+    pub(super) fn new(capacity: usize) -> Self {
+        Self {
+            capacity,
+            bytes: Vec::new(),
+            unread: 0..0,
+            was_direct: false,
+        }
+    }
+
+    fn poll_fill(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.bytes = SPARE.take();
+        if self.bytes.len() < self.capacity {
+            self.bytes = vec![0; self.capacity];
+        }
+        let mut own = ReadBuf::new(&mut self.bytes[..self.capacity]);
+        let polled = Pin::new(stream).poll_read(context, &mut own);
+        self.unread = 0..own.filled().len();
+        polled
+    }
+}
+
+impl Reader for ReadAhead {
+    fn poll_read(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut polled = Poll::Ready(Ok(()));
+        if self.unread.is_empty() {
+            let is_large = buffer.remaining() >= DIRECT_MIN.min(self.capacity);
+            if is_large || self.was_direct {
+                let polled = Pin::new(stream).poll_read(context, buffer);
+                if polled.is_ready() {
+                    self.was_direct = is_large;
+                }
+                return polled;
+            }
+            polled = self.poll_fill(stream, context);
+        }
+        let length = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.bytes[self.unread.start..][..length]);
+        self.unread.start += length;
+        if self.unread.is_empty() {
+            SPARE.set(std::mem::take(&mut self.bytes));
+        }
+        polled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use tokio::io::AsyncReadExt;
+
+    use super::{super::reading::Pieces, *};
+
+    const CAPACITY: usize = 64 << 10;
+
+    #[tokio::test]
+    async fn connections_of_one_thread_each_get_their_own_bytes() {
+        let read = async |seed: u64| {
+            let mut random = StdRng::seed_from_u64(seed);
+            let sent: Vec<u8> = (0..400_000).map(|_| random.random()).collect();
+            let pieces = Pieces::new(&sent, || random.random_range(1..90_000));
+            let capacity = [1, 100, CAPACITY, 4 * CAPACITY][seed as usize % 4];
+            let (mut stream, mut got) = (ReadAhead::new(capacity).over(pieces), Vec::new());
+            while got.len() < sent.len() {
+                let mut room = vec![0; 1 << random.random_range(0..17)];
+                let length = stream.read(&mut room).await.unwrap();
+                assert_ne!(length, 0);
+                got.extend_from_slice(&room[..length]);
+                tokio::task::yield_now().await;
+            }
+            assert!(got == sent, "seed {seed}");
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+        };
+        futures::future::join_all((0..8).map(read)).await;
+    }
+
+    #[tokio::test]
+    async fn small_reads_share_a_call_and_nothing_is_held_behind_them() {
+        let mut pieces = Pieces::new(&[7; CAPACITY], || CAPACITY);
+        let mut ahead = ReadAhead::new(CAPACITY);
+        for _ in 0..16 {
+            let mut room = [0; CAPACITY / 16];
+            let mut room = ReadBuf::new(&mut room);
+            let read = |context: &mut Context<'_>| ahead.poll_read(&mut pieces, context, &mut room);
+            std::future::poll_fn(read).await.unwrap();
+            assert_eq!(room.remaining(), 0);
+        }
+        assert_eq!((pieces.reads, ahead.bytes.capacity()), (1, 0));
+    }
+}
