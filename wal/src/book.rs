@@ -129,7 +129,6 @@ impl Book {
             }
             if members.is_empty() {
                 self.streams.remove(stream);
-                self.discarded.push(*stream);
                 orphans.push(*stream);
             } else {
                 self.sets.entry(members).or_insert(*stream);
@@ -385,6 +384,8 @@ impl Book {
                 .retain(|stream, _| self.streams.contains_key(stream));
         }
         self.discarded.extend(loaded.discarded);
+        // The disk may have files of a stream and not know it, while it goes on here.
+        self.discarded.retain(|id| !self.streams.contains_key(id));
         self.clock = self.clock.max(loaded.clock);
         self.visible = self.clock.sequence;
         self.dirty = self.queues.keys().copied().collect();

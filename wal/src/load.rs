@@ -99,8 +99,9 @@ pub(crate) fn compare(
             unfinished.push((acknowledged + 1, last));
             // Its numbers are not used again.
             loaded.clock.sequence = loaded.clock.sequence.max(last.sequence + 1);
-            loaded.clock.stream = loaded.clock.stream.max(last.stream + 1);
         }
+        // Nor that of a stream whose files are to be deleted.
+        loaded.clock.stream = loaded.clock.stream.max(last.stream.saturating_add(1));
         match loaded.streams.get(&last.stream) {
             None => loaded.discarded.push(last.stream),
             Some(stream) if stream.head.sequence < last.sequence => {

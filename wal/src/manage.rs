@@ -62,16 +62,18 @@ impl Writer {
                 changes.notes.push((Key::Stream(*stream), members));
             }
         }
-        for stream in orphans {
+        for &stream in &orphans {
             changes
                 .forgotten
                 .extend([Key::Stream(stream), Key::Head(stream)]);
             changes.trims.push((stream, 0, u64::MAX));
         }
         drop(book);
-        match self.put(&changes, true) {
-            Ok(()) => Ok(stats),
-            Err(error) => Err(Error::Store(self.broken(&error).to_string())),
+        if let Err(error) = self.put(&changes, true) {
+            return Err(Error::Store(self.broken(&error).to_string()));
         }
+        // Only now: until then the queue may come back, and its streams with it.
+        self.shared.book().discarded.extend(orphans);
+        Ok(stats)
     }
 }

@@ -183,8 +183,7 @@ impl Writer {
         }
         let loaded = load::load(&store, marked.sequence)?;
         self.check_disk(&loaded)?;
-        let is_short = loaded.clock.sequence <= marked.sequence;
-        if is_short {
+        if loaded.clock.sequence <= marked.sequence {
             self.shared.meters.found(Damage {
                 sequences: Some((loaded.clock.sequence, marked.sequence)),
                 records: Some(marked.sequence + 1 - loaded.clock.sequence),
@@ -213,20 +212,18 @@ impl Writer {
         self.once = Once::of(&store, &self.shared.options);
         let mut book = self.shared.book();
         book.reconcile(loaded);
-        if is_short {
-            let notes = book.all_notes();
-            let changes = Changes {
-                notes,
-                ..Changes::default()
-            };
-            store.write(&changes, true)?;
-        }
+        // What the disk has lost without a word need not be a group: it may be the note that a queue exists.
+        let changes = Changes {
+            notes: book.all_notes(),
+            ..Changes::default()
+        };
         let wake: Vec<_> = book
             .queues
             .values()
             .map(|queue| queue.wake.clone())
             .collect();
         drop(book);
+        store.write(&changes, true)?;
         self.shared.swap_store(Some(store));
         for reader in wake {
             reader.notify_one();

@@ -2,7 +2,8 @@
 //! the queues, written in the same batches as these.
 //!
 //! A count that speaks of a commit goes with that commit, and is on the disk exactly when its
-//! records are. Any other is on the disk with the next group, or within a tenth of a second (half a
+//! records are, unless the commit was answered with a failure: then its records may be there without it,
+//! for its caller will count again. Any other is on the disk with the next group, or within a tenth of a second (half a
 //! second while the disk is full).
 
 use std::collections::BTreeMap;

@@ -419,6 +419,55 @@ async fn a_queue_whose_removal_failed_is_there_again() {
     drop(small);
 }
 
+/// A commit that leaves no room in its segment.
+async fn overflow(log: &Log, queue: &Queue, number: u64) -> Result<(), CommitError> {
+    log.commit(vec![append(&[queue], number, 1_100_000)]).await
+}
+
+#[tokio::test]
+async fn the_files_of_a_queue_whose_removal_failed_are_not_deleted() {
+    let folder = folder();
+    let (segments, away) = (folder.path().join("segments"), folder.path().join("away"));
+    let log = open(folder.path());
+    let (a, b) = (queue(&log, "a"), queue(&log, "b"));
+    fill(&log, &[&a], 0..1, 1000).await;
+    // The fourth segment starts a checkpoint, of whose failure the next write hears.
+    fs::rename(&segments, &away).unwrap();
+    for number in 1..4 {
+        overflow(&log, &b, number).await.unwrap();
+    }
+    assert!(matches!(log.remove_queue("a"), Err(Error::Store(_))));
+    let discarded = || log.shared().book().discarded.clone();
+    assert!(discarded().is_empty());
+    fs::rename(&away, &segments).unwrap();
+    resume(&log, &b, 4).await;
+    assert!(discarded().is_empty());
+    assert_eq!(drain(&queue(&log, "a")).await, [0]);
+    log.remove_queue("a").unwrap();
+    assert_eq!(discarded(), [Clock::default().stream]);
+}
+
+#[tokio::test]
+async fn a_queue_that_the_disk_has_forgotten_keeps_what_it_gets_afterwards() {
+    let folder = folder();
+    let [path, kept, gone] = ["log", "kept", "gone"].map(|name| folder.path().join(name));
+    let log = open(&path);
+    let a = queue(&log, "a");
+    for number in 0..2 {
+        overflow(&log, &a, number).await.unwrap();
+    }
+    copy(&path, &kept);
+    fs::rename(&path, gone).unwrap();
+    let b = queue(&log, "b");
+    overflow(&log, &a, 2).await.unwrap_err();
+    fs::rename(kept, &path).unwrap();
+    resume(&log, &b, 3).await;
+    log.close();
+    let log = open(&path);
+    assert_eq!(drain(&queue(&log, "a")).await, [0, 1]);
+    assert_eq!(drain(&queue(&log, "b")).await, [3]);
+}
+
 #[tokio::test]
 async fn the_reserve_refuses_before_the_disk_does() {
     let folder = folder();
