@@ -173,12 +173,10 @@ impl Writer {
                     .queues
                     .get(&id)
                     .is_some_and(|queue| queue.is_wanted(stored.place.sequence));
-                if !wanted {
-                    continue;
-                }
-                if !more(stored) {
+                if wanted && !more(stored) {
                     return;
                 }
+                // One that is settled already is passed here, too, or it would be missed behind it.
                 if let Some(out) = book.hand_out(id, stored) {
                     book.settle(id, out.sequence, outcome);
                 }

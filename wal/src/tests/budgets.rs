@@ -142,6 +142,33 @@ async fn the_oldest_is_dropped_where_the_operator_says_so() {
 }
 
 #[tokio::test]
+async fn a_settled_record_behind_one_that_is_sent_again_is_not_missed_by_a_drop() {
+    let folder = folder();
+    let log = Log::open(options(folder.path())).unwrap();
+    let limits = QueueLimits {
+        records: Some(10),
+        policy: Policy::DropOldest,
+        ..QueueLimits::default()
+    };
+    let a = log.queue("a", limits).unwrap();
+    fill(&log, &[&a], 0..10, 1000).await;
+    let mut reader = a.reader().unwrap();
+    let (_first, second) = (next(&mut reader).await, next(&mut reader).await);
+    assert!(a.settle(second.position, Outcome::Delivered));
+    drop(reader);
+    let mut reader = a.reader().unwrap();
+    let probe = next(&mut reader).await;
+    fill(&log, &[&a], 10..14, 1000).await;
+    assert!(a.settle(probe.position, Outcome::Delivered));
+    drop(reader);
+    assert_eq!(drain(&a).await.last(), Some(&13));
+    let stats = a.stats().unwrap();
+    assert!(stats.balances(), "{stats:?}");
+    assert_eq!(Vec::from_iter(stats.dropped.keys()), ["budget_records"]);
+    assert!(log.problems().is_empty(), "{:?}", log.problems());
+}
+
+#[tokio::test]
 async fn what_was_settled_out_of_order_is_not_lost_where_the_oldest_is_dropped() {
     let folder = folder();
     let log = Log::open(options(folder.path())).unwrap();
