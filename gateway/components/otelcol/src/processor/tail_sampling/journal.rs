@@ -2,7 +2,8 @@
 //! the settling of all spans that it concerns does not decide a second time, about a part of the trace.
 //!
 //! A page is written before its decisions are carried out, and the next one only after that. So all but
-//! the last page's have been carried out for whatever had been read when the page was written.
+//! the last page's have been carried out for whatever had been read when the page was written. A life may end
+//! in the middle of its last page, so the next begins with an empty one, for which nothing had been read.
 
 use std::{
     collections::VecDeque,
@@ -34,6 +35,8 @@ pub(super) struct Journal {
     mark: u64,
     /// Where the mark is to be kept, until the first page is written.
     unmarked: Option<wal::Tally>,
+    /// Whether the last page is of an earlier life.
+    is_resumed: bool,
     /// Gives the positions of pages.
     reader: wal::Reader,
     pages: VecDeque<Page>,
@@ -81,6 +84,7 @@ impl Journal {
                 None => mark.get(),
             },
             unmarked,
+            is_resumed: queue.owed_records() > 0,
             queue,
             reader,
             pages: VecDeque::new(),
@@ -131,23 +135,27 @@ impl Journal {
         read: wal::Position,
         decisions: &[(TraceId, bool)],
     ) -> Result<(), String> {
-        let record = wal::Record {
-            payload: encode(self.mark, read, decisions),
-            attributes: Bytes::new(),
-            items: decisions.len() as u64,
-            accepted_at: SystemTime::now(),
-        };
-        let append = wal::Append {
+        let empty = self.is_resumed.then(Default::default);
+        let pages = empty.into_iter().chain([(read, decisions)]);
+        let append = |(read, decisions): (_, &[_])| wal::Append {
             queues: (&self.queue).into(),
-            record,
+            record: wal::Record {
+                payload: encode(self.mark, read, decisions),
+                attributes: Bytes::new(),
+                items: decisions.len() as u64,
+                accepted_at: SystemTime::now(),
+            },
         };
         let mark = self.unmarked.iter().map(|place| (place.clone(), self.mark));
-        let committed = self.log.commit_counting(vec![append], mark.collect());
+        let appends = pages.clone().map(append).collect();
+        let committed = self.log.commit_counting(appends, mark.collect());
         committed.await.map_err(|error| error.to_string())?;
-        self.unmarked = None;
-        let entry = self.reader.next().await;
-        let entry = entry.map_err(|error| error.to_string())?;
-        self.add(entry.position, read, decisions.len());
+        (self.unmarked, self.is_resumed) = (None, false);
+        for (read, decisions) in pages {
+            let entry = self.reader.next().await;
+            let entry = entry.map_err(|error| error.to_string())?;
+            self.add(entry.position, read, decisions.len());
+        }
         Ok(())
     }
 
@@ -225,6 +233,27 @@ mod tests {
             drop(journal);
             log.close();
         }
+    }
+
+    #[tokio::test]
+    async fn a_page_of_the_next_life_does_not_say_that_the_one_before_was_carried_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let open = async || {
+            Journal::open(&log, "journal/x:".to_owned(), 2)
+                .await
+                .unwrap()
+        };
+        open().await.0.note(at(10), &[(id(1), true)]).await.unwrap();
+        open().await.0.note(at(10), &[]).await.unwrap();
+        let (mut journal, past) = open().await;
+        assert_eq!((past.done, past.decisions), (at(0), vec![(id(1), true)]));
+        // This one has come behind its first page.
+        for read in [10, 20] {
+            journal.note(at(read), &[]).await.unwrap();
+        }
+        drop(journal);
+        assert_eq!(open().await.1.done, at(10));
     }
 
     #[tokio::test]
