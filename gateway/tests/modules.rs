@@ -253,3 +253,42 @@ async fn what_a_renamed_component_owes_is_delivered() {
     let log = gateway.program.log();
     assert!(!log.contains("not in the configuration"), "{log}");
 }
+
+#[tokio::test]
+async fn what_is_committed_late_for_a_renamed_component_is_delivered() {
+    let gateway = Gateway::start().await;
+    // The request waits for this backend, and is committed after its answer.
+    let slow = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let unqueued = format!(
+        "otelcol.exporter.otlphttp \"slow\" {{
+            client {{ endpoint = \"http://{}\" }}
+            sending_queue {{ enabled = false }}
+        }}\n",
+        slow.local_addr().unwrap()
+    );
+    let load = async |name: &str| {
+        let inputs = format!("lib.to.{name}.input, otelcol.exporter.otlphttp.slow.input");
+        let text = configuration(gateway.receiver, gateway.backend)
+            .replace("lib.to \"backend\"", &format!("lib.to {name:?}"))
+            .replace("lib.to.backend.input", &inputs);
+        let path = gateway.folder.path().join("config.alloy");
+        std::fs::write(path, unqueued.clone() + &text).unwrap();
+        assert_eq!(gateway.get("/-/reload").await.0, 200);
+    };
+    load("backend").await;
+    let taken = backend(gateway.backend);
+    let rename = async {
+        let (mut stream, _) = slow.accept().await.unwrap();
+        let answer = async {
+            tokio::time::sleep(Duration::from_millis(2500)).await;
+            let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+            let written = tokio::io::AsyncWriteExt::write_all(&mut stream, answer);
+            written.await.unwrap();
+        };
+        tokio::join!(load("store"), answer);
+        stream
+    };
+    let (status, _open) = tokio::join!(gateway.send("under way"), rename);
+    assert_eq!(status, 200);
+    assert!(holds(&taken.recv_timeout(PATIENCE).unwrap(), "under way"));
+}

@@ -4,9 +4,9 @@
 //! at the head of the pipeline commits all of it in one atomic group before it answers its client.
 //! So a fan-out is all or nothing: a client that must retry leaves no half-delivered batch behind.
 
-use std::{borrow::Cow, fmt, future::Future, pin::Pin, time::Duration};
+use std::{borrow::Cow, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, Effects};
+use super::{Batch, Effects, QueueKey};
 
 /// What a hop returns while it works.
 pub type ConsumeFuture<'a> = Pin<Box<dyn Future<Output = Result<Staged, Refusal>> + Send + 'a>>;
@@ -33,6 +33,21 @@ pub struct Staged {
     pub rejection: Option<String>,
     /// What components on the way count when it is durable.
     pub effects: Effects,
+    /// Those of the queues that are no destination of their own; of several words for one the last counts.
+    pub roles: Vec<(wal::Queue, QueueRole)>,
+    /// By these the components on the way know that a commit for them may still come.
+    pub under_way: Vec<Arc<()>>,
+}
+
+/// What a queue is that is no destination of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueRole {
+    /// One of those among which this component divides a batch: together they are one destination.
+    Share(Arc<str>),
+    /// Where a component keeps a batch for later. No operator has given it its bound, so it misses nothing.
+    Backlog,
+    /// The same for a part of a batch, whose other parts it does not stand for.
+    Rest,
 }
 
 impl Staged {
@@ -64,6 +79,39 @@ impl Staged {
         self.rejected = self.rejected.max(other.rejected);
         self.rejection = self.rejection.take().or(other.rejection);
         self.effects.merge(other.effects);
+        self.roles.extend(other.roles);
+        self.under_way.extend(other.under_way);
+    }
+
+    /// Says what all of its queues are.
+    #[must_use]
+    pub fn with_role(mut self, role: &QueueRole) -> Self {
+        let queues = self.appends.iter().map(|(queue, _)| queue.clone());
+        self.roles.extend(queues.map(|queue| (queue, role.clone())));
+        self
+    }
+
+    /// Whether the queue of this name may be left out when it is full: another destination gets the batch.
+    pub fn may_miss(&self, full: &str) -> bool {
+        let is_backlog = self.role(full) == Some(&QueueRole::Backlog);
+        let names = self.appends.iter().map(|(queue, _)| queue.name());
+        let mut others = names.filter_map(|name| self.destination(name));
+        let own = self.destination(full).filter(|_| !is_backlog);
+        own.is_some_and(|own| others.any(|other| other != own))
+    }
+
+    fn role(&self, name: &str) -> Option<&QueueRole> {
+        let found = self.roles.iter().rfind(|(queue, _)| queue.name() == name);
+        found.map(|(_, role)| role)
+    }
+
+    /// Who gets the batch by a queue. A journal is nobody's.
+    fn destination<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        match self.role(name) {
+            Some(QueueRole::Share(component)) => Some(component),
+            Some(QueueRole::Rest) => None,
+            Some(QueueRole::Backlog) | None => QueueKey::parse(name).map(|(owner, _)| owner),
+        }
     }
 }
 

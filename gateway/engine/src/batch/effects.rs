@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 
 use prometheus_client::metrics::counter::Counter;
 
-use super::{Batch, ConsumeFuture, Consumer, Signal, Staged, Tenant};
+use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, Staged, Tenant};
 
 /// What there is to count once a batch is durable. Cloning copies no action.
 #[derive(Clone, Default)]
@@ -119,7 +119,11 @@ impl<C: Consumer> Consumer for With<C> {
                 0 => Staged::nothing(),
                 _ => self.consumer.consume(batch).await?,
             };
-            staged.appends.extend(self.appends.iter().cloned());
+            let beside = Staged {
+                appends: self.appends.clone(),
+                ..Staged::default()
+            };
+            staged.merge(beside.with_role(&QueueRole::Rest));
             staged.effects.merge(self.effects.clone());
             Ok(staged)
         })

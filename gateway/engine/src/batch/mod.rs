@@ -19,7 +19,7 @@ mod tenant;
 
 pub use budget::{Exhausted, MemoryBudget, Reservation};
 pub use codec::{Codec, CodecError};
-pub use consumer::{ConsumeFuture, Consumer, Refusal, RefusalKind, Staged};
+pub use consumer::{ConsumeFuture, Consumer, QueueRole, Refusal, RefusalKind, Staged};
 pub use effects::{Dropped, Effects, With};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{Entry, Loki, Stream};

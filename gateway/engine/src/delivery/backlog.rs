@@ -7,14 +7,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::{sync::Notify, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{record, sender::LANES_MAX};
+use super::{
+    record,
+    sender::{LANES_MAX, LOOK_AGAIN},
+};
 use crate::{
     batch::{
         Batch, Codec, ConsumeFuture, Consumer, Context, Frame, Otlp, Payload, QueueKey, QueuePlace,
-        Refusal, Signal, Staged, Tenant,
+        QueueRole, Refusal, Signal, Staged, Tenant,
     },
     boxed,
     graph::Site,
@@ -56,13 +59,7 @@ impl Backlog {
     where
         W: Future<Output = Result<(), String>> + Send + 'static,
     {
-        for stats in self.site.services().log().queues() {
-            if let Some((component, key)) = QueueKey::parse(&stats.name)
-                && component == &**self.site.id()
-            {
-                self.queue(&key).await?;
-            }
-        }
+        self.open_leftovers().await?;
         let mut running = HashSet::new();
         let mut workers = JoinSet::new();
         loop {
@@ -78,10 +75,24 @@ impl Backlog {
                     ended.map_err(|error| format!("a worker failed: {error}"))??;
                 }
                 () = stop.cancelled() => break,
+                // A predecessor may have opened a queue with its last breath.
+                () = sleep(LOOK_AGAIN) => self.open_leftovers().await?,
             }
         }
         while let Some(ended) = workers.join_next().await {
             ended.map_err(|error| format!("a worker failed: {error}"))??;
+        }
+        Ok(())
+    }
+
+    /// Opens the queues that an earlier run has filled.
+    async fn open_leftovers(&self) -> Result<(), String> {
+        for stats in self.site.services().log().queues() {
+            if let Some((component, key)) = QueueKey::parse(&stats.name)
+                && component == &**self.site.id()
+            {
+                self.queue(&key).await?;
+            }
         }
         Ok(())
     }
@@ -165,7 +176,7 @@ impl Backlog {
         }
         let queue = self.queue(&key).await;
         let queue = queue.map_err(|error| Refusal::unavailable("log_unavailable", error))?;
-        Ok(Staged::append(queue, record))
+        Ok(Staged::append(queue, record).with_role(&QueueRole::Backlog))
     }
 
     /// Whether something of this signal and tenant waits, also what an earlier life has left.

@@ -246,7 +246,7 @@ impl Intake {
             let appends = combine(&staged.appends);
             match self.write(key, appends, counts.clone(), shares).await {
                 // A destination that is away does not keep from others what they want, too.
-                Err(wal::CommitError::QueueFull { queue }) if goes_elsewhere(&staged, &queue) => {
+                Err(wal::CommitError::QueueFull { queue }) if staged.may_miss(&queue) => {
                     let is_full = |(of, _): &mut (wal::Queue, wal::Record)| of.name() == queue;
                     let out = staged.appends.extract_if(.., is_full);
                     let items = out.map(|(_, record)| record.items).sum();
@@ -319,13 +319,6 @@ pub fn in_own_buffer(body: Bytes) -> Bytes {
         },
         Err(shared) => Bytes::copy_from_slice(&shared),
     }
-}
-
-/// Whether what is staged also goes to another destination than the one that this queue is for. A journal is none.
-fn goes_elsewhere(staged: &Staged, full: &str) -> bool {
-    let owner = |name| QueueKey::parse(name).map(|(owner, _)| owner);
-    let names = staged.appends.iter().map(|(queue, _)| queue.name());
-    owner(full).is_some_and(|full| names.filter_map(owner).any(|other| other != full))
 }
 
 /// Appends in which a record that goes to several queues stands once: a fan-out shares its bytes.

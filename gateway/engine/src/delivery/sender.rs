@@ -44,7 +44,7 @@ use crate::{
 pub(super) const LANES_MAX: usize = 3000;
 
 /// How often queues that somebody else opened are looked for.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
 /// How long a lane that panicked rests: what made it panic is still at its cursor.
 const PANIC_PAUSE: Duration = Duration::from_secs(30);

@@ -274,6 +274,11 @@ impl Node {
         work.is_some_and(|work| work.instance.consumer().is_some())
     }
 
+    /// Whether it has taken a batch that is neither committed nor refused yet.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.port.is_in_use())
+    }
+
     /// Takes nothing more; upstream is told to come back later.
     pub(super) fn close(&self) {
         if let Some(work) = &self.work {

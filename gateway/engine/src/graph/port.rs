@@ -46,6 +46,8 @@ pub struct Port {
     /// Whether the component has outputs.
     hands_on: AtomicBool,
     keepsake: OnceLock<Arc<dyn Any + Send + Sync>>,
+    /// One more reference than there are batches whose commit may still come.
+    under_way: Arc<()>,
 }
 
 /// Sized, so that it can be swapped atomically.
@@ -66,6 +68,7 @@ impl Port {
             handed_on,
             hands_on: AtomicBool::new(false),
             keepsake: OnceLock::new(),
+            under_way: Arc::default(),
         }
     }
 
@@ -109,6 +112,11 @@ impl Port {
     /// Whether others hand batches to the component.
     pub(super) fn takes(&self) -> bool {
         self.target.load().is_some()
+    }
+
+    /// Whether it has taken a batch that is neither committed nor refused yet.
+    pub(super) fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.under_way) > 1
     }
 
     /// Whether the component hands on what it takes, or part of it.
@@ -170,13 +178,17 @@ impl Consumer for Port {
             ),
         };
         let taken = async move {
+            let under_way = self.under_way.clone();
             let target = self.target.load_full().ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
             show(&self.taken, &batch);
             let (signal, items) = (batch.signal(), batch.items());
             let watched = self.trail.watch(&batch);
-            let result = target.0.consume(batch).await;
+            let mut result = target.0.consume(batch).await;
+            if let Ok(staged) = &mut result {
+                staged.under_way.push(under_way);
+            }
             note(&result);
             if let Some(watched) = watched {
                 self.trail.took(&self.id, watched, result.as_ref().err());

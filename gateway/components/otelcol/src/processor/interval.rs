@@ -24,7 +24,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, Refusal, Staged},
+    batch::{
+        Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, QueueRole, Refusal,
+        Staged,
+    },
     delivery::{Backlog, Intake, body_of},
     graph::{self, Site},
 };
@@ -196,7 +199,8 @@ impl Component {
             staged = self
                 .backlog
                 .stage_as(signal.into(), context, waiting, items)
-                .await?;
+                .await?
+                .with_role(&QueueRole::Rest);
         }
         if !passing.is_empty() {
             if passing.len() != body.len() {

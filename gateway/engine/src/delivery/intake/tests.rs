@@ -153,6 +153,42 @@ async fn a_full_queue_keeps_nothing_from_another_destination() {
     services.log().clone().close();
 }
 
+#[test]
+fn a_queue_misses_only_what_another_destination_gets() {
+    use crate::batch::QueueRole::{Backlog, Rest, Share};
+
+    let folder = tempfile::tempdir().unwrap();
+    let (services, ..) = life(folder.path(), Duration::ZERO);
+    let staged = |owner: &str| {
+        let (name, limits) = (format!("{owner}/logs/"), wal::QueueLimits::default());
+        let record = super::super::record_of(&Context::default(), Bytes::new(), 1);
+        let staged = Staged::append(services.log().queue(&name, limits).unwrap(), record);
+        match owner {
+            "backlog" => staged.with_role(&Backlog),
+            "rest" => staged.with_role(&Backlog).with_role(&Rest),
+            "shared#1" | "shared#2" => staged.with_role(&Share("shared".into())),
+            _ => staged,
+        }
+    };
+    // The first is full.
+    for (owners, may_miss) in [
+        (&["copied#1", "copied#2"][..], true),
+        (&["shared#1", "shared#2"], false),
+        (&["shared#1", "shared#2", "whole"], true),
+        (&["whole", "shared#1", "shared#2"], true),
+        (&["backlog", "whole"], false),
+        (&["whole", "backlog"], true),
+        (&["rest", "whole"], false),
+        (&["whole", "rest"], false),
+    ] {
+        let mut all = Staged::nothing();
+        owners.iter().for_each(|owner| all.merge(staged(owner)));
+        let full = format!("{}/logs/", owners[0]);
+        assert_eq!(all.may_miss(&full), may_miss, "{owners:?}");
+    }
+    services.log().clone().close();
+}
+
 #[tokio::test]
 async fn what_components_count_happens_once_and_only_with_the_batch() {
     let folder = tempfile::tempdir().unwrap();

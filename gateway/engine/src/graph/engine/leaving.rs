@@ -136,7 +136,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
             () = hurry.cancelled() => {}
         }
     };
-    // Requests that are under way still lead here, and what they bring is owed only when it is committed.
+    // Requests that are under way still lead here.
     if lock(place).as_ref().is_some_and(Node::takes_data) {
         pause().await;
     }
@@ -145,7 +145,9 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
     }
     let latest = Instant::now() + STAY_MAX;
     let mut is_told = false;
-    while !owed(services, id).is_empty() && lock(place).is_some() {
+    // In this order: what they have brought is owed only when it is committed.
+    let is_in_use = || lock(place).as_ref().is_some_and(Node::is_in_use);
+    while (is_in_use() || !owed(services, id).is_empty()) && lock(place).is_some() {
         if hurry.is_cancelled() || Instant::now() > latest {
             return;
         }
