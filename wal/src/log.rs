@@ -146,9 +146,7 @@ impl Log {
         };
         let mut book = shared.book();
         let Some(queue) = book.queues.get_mut(&id) else {
-            return Err(Error::NoQueue {
-                queue: name.to_owned(),
-            });
+            return Err(no_queue(name));
         };
         queue.limits = limits;
         queue.opened = true;
@@ -187,13 +185,23 @@ impl Log {
     /// Removes a queue and gives its space back. What it still owed counts as dropped; the final
     /// account is returned, and is nowhere else.
     pub fn remove_queue(&self, name: &str) -> Result<QueueStats, Error> {
-        let none = || Error::NoQueue {
-            queue: name.to_owned(),
-        };
-        let book = self.inner.shared.book();
-        let id = book.queue_id(name).ok_or_else(none)?;
-        drop(book);
-        self.ask(|reply| Job::Remove { id, reply })?
+        self.remove(name, false)?.ok_or_else(|| no_queue(name))
+    }
+
+    /// The same unless it owes something or has a reader. Only the writer can tell: a commit may be on its way while the
+    /// queue looks empty. Such a commit keeps the queue or is refused.
+    pub fn remove_unused_queue(&self, name: &str) -> Result<Option<QueueStats>, Error> {
+        self.remove(name, true)
+    }
+
+    fn remove(&self, name: &str, if_unused: bool) -> Result<Option<QueueStats>, Error> {
+        let id = self.inner.shared.book().queue_id(name);
+        let id = id.ok_or_else(|| no_queue(name))?;
+        self.ask(|reply| Job::Remove {
+            id,
+            if_unused,
+            reply,
+        })?
     }
 
     /// The counter of this name, which goes on where it ended when the log was closed.
@@ -503,6 +511,11 @@ impl fmt::Debug for Log {
             .field(&self.inner.shared.options.path)
             .finish()
     }
+}
+
+fn no_queue(name: &str) -> Error {
+    let queue = name.to_owned();
+    Error::NoQueue { queue }
 }
 
 /// Waits for what becomes of a commit.

@@ -35,14 +35,15 @@ impl Writer {
         })
     }
 
-    pub(crate) fn remove(&mut self, id: u32) -> Result<QueueStats, Error> {
+    pub(crate) fn remove(&mut self, id: u32, if_unused: bool) -> Result<Option<QueueStats>, Error> {
         self.alive()
             .map_err(|error| Error::Store(error.to_string()))?;
         let mut book = self.shared.book();
-        let stats = book
-            .queues
-            .get(&id)
-            .map(|queue| stats::of_queue(&book, queue));
+        let queue = book.queues.get(&id);
+        if if_unused && queue.is_some_and(|queue| queue.reader || book.owed(queue).records > 0) {
+            return Ok(None);
+        }
+        let stats = queue.map(|queue| stats::of_queue(&book, queue));
         let (Some(mut stats), Some((state, orphans))) = (stats, book.remove_queue(id)) else {
             return Err(Error::NoQueue {
                 queue: format!("#{id}"),
@@ -74,6 +75,6 @@ impl Writer {
         }
         // Only now: until then the queue may come back, and its streams with it.
         self.shared.book().discarded.extend(orphans);
-        Ok(stats)
+        Ok(Some(stats))
     }
 }

@@ -42,7 +42,9 @@ pub(crate) enum Job {
     },
     Remove {
         id: u32,
-        reply: SyncSender<Result<QueueStats, Error>>,
+        /// Whether a queue that owes something or has a reader stays, for which there is no account.
+        if_unused: bool,
+        reply: SyncSender<Result<Option<QueueStats>, Error>>,
     },
     /// Drop what a queue has that is older than that and was not handed out.
     Expire {
@@ -125,8 +127,12 @@ impl Writer {
                 }) => {
                     let _ = reply.send(self.create(&name, limits));
                 }
-                Ok(Job::Remove { id, reply }) => {
-                    let _ = reply.send(self.remove(id));
+                Ok(Job::Remove {
+                    id,
+                    if_unused,
+                    reply,
+                }) => {
+                    let _ = reply.send(self.remove(id, if_unused));
                 }
                 Ok(Job::Expire { id, before_ms }) => self.expire(id, before_ms),
                 #[cfg(test)]

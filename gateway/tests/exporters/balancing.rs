@@ -179,3 +179,23 @@ async fn traces_stay_together_and_leave_a_backend_that_is_gone() {
         sleep(Duration::from_millis(50)).await;
     }
 }
+
+#[tokio::test]
+async fn the_share_of_a_backend_whose_queue_is_full_is_refused_and_not_dropped() {
+    let folder = tempfile::tempdir().unwrap();
+    let free = ports::free(3).unwrap();
+    let [admin, receiver, gone] = [0, 1, 2].map(|number| free[number].to_string());
+    let well = Backend::start(grpc_ok).await;
+    let text = configuration(&receiver, &[well.address.to_string(), gone]);
+    let text = text.replace("client {", "queue { queue_size = 1 }\nclient {");
+    std::fs::write(folder.path().join("config.alloy"), text).unwrap();
+    let _process = start(folder.path(), &admin).await;
+    let client = Client::new(Target::new(Protocol::Grpc, receiver));
+    let is_taken = async || matches!(client.send(&request()).await, Answer::Acked { .. });
+    loadtest::testkit::eventually(async || is_taken().await).await;
+    until("one has its share", || !spans(&well).is_empty()).await;
+    for _ in 0..5 {
+        sleep(Duration::from_millis(100)).await;
+        assert!(!is_taken().await);
+    }
+}

@@ -299,3 +299,21 @@ async fn who_peeks_sees_what_is_owed_and_takes_nothing() {
     assert!(stats.delivered_bytes > 2000);
     assert_eq!(stats.delivered_bytes + stats.bytes, all);
 }
+
+#[tokio::test]
+async fn a_queue_is_not_unused_while_a_commit_is_on_its_way_or_it_has_a_reader() {
+    let folder = folder();
+    let log = open(folder.path());
+    let a = queue(&log, "a");
+    let commit = log.commit(vec![append(&[&a], 0, 100)]);
+    assert!(log.remove_unused_queue("a").unwrap().is_none());
+    commit.await.unwrap();
+    assert_eq!(drain(&a).await, [0]);
+    let reader = a.reader().unwrap();
+    assert!(log.remove_unused_queue("a").unwrap().is_none());
+    drop(reader);
+    let account = log.remove_unused_queue("a").unwrap().unwrap();
+    assert_eq!((account.accepted, account.delivered), (1, 1));
+    let late = log.commit(vec![append(&[&a], 1, 100)]).await;
+    assert!(matches!(late, Err(crate::CommitError::QueueRemoved { .. })));
+}

@@ -40,7 +40,8 @@ use std::{
 use arc_swap::ArcSwap;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Otlp, Payload, QueueKey, Refusal, RefusalKind, Staged,
+        Batch, ConsumeFuture, Consumer, Otlp, Payload, QueueKey, QueueRole, Refusal, RefusalKind,
+        Staged,
     },
     delivery::{Family, Intake, Pauses, Sender, batch_of},
     graph::{self, ConsumerHandle, Health, Site},
@@ -67,6 +68,9 @@ use super::{
 /// How often it is looked whether there is something for backends that are gone: a batch may have been on
 /// its way to one when it went.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
+
+/// Held while a queue is removed, which goes on when nobody waits for it any more.
+type Removal = Arc<tokio::sync::Mutex<()>>;
 
 /// Records for a backend that is gone that are sent elsewhere at once: their commits share a sync.
 const MOVED_AT_ONCE: usize = 32;
@@ -290,19 +294,22 @@ impl Component {
         stop: &CancellationToken,
     ) -> Result<(), String> {
         let mut running: BTreeMap<String, Running> = BTreeMap::new();
+        let removal = Removal::default();
         loop {
+            let names = running.keys().map(|backend| self.queue_name(backend));
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = backends.changed() => if changed.is_err() {
                     break;
                 },
-                ended = self.move_on(running.keys().map(|backend| self.queue_name(backend)).collect()) => {
-                    return ended;
-                }
+                ended = self.move_on(names.collect(), &removal) => return ended,
             }
+            // A backend that is back must not get the queue that is being removed.
+            drop(removal.lock().await);
             let present = backends.borrow_and_update().clone();
             self.change(&present, &mut running).await;
         }
+        drop(removal.lock().await);
         end(running.into_values()).await;
         Ok(())
     }
@@ -345,7 +352,7 @@ impl Component {
     }
 
     /// Sends what waits for backends that are gone to the others, for ever.
-    async fn move_on(&self, present: Vec<Arc<str>>) -> Result<(), String> {
+    async fn move_on(&self, present: Vec<Arc<str>>, removal: &Removal) -> Result<(), String> {
         loop {
             let queues = match present.is_empty() {
                 true => Vec::new(),
@@ -359,15 +366,15 @@ impl Component {
                     .strip_prefix(&**self.site.id())
                     .is_some_and(|rest| rest.starts_with('#'));
                 if is_ours && !present.iter().any(|name| **name == *owner) {
-                    self.empty(&stats.name, &key).await?;
+                    self.empty(&stats.name, &key, removal).await?;
                 }
             }
             sleep(LOOK_AGAIN).await;
         }
     }
 
-    /// Sends what is in a queue to who has it now, and removes the queue.
-    async fn empty(&self, name: &str, key: &QueueKey) -> Result<(), String> {
+    /// Sends what is in a queue to who has it now, and removes the queue unless more has come.
+    async fn empty(&self, name: &str, key: &QueueKey, removal: &Removal) -> Result<(), String> {
         let log = self.site.services().log().clone();
         let Some(queue) = log.find_queue(name) else {
             return Ok(());
@@ -391,22 +398,27 @@ impl Component {
             }
         }
         drop(reader);
-        let removed = name.to_owned();
-        let removed = tokio::task::spawn_blocking(move || log.remove_queue(&removed)).await;
-        let account = removed
-            .map_err(|error| error.to_string())?
-            .map_err(failed)?;
-        // What the queue had counted goes on under the component's own name.
-        let ledger = self.site.services().ledger();
-        let dropped = account.dropped.values().sum();
-        for (outcome, items) in [
-            (Outcome::Accepted, account.accepted),
-            (Outcome::Delivered, account.delivered),
-            (Outcome::Dropped("backend_gone"), dropped),
-        ] {
-            ledger.count(self.site.id(), key.signal, &key.tenant, outcome, items);
-        }
-        Ok(())
+        let under_way = removal.clone().lock_owned().await;
+        let (site, name, key) = (self.site.clone(), name.to_owned(), key.clone());
+        let remove = move || {
+            let _under_way = under_way;
+            let Some(account) = log.remove_unused_queue(&name)? else {
+                return Ok(());
+            };
+            // What the queue had counted goes on under the component's own name.
+            let ledger = site.services().ledger();
+            let dropped = account.dropped.values().sum();
+            for (outcome, items) in [
+                (Outcome::Accepted, account.accepted),
+                (Outcome::Delivered, account.delivered),
+                (Outcome::Dropped("backend_gone"), dropped),
+            ] {
+                ledger.count(site.id(), key.signal, &key.tenant, outcome, items);
+            }
+            Ok(())
+        };
+        let removed = tokio::task::spawn_blocking(remove).await;
+        removed.map_err(|error| error.to_string())?.map_err(failed)
     }
 
     /// Sends a record that waits for a backend that is gone to who has it now.
@@ -463,7 +475,7 @@ impl Component {
         let rejected = staged.iter().map(|staged| staged.rejected).sum();
         let mut all = Staged::nothing();
         staged.into_iter().for_each(|staged| all.merge(staged));
-        Ok(Staged { rejected, ..all })
+        Ok(Staged { rejected, ..all }.with_role(&QueueRole::Share(self.site.id().clone())))
     }
 }
 
