@@ -460,9 +460,11 @@ impl Component {
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let parts = key.split(signal, &body, &pool.placement);
+        let role = QueueRole::Share(self.site.id().clone());
         if let [part] = &parts[..] {
             // In the very frame in which it came.
-            return pool.senders[part.bucket as usize].1.consume(batch).await;
+            let sender = &pool.senders[part.bucket as usize].1;
+            return Ok(sender.consume(batch).await?.with_role(&role));
         }
         let staged = parts.into_iter().map(|part| {
             let batch = Batch {
@@ -475,7 +477,7 @@ impl Component {
         let rejected = staged.iter().map(|staged| staged.rejected).sum();
         let mut all = Staged::nothing();
         staged.into_iter().for_each(|staged| all.merge(staged));
-        Ok(Staged { rejected, ..all }.with_role(&QueueRole::Share(self.site.id().clone())))
+        Ok(Staged { rejected, ..all }.with_role(&role))
     }
 }
 
