@@ -15,7 +15,7 @@ use crate::error::CommitError;
 use crate::notes::Head;
 use crate::once::{Committed, RequestKey};
 use crate::options::{Options, Policy, QueueLimits};
-use crate::queue::QueueSet;
+use crate::queue::{Queue, QueueSet};
 use crate::record::{Draft, Place, Stored};
 use crate::share::Share;
 use crate::tally::Tally;
@@ -138,11 +138,12 @@ impl Book {
         let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
         for (queues, draft) in appends {
             bytes += draft.counts().bytes;
-            for id in queues.ids() {
-                match appends.len() {
+            for &Queue { id, is_limited, .. } in queues.queues() {
+                match (is_limited, appends.len()) {
+                    (false, _) if self.queues.contains_key(&id) => {}
                     // The usual commit has nothing to add up.
-                    1 => self.admit_queue(*id, draft.counts(), group, now_ms)?,
-                    _ => *wanted.entry(*id).or_default() += draft.counts(),
+                    (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
+                    _ => *wanted.entry(id).or_default() += draft.counts(),
                 }
             }
         }

@@ -156,6 +156,7 @@ impl Log {
             id,
             name,
             wake,
+            is_limited: true,
         })
     }
 
@@ -170,6 +171,7 @@ impl Log {
             id,
             name: queue.name.clone(),
             wake: queue.wake.clone(),
+            is_limited: true,
         })
     }
 

@@ -41,12 +41,24 @@ pub struct Queue {
     pub(crate) id: u32,
     pub(crate) name: Arc<str>,
     pub(crate) wake: Arc<Notify>,
+    /// Whether what is committed by this handle is held to the queue's limits.
+    pub(crate) is_limited: bool,
 }
 
 impl Queue {
     /// The name it was opened under.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// A handle whose commits pass the queue's own limits, for a reader that puts back a part of what it has read before
+    /// it settles that: nobody else could make room for it.
+    #[must_use]
+    pub fn unlimited(&self) -> Self {
+        Self {
+            is_limited: false,
+            ..self.clone()
+        }
     }
 
     /// Takes the queue's only reader, which begins with the oldest record that is not settled.

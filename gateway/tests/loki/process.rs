@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fs::OpenOptions, io::Write, path::Path, time::Duration};
 
+use http::Method;
+use loadtest::testkit;
 use tokio::time::Instant;
 
 use super::{
@@ -190,4 +192,50 @@ async fn what_stages_and_rules_drop_is_in_the_account_once() {
     }
     let row = "loki_process_dropped_lines_total{component_id=\"loki.process.blocks\",reason=\"too/loud\"} 1\n";
     assert!(gateway.says("/metrics", row).await);
+}
+
+#[tokio::test]
+async fn an_open_block_for_which_its_queue_has_no_room_twice_holds_nothing_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let api = format!("127.0.0.1:{}", free());
+    let (host, port) = api.split_once(':').unwrap();
+    let source = format!(
+        "loki.source.api \"in\" {{
+            http {{
+                listen_address = {host:?}
+                listen_port = {port}
+            }}
+            forward_to = [loki.process.blocks.receiver]
+        }}"
+    );
+    let stages = "stage.multiline {
+        firstline = \"^START\"
+        max_wait_time = \"1s\"
+    }";
+    let (configuration, flags) = (config(&address, &source, stages), ["--storage.budget=4MiB"]);
+    let program = env!("CARGO_BIN_EXE_corten");
+    let gateway = testkit::Gateway::start(program, folder.path(), &configuration, &flags);
+    let _gateway = gateway.await.unwrap();
+    // The first line is complete, so the second is written once more by itself: beside the push, in half of the budget.
+    let wanted = [
+        "START done".to_owned(),
+        format!("START {}", "x".repeat(1_200_000)),
+    ];
+    let values = wanted.each_ref().map(|line| ["1767780000000000000", line]);
+    let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });
+    let json = [("content-type", "application/json")];
+    let push = async || {
+        let answer = testkit::ask(
+            &api,
+            Method::POST,
+            "/loki/api/v1/push",
+            &json,
+            body.to_string(),
+        );
+        answer.await.is_ok_and(|(status, _)| status == 204)
+    };
+    testkit::eventually(push).await;
+    loki.until_lines(2).await;
+    assert!(lines(&loki) == wanted.into());
 }

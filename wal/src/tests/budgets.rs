@@ -169,6 +169,29 @@ async fn a_settled_record_behind_one_that_is_sent_again_is_not_missed_by_a_drop(
 }
 
 #[tokio::test]
+async fn the_reader_of_a_full_queue_can_put_something_back() {
+    let folder = folder();
+    let log = Log::open(options(folder.path())).unwrap();
+    let limits = QueueLimits {
+        records: Some(2),
+        ..QueueLimits::default()
+    };
+    let (a, b) = (
+        log.queue("a", limits).unwrap(),
+        log.queue("b", limits).unwrap(),
+    );
+    fill(&log, &[&a], 0..2, 100).await;
+    let commit = |a, n| log.commit(vec![append(&[&b], n, 100), append(&[a], n, 100)]);
+    let unlimited = a.unlimited();
+    assert!(commit(&a, 2).await.is_err());
+    commit(&unlimited, 3).await.unwrap();
+    commit(&unlimited, 4).await.unwrap();
+    // The other queue's limit holds.
+    assert!(commit(&unlimited, 5).await.is_err());
+    assert_eq!(drain(&a).await, [0, 1, 3, 4]);
+}
+
+#[tokio::test]
 async fn what_was_settled_out_of_order_is_not_lost_where_the_oldest_is_dropped() {
     let folder = folder();
     let log = Log::open(options(folder.path())).unwrap();

@@ -239,7 +239,7 @@ impl Worker {
                 self.written.insert(known_as, lines.start);
                 let body = stored::write(&rest, known_as);
                 let record = record_of(&round.context, body, open);
-                outcome.appends.push((self.queue.clone(), record));
+                outcome.appends.push((self.queue.unlimited(), record));
             }
         }
         let finished = self.unfinished.finished().into_iter();
