@@ -234,7 +234,8 @@ pub(super) async fn run(
         if number > first_starts && (hit || number > FIRST_STARTS_MAX) {
             break;
         }
-        first_start(options, weapon, &mut rng, &mut tally, outcome).await?;
+        let is_retry = number > first_starts;
+        first_start(options, weapon, is_retry, &mut rng, &mut tally, outcome).await?;
     }
     judge(weapon, &tally, outcome);
     Ok(())
@@ -375,16 +376,23 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
 async fn first_start(
     options: &Options,
     weapon: Weapon,
+    is_retry: bool,
     rng: &mut StdRng,
     tally: &mut Tally,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let mut rig = Rig::begin(options, parts(weapon).await?).await?;
-    rig.start_load();
+    // Making the load may take longer than the start, so that no blow is soon enough.
+    if !is_retry {
+        rig.start_load();
+    }
     let short = tally.short(Moment::FirstStart, rng);
     let struck = async {
         let is_late = is_ready_within(&mut rig, short).await?;
         strike(&mut rig, Moment::FirstStart, is_late, tally).await?;
+        if is_retry {
+            rig.start_load();
+        }
         rig.stage.system().restart()?;
         tally.ready.push(rig.stage.wait_ready(READY_LIMIT).await?);
         let enough = |stage: &Stage| {
