@@ -30,7 +30,7 @@ pub(crate) fn decoded(text: &str) -> String {
 #[cfg(any(feature = "mysql", feature = "oracledb"))]
 pub(crate) fn install_tls_provider() {
     // An error means that there is one already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
 /// Bytes that come and go.

@@ -2,13 +2,13 @@
 
 use std::{fmt, num::NonZeroU32, pin::Pin, sync::Arc, time::Duration};
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use kafka_protocol::{
     messages::{SaslAuthenticateRequest, SaslHandshakeRequest},
     protocol::StrBytes,
 };
-use ring_crypto::{digest, hmac, pbkdf2};
 use tokio::time::Instant;
 
 use crate::{Error, wire::Connection};

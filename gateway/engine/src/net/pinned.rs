@@ -6,7 +6,7 @@ use std::{fmt, sync::Arc};
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
     version::TLS13,
@@ -61,7 +61,7 @@ impl Identity {
     /// # Errors
     /// If rustls does not take the certificate.
     pub fn server(&self, believed: Believed) -> Result<ServerTls, String> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| error.to_string())?
@@ -77,7 +77,7 @@ impl Identity {
     /// # Errors
     /// If rustls does not take the certificate.
     pub fn client(&self, believed: Believed) -> Result<ClientTls, String> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| error.to_string())?

@@ -15,7 +15,7 @@ use rustls::{
     ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, ServerConfig, SignatureScheme,
     SupportedCipherSuite, SupportedProtocolVersion,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, SupportedKxGroup, ring},
+    crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
@@ -486,11 +486,11 @@ fn version(argument: &str, name: &str, default: u8) -> Result<u8, String> {
 /// panics.
 pub fn install_provider() {
     // An error means that there is one already.
-    let _ = ring::default_provider().install_default();
+    let _ = aws_lc_rs::default_provider().install_default();
 }
 
 fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
-    let mut provider = ring::default_provider();
+    let mut provider = aws_lc_rs::default_provider();
     if !settings.cipher_suites.is_empty() {
         let mut suites = provider.cipher_suites.clone();
         let named = settings
@@ -537,9 +537,9 @@ fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherS
 
 fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, String> {
     match name {
-        "X25519" => Ok(ring::kx_group::X25519),
-        "P256" => Ok(ring::kx_group::SECP256R1),
-        "P384" => Ok(ring::kx_group::SECP384R1),
+        "X25519" => Ok(aws_lc_rs::kx_group::X25519),
+        "P256" => Ok(aws_lc_rs::kx_group::SECP256R1),
+        "P384" => Ok(aws_lc_rs::kx_group::SECP384R1),
         _ => Err(format!(
             "curve {name:?} is not supported, use \"X25519\", \"P256\" or \"P384\""
         )),

@@ -223,7 +223,7 @@ impl<'a> Value<'a> {
 #[cfg(test)]
 pub(super) mod tests {
     use rcgen::{CertificateParams, CertifiedIssuer, IsCa, KeyPair, SigningKey};
-    use rustls::{RootCertStore, crypto::ring::default_provider};
+    use rustls::{RootCertStore, crypto::aws_lc_rs::default_provider};
 
     use super::*;
 

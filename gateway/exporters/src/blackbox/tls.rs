@@ -17,7 +17,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
     pki_types::{
         CertificateDer, PrivateKeyDer, ServerName, UnixTime,
         pem::{Error as PemError, PemObject},
@@ -195,7 +195,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(ring::default_provider()));
+    LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
 /// What a handshake has brought.
 #[derive(Debug)]

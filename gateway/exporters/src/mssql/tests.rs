@@ -5,7 +5,7 @@ use std::time::Duration;
 use protos::prometheus::exposition::Exposition;
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
 };
 use tokio::io::{AsyncWriteExt, duplex};
@@ -77,7 +77,7 @@ async fn serve(mut stream: Stream, tls: Option<TlsAcceptor>) {
 }
 
 fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let made = rcgen::generate_simple_self_signed(["db".to_owned()]).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();

@@ -8,15 +8,15 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{RSA_PKCS1_SHA256, RsaKeyPair},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header::CONTENT_TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ring_crypto::{
-    rand::SystemRandom,
-    signature::{RSA_PKCS1_SHA256, RsaKeyPair},
-};
 use rustls::pki_types::{PrivatePkcs8KeyDer, pem::PemObject};
 use serde::Deserialize;
 use serde_json::json;
@@ -142,7 +142,7 @@ impl Source {
         let parts = [json!({ "alg": "RS256", "typ": "JWT" }), claims];
         let parts = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let text = parts.join(".");
-        let mut signature = vec![0; key.public().modulus_len()];
+        let mut signature = vec![0; key.public_modulus_len()];
         let signed = key.sign(
             &RSA_PKCS1_SHA256,
             &SystemRandom::new(),
