@@ -57,7 +57,7 @@ const NOT_CONVERTED: &[&str] = &[
 fn converted() -> impl Iterator<Item = (&'static str, Conversion)> {
     FILES.iter().map(|(format, name)| {
         let path = format!(
-            "{}/../syntax/convert/tests/pairs/{name}",
+            "{}/libs/convert/tests/pairs/{name}",
             env!("CARGO_MANIFEST_DIR")
         );
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -104,7 +104,7 @@ fn no_component_is_forgotten() {
         if is_shared && !OWN.contains(&component) && !NOT_CONVERTED.contains(&component) {
             assert!(
                 used.contains(component),
-                "nothing is converted to {component}: add it to syntax/convert and its tests/pairs"
+                "nothing is converted to {component}: add it to gateway/libs/convert and its tests/pairs"
             );
         }
     }

@@ -34,7 +34,7 @@ pub fn timestamp() -> Timestamp {
 
 /// Nanoseconds since 1970.
 pub fn nanoseconds() -> u64 {
-    follow::nanoseconds(now())
+    tail::nanoseconds(now())
 }
 
 /// Milliseconds since 1970.

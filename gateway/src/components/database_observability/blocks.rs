@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exporters::observability::Provider;
+use collectors::observability::Provider;
 
 /// What is wrong with an argument.
 pub(super) type Wrong = (&'static str, String);

@@ -57,14 +57,14 @@ use std::{
     time::Duration,
 };
 
-use common::{receivers::loki::LogsReceiver, share::Clustering};
-use exporters::{
+use collectors::{
     mysql::Source,
     observability::{
         EXCLUDED,
         mysql::{Options, Plans, Samples, Watched},
     },
 };
+use common::{receivers::loki::LogsReceiver, share::Clustering};
 use prometheus::exporter::mysql as exporter;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

@@ -52,14 +52,14 @@ use std::{
     time::Duration,
 };
 
-use common::receivers::loki::LogsReceiver;
-use exporters::{
+use collectors::{
     observability::{
         EXCLUDED,
         postgres::{EXCLUDED_USERS, Options, Samples, Watched, errors::Seen},
     },
     postgres::Source,
 };
+use common::receivers::loki::LogsReceiver;
 use prometheus::exporter::postgres as exporter;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

@@ -8,13 +8,15 @@ use std::{
     time::Duration,
 };
 
+use collectors::observability::{
+    CONNECTION_INFO, Identity, Line, Observer, Provider, Teller, Told,
+};
 use common::{
     outlet::{Attached, Outlet},
     receivers::loki::LogsReceiver,
     share::{Clustering, Share},
     time::now,
 };
-use exporters::observability::{CONNECTION_INFO, Identity, Line, Observer, Provider, Teller, Told};
 use futures::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared, join_all},

@@ -11,7 +11,7 @@ use std::{
 };
 
 use engine::{batch::Labels, boxed};
-use follow::{Known, Log, Start, System};
+use tail::{Known, Log, Start, System};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until},
@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     First, Source,
     places::{Key, Places},
-    tail::Tail,
+    reader::Tail,
 };
 use crate::clock;
 
@@ -202,7 +202,7 @@ impl<S: Source> Logs<S> {
     }
 
     /// Where a log begins; nothing if it is not to be read.
-    fn start(&self, key: &Key, labels: &Labels, place: Option<follow::Place>) -> Option<Start> {
+    fn start(&self, key: &Key, labels: &Labels, place: Option<tail::Place>) -> Option<Start> {
         if let Some(place) = place {
             return Some(Start::At(place));
         }

@@ -5,12 +5,12 @@
 
 mod logs;
 mod places;
+mod reader;
 mod search;
-mod tail;
 
 use std::{future::Future, time::Duration};
 
-use follow::{Line, Place, Start};
+use tail::{Line, Place, Start};
 use tokio::sync::Semaphore;
 
 pub use logs::Logs;
@@ -36,7 +36,7 @@ pub trait Source: Send + Sync + 'static {
     fn work(&self) -> &Work;
 
     /// How a log is read.
-    fn options(&self, path: &str) -> follow::Options;
+    fn options(&self, path: &str) -> tail::Options;
 
     /// Where a log begins that was not read before.
     fn first(&self, path: &str, labels: &Labels) -> First;

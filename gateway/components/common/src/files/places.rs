@@ -9,7 +9,7 @@ use std::{
 };
 
 use engine::{batch::Labels, boxed};
-use follow::Place;
+use tail::Place;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::positions::{Position, Positions};

@@ -33,9 +33,9 @@ use engine::{
     discovery::Target,
     graph::{self, Site},
 };
-use follow::Start;
 use lines::FileLines;
 use metrics::Metrics;
+use tail::Start;
 use tokio_util::sync::CancellationToken;
 
 use super::{outlet::Outlet, pending::Pending, positions::Position, positions_file};
@@ -104,7 +104,7 @@ pub enum Format {
     Bzip2,
 }
 
-impl From<Format> for follow::Format {
+impl From<Format> for tail::Format {
     fn from(format: Format) -> Self {
         match format {
             Format::Gzip => Self::Gzip,
@@ -272,7 +272,7 @@ struct Files {
     outlet: Outlet,
     metrics: Metrics,
     charset: Charset,
-    options: follow::Options,
+    options: tail::Options,
     legacy: Legacy,
     on_legacy_error: OnError,
     /// Files that were made before are read from their end on, if they were not read before.
@@ -294,12 +294,12 @@ impl Files {
             work: Work::new(places, pauses),
             outlet: Outlet::new(site, &arguments.forward_to),
             metrics: Metrics::new(site),
-            options: follow::Options {
+            options: tail::Options {
                 encoding: charset.encoding,
                 format: archives.map(|block| block.format.into()),
                 initial_delay: archives.map_or(Duration::ZERO, |block| block.initial_delay),
                 rest_after: None,
-                line_bytes_max: follow::LINE_BYTES_MAX,
+                line_bytes_max: tail::LINE_BYTES_MAX,
             },
             charset,
             legacy: Legacy::find(&arguments.legacy_positions_file, site, first_run).await?,
@@ -316,7 +316,7 @@ impl Source for Files {
         &self.work
     }
 
-    fn options(&self, _: &str) -> follow::Options {
+    fn options(&self, _: &str) -> tail::Options {
         self.options
     }
 

@@ -435,18 +435,18 @@ impl Source for Files {
         &self.work
     }
 
-    fn options(&self, path: &str) -> follow::Options {
+    fn options(&self, path: &str) -> tail::Options {
         let is_packed = match self.compression {
             Compression::None => false,
             Compression::Gzip => true,
             Compression::Auto => path.ends_with(".gz"),
         };
-        follow::Options {
+        tail::Options {
             encoding: self.settings.text.charset.encoding,
-            format: is_packed.then_some(follow::Format::Gzip),
+            format: is_packed.then_some(tail::Format::Gzip),
             initial_delay: Duration::ZERO,
             rest_after: self.settings.flush_after,
-            line_bytes_max: self.settings.split.bytes_max.max(follow::LINE_BYTES_MAX),
+            line_bytes_max: self.settings.split.bytes_max.max(tail::LINE_BYTES_MAX),
         }
     }
 
@@ -455,11 +455,11 @@ impl Source for Files {
             && let Some(offset) = self.known.offset(path)
         {
             let before = u64::MAX;
-            return First::At(follow::Start::Offset { offset, before });
+            return First::At(tail::Start::Offset { offset, before });
         }
         let from_end = self.from_end_before;
         from_end.map_or(First::Beginning, |before| {
-            First::At(follow::Start::End { before })
+            First::At(tail::Start::End { before })
         })
     }
 

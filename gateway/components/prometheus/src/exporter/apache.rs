@@ -25,9 +25,9 @@ use std::{
     time::Duration,
 };
 
+use collectors::apache;
 use common::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 use engine::{graph::Site, telemetry::Query};
-use exporters::apache;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
 

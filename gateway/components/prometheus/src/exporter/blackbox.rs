@@ -36,8 +36,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
 use engine::{discovery::Target, graph::Site, telemetry::Query};
-use exporters::blackbox::{DEFAULT_MODULE, Modules, Request};
 use protos::prometheus::exposition::Exposition;
 use syntax::OptionalSecret;
 

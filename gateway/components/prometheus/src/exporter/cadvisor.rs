@@ -34,12 +34,12 @@ use bollard::{
     models::ContainerSummary,
     query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
 };
-use common::{blocks::http_client::HttpClient, docker::Host};
-use engine::{graph::Site, net::dial::sentence, telemetry::Query};
-use exporters::{
+use collectors::{
     containers::{Container, Containers, KINDS, Options, containerd, label_name},
     unix::Paths,
 };
+use common::{blocks::http_client::HttpClient, docker::Host};
+use engine::{graph::Site, net::dial::sentence, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 

@@ -44,8 +44,8 @@ use std::{
     time::Duration,
 };
 
+use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
 use engine::{graph::Site, telemetry::Query};
-use exporters::cloudwatch::{self, CloudWatch, Job, Kind, Service};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 

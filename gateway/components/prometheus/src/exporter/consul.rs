@@ -23,9 +23,9 @@
 
 use std::{env, time::Duration};
 
+use collectors::consul::{Consul, Options};
 use common::blocks::http_client::{HttpClientArguments, TlsConfig};
 use engine::{graph::Site, relabel::search, telemetry::Query};
-use exporters::consul::{Consul, Options};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

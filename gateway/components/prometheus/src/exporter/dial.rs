@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use collectors::dial::{Dialer, Stream};
 use common::blocks::http_client::TlsConfig;
 use engine::net::dial::{self, Settings};
-use exporters::dial::{Dialer, Stream};
 use http::Uri;
 use tokio::net::UnixStream;
 

@@ -19,8 +19,8 @@
 //!
 //! `dnsmasq_up`, which the original lacks, is 0 while the server does not answer.
 
+use collectors::dnsmasq::Dnsmasq;
 use engine::{graph::Site, net::listener::has_port, telemetry::Query};
-use exporters::dnsmasq::Dnsmasq;
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;

@@ -26,9 +26,9 @@
 
 use std::time::Duration;
 
+use collectors::elasticsearch::{Elasticsearch, Options};
 use common::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
 use engine::{graph::Site, telemetry::Query};
-use exporters::elasticsearch::{Elasticsearch, Options};
 use protos::prometheus::exposition::Exposition;
 
 use super::{

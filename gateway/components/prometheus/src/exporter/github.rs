@@ -26,9 +26,9 @@
 
 use std::{fs, time::Duration};
 
+use collectors::github::{App, GitHub, Options};
 use common::blocks::http_client::{Authorization, HttpClientArguments};
 use engine::{graph::Site, telemetry::Query};
-use exporters::github::{App, GitHub, Options};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

@@ -23,12 +23,12 @@
 
 use std::time::Duration;
 
+use collectors::kafka::{Kafka, Matches, Options};
 use common::{
     blocks::http_client::TlsConfig,
     kafka::{Access, check_brokers, with_password},
 };
 use engine::{graph::Site, relabel::search, telemetry::Query};
-use exporters::kafka::{Kafka, Matches, Options};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::Secret;

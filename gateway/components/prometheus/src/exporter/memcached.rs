@@ -21,9 +21,9 @@
 
 use std::time::Duration;
 
+use collectors::memcached::Memcached;
 use common::blocks::http_client::TlsConfig;
 use engine::{graph::Site, net::listener::has_port, telemetry::Query};
-use exporters::memcached::Memcached;
 use protos::prometheus::exposition::Exposition;
 
 use super::{MetricsSource, dial::dialer};

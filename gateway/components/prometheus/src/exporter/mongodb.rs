@@ -32,9 +32,9 @@
 
 use std::time::Duration;
 
+use collectors::mongodb::{Address, MongoDb, Options};
 use common::blocks::http_client::TlsConfig;
 use engine::{graph::Site, telemetry::Query};
-use exporters::mongodb::{Address, MongoDb, Options};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

@@ -42,9 +42,9 @@
 
 use std::time::Duration;
 
+use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
 use common::blocks::http_client::TlsConfig;
 use engine::{graph::Site, telemetry::Query};
-use exporters::mssql::{Encryption, Options, Queries, Source, SqlServer};
 use protos::prometheus::exposition::Exposition;
 use syntax::{OptionalSecret, Secret};
 

@@ -31,8 +31,8 @@
 
 use std::{collections::BTreeSet, env};
 
+use collectors::mysql::{Mysql, Options, Source, collectors, default_collectors};
 use engine::{graph::Site, telemetry::Query};
-use exporters::mysql::{Mysql, Options, Source, collectors, default_collectors};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

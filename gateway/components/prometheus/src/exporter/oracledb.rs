@@ -57,8 +57,8 @@ use std::{
     time::Duration,
 };
 
+use collectors::oracledb::{Database, Login, Options, Oracle, Source};
 use engine::{graph::Site, telemetry::Query};
-use exporters::oracledb::{Database, Login, Options, Oracle, Source};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

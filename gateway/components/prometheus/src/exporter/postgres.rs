@@ -32,8 +32,8 @@
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
+use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
 use engine::{graph::Site, telemetry::Query};
-use exporters::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

@@ -31,9 +31,9 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
+use collectors::processes::{About, Matcher, Name, Options, Processes};
 use common::template::{Datum, Template};
 use engine::{graph::Site, relabel, telemetry::Query};
-use exporters::processes::{About, Matcher, Name, Options, Processes};
 use jiff::{Timestamp, tz::TimeZone};
 use protos::prometheus::exposition::Exposition;
 

@@ -23,9 +23,9 @@
 
 use std::{fs, time::Duration};
 
+use collectors::redis::{Address, Key, Options, Password, Redis, account};
 use common::blocks::http_client::TlsConfig;
 use engine::{graph::Site, telemetry::Query};
-use exporters::redis::{Address, Key, Options, Password, Redis, account};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

@@ -43,8 +43,8 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
+use collectors::snmp::{Config, Request, Settings, Snmp};
 use engine::{discovery::Target, graph::Site, relabel, telemetry::Query};
-use exporters::snmp::{Config, Request, Settings, Snmp};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::OptionalSecret;

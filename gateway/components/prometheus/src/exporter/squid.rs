@@ -28,9 +28,9 @@
 
 use std::time::Duration;
 
+use collectors::squid::Squid;
 use common::blocks::http_client::{BasicAuth, HttpClientArguments};
 use engine::{graph::Site, net::listener::has_port, telemetry::Query};
-use exporters::squid::Squid;
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 

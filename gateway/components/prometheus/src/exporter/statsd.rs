@@ -25,9 +25,9 @@ mod receive;
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
+use collectors::statsd::{Mappings, Statsd, Tags};
 use common::watch::{Detector, Watch};
 use engine::{graph::Site, net::listener::has_port, telemetry::Query};
-use exporters::statsd::{Mappings, Statsd, Tags};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;

@@ -22,12 +22,12 @@
 
 use std::{collections::BTreeSet, env, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, relabel, telemetry::Query};
-use exporters::unix::{
+use collectors::unix::{
     Filter, NtpOptions, Options, Paths, PerfOptions, Supervisor, Unix, collectors,
     default_collectors,
 };
+use common::blocks::http_client::TlsConfig;
+use engine::{graph::Site, relabel, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use collectors::web::Web;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
-use exporters::web::Web;
 use http::{Request, Uri};
 
 /// Asks the server at `url`, and gives each answer `limit` and `bytes_max`.

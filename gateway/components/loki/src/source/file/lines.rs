@@ -5,7 +5,7 @@ use common::{
     files::{Lines, numbers},
 };
 use engine::batch::Entry;
-use follow::Line;
+use tail::Line;
 
 use super::{
     super::{

@@ -8,8 +8,8 @@ use common::{
     outlet::{Attached, Outlet},
     positions::Position,
 };
-use follow::{Disk, Known, Line, Log, Place, Start, System};
 use stanza::{Entry, Map, Piece, Splitter, State, Value};
+use tail::{Disk, Known, Line, Log, Place, Start, System};
 use tokio::time::Instant;
 
 use super::{Files, Settings};
@@ -32,7 +32,7 @@ pub(super) struct Records {
     component: Arc<str>,
     failures: Arc<Failures>,
     path: Arc<str>,
-    options: follow::Options,
+    options: tail::Options,
     /// What all records of the file have.
     attributes: Map<String, Value>,
     /// What its first lines say.
@@ -274,7 +274,7 @@ impl Lines for Records {
             return;
         }
         let path = Path::new(&*self.path);
-        let is_it = |stat: follow::Stat| stat.id == place.file && stat.size == bytes;
+        let is_it = |stat: tail::Stat| stat.id == place.file && stat.size == bytes;
         if System.stat(path).is_ok_and(is_it)
             && let Err(error) = std::fs::remove_file(path)
         {

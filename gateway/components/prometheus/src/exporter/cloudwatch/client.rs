@@ -8,12 +8,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use collectors::cloudwatch::{Api, Aws, Question, Role};
 use common::{
     blocks::http_client::HttpClientArguments,
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
 use engine::net::client::{Client, USER_AGENT};
-use exporters::cloudwatch::{Api, Aws, Question, Role};
 use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Full;
 

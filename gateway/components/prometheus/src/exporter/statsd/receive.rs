@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
+use collectors::statsd::{Relay, Statsd};
 use engine::{
     graph::Site,
     net::{Address, Listener, listener::Stream},
 };
-use exporters::statsd::{Relay, Statsd};
 use futures::future::{OptionFuture, try_join4};
 use socket2::SockRef;
 use tokio::{

@@ -1,6 +1,6 @@
 //! Files of modules, good and bad.
 
-use exporters::blackbox::{Modules, Request};
+use collectors::blackbox::{Modules, Request};
 use protos::prometheus::exposition::Exposition;
 
 #[test]

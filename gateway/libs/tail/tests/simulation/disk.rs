@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use follow::{Disk, Stat};
+use tail::{Disk, Stat};
 
 /// How exact the times of files are: kernels tell them by their ticks.
 const TICK: u64 = 4_000_000;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use follow::{Line, Log, System};
+use tail::{Line, Log, System};
 use tokio::time::Instant;
 
 use super::{

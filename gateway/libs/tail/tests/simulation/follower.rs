@@ -7,8 +7,8 @@ use std::{
 };
 
 use encoding_rs::UTF_8;
-use follow::{Known, Line, Log, Notice, Options, Place, Start};
 use rand::{Rng, rngs::StdRng};
+use tail::{Known, Line, Log, Notice, Options, Place, Start};
 
 use super::disk::Memory;
 
@@ -82,7 +82,7 @@ impl Follower {
             let start = place.map_or(Start::Beginning, |place| Start::At(*place));
             let options = Options {
                 rest_after: None,
-                line_bytes_max: follow::LINE_BYTES_MAX,
+                line_bytes_max: tail::LINE_BYTES_MAX,
                 encoding: UTF_8,
                 format: None,
                 initial_delay: std::time::Duration::ZERO,

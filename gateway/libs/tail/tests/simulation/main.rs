@@ -9,9 +9,9 @@ mod follower;
 use std::{io::Write, sync::Arc};
 
 use disk::{File, Memory};
-use follow::Notice;
 use follower::Follower;
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use tail::Notice;
 
 const LOG: &str = "/var/log/app.log";
 const MILLISECOND: u64 = 1_000_000;

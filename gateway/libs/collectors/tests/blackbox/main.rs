@@ -11,7 +11,7 @@ mod tcp;
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
-use exporters::blackbox::{Modules, Request};
+use collectors::blackbox::{Modules, Request};
 use protos::prometheus::exposition::Exposition;
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
