@@ -29,7 +29,7 @@ use crate::{
     cluster::Load,
     components,
     graph::{Definition, Engine, Port, Reloaded, Stability, checking_library},
-    ledger::Outlook,
+    ledger::FillForecast,
     services::{RunBeside, Services},
     usage::Usage,
 };
@@ -58,7 +58,7 @@ pub struct App {
     stopping: CancellationToken,
     loads: Arc<Loads>,
     /// How much each component takes.
-    flow: Outlook<Arc<str>>,
+    flow: FillForecast<Arc<str>>,
     /// What brings how much to destinations.
     usage: Usage,
 }
@@ -84,7 +84,7 @@ impl App {
             stopped,
             stopping: CancellationToken::new(),
             loads,
-            flow: Outlook::default(),
+            flow: FillForecast::default(),
             usage: Usage::default(),
         }
     }

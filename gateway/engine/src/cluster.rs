@@ -26,14 +26,14 @@ mod tier;
 mod workload;
 
 pub use admission::Wait;
-pub use doors::{Door, Open, TakeFuture};
+pub use doors::{Open, PeerHandler, TakeFuture};
 pub use keys::Keys;
 pub use owners::Owners;
 pub use ownership::Ownership;
-pub use parcel::{Parcel, Taken};
+pub use parcel::{PeerRequest, Taken};
 pub use peer::{Peer, Standing};
 pub use post::NotTaken;
 pub use ring::{Claim, Load, RingKey, State};
 pub use seeds::Seeds;
-pub use tier::{Options, Tier};
-pub use workload::{Toll, Workload};
+pub use tier::{ClusterNode, Options};
+pub use workload::{LoadMeter, Workload};

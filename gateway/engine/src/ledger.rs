@@ -27,13 +27,13 @@ use prometheus_client::{
 
 pub use self::{
     account::{Account, Owed},
-    halt::{Halt, Halted},
+    halt::{Halted, ManualPause},
     history::{INTERVAL, Row, Totals},
-    outlook::Outlook,
-    setback::Setback,
+    outlook::FillForecast,
+    setback::RetryableFailure,
     speed::Speed,
 };
-use self::{halt::Halts, history::History, setback::Setbacks, speed::Speeds};
+use self::{halt::Halts, history::History, setback::Setbacks, speed::DeliveryRates};
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
     telemetry::Metrics,
@@ -90,10 +90,10 @@ struct Shared {
     tenants: RwLock<HashSet<Tenant>>,
     log: OnceLock<wal::Log>,
     /// How the queues fill, and the log with them.
-    outlook: Outlook<Option<QueueLabels>>,
+    outlook: FillForecast<Option<QueueLabels>>,
     history: History,
     setbacks: Setbacks,
-    speeds: Speeds,
+    speeds: DeliveryRates,
     halts: Halts,
 }
 

@@ -11,11 +11,11 @@ pub use beside::{Beside, BesideHold, RunBeside, Running};
 
 use crate::{
     batch::MemoryBudget,
-    cluster::Tier,
+    cluster::ClusterNode,
     ledger::Ledger,
     net::{Gate, Listeners},
     storage,
-    telemetry::{Exhibits, LiveDebugging, Logs, Metrics},
+    telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
     trail::Trail,
 };
 
@@ -29,7 +29,7 @@ pub struct Services {
 #[derive(Debug)]
 struct Shared {
     log: OnceLock<wal::Log>,
-    tier: OnceLock<Tier>,
+    tier: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
     listeners: Listeners,
@@ -37,7 +37,7 @@ struct Shared {
     beside: Beside,
     ledger: Ledger,
     live_debugging: LiveDebugging,
-    exhibits: Exhibits,
+    metrics_endpoints: MetricsEndpoints,
     /// Of the process, also for those whose own metrics nobody wants to see.
     metrics: Metrics,
     logs: Logs,
@@ -61,7 +61,7 @@ impl Services {
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),
             live_debugging: LiveDebugging::default(),
-            exhibits: Exhibits::default(),
+            metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
             logs,
             trail: Trail::default(),
@@ -122,7 +122,7 @@ impl Services {
     }
 
     /// Gives the components their cluster, before any of them runs. Without one the node is alone.
-    pub fn join(&self, tier: Tier) {
+    pub fn join(&self, tier: ClusterNode) {
         let already = self.shared.tier.set(tier).is_err();
         debug_assert!(
             !already,
@@ -131,8 +131,8 @@ impl Services {
     }
 
     /// The node's place in the cluster.
-    pub fn tier(&self) -> &Tier {
-        self.shared.tier.get_or_init(Tier::alone)
+    pub fn tier(&self) -> &ClusterNode {
+        self.shared.tier.get_or_init(ClusterNode::alone)
     }
 
     /// Names the folder in which the process keeps what is to survive it.
@@ -178,8 +178,8 @@ impl Services {
     }
 
     /// What components show to scrapers.
-    pub fn exhibits(&self) -> &Exhibits {
-        &self.shared.exhibits
+    pub fn metrics_endpoints(&self) -> &MetricsEndpoints {
+        &self.shared.metrics_endpoints
     }
 
     /// Where the spans of traces went lately.

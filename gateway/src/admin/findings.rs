@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::redact;
 use crate::{
     app::App,
-    delivery::search::{self, DeadLettered, Found, Owing},
+    delivery::search::{self, DeadLettered, Found, PendingSpans},
     graph::NodeView,
     trail::{Decision, Observation, Trace, TraceId},
 };
@@ -184,7 +184,7 @@ fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Find
     }
 }
 
-fn waiting(owing: Owing, setbacks: &[(String, String)]) -> Finding {
+fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> Finding {
     let why = setbacks
         .iter()
         .find(|(component, _)| *component == owing.component);
@@ -310,7 +310,7 @@ mod tests {
             observations: vec![seen("b", 3, 0, None)],
             decisions: vec![("s".into(), Some(Decision::Waits("waits".to_owned())))],
         };
-        let owing = |component: &str| Owing {
+        let owing = |component: &str| PendingSpans {
             component: component.to_owned(),
             spans: 3,
             since: UNIX_EPOCH,

@@ -222,8 +222,8 @@ async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
 
 /// What a component shows to scrapers.
 async fn exhibit(State(app): State<Arc<App>>, request: Request) -> Response {
-    let exhibits = app.services().exhibits();
-    let Some(shown) = exhibits.look(request.uri(), request.headers()) else {
+    let metrics_endpoints = app.services().metrics_endpoints();
+    let Some(shown) = metrics_endpoints.look(request.uri(), request.headers()) else {
         return (StatusCode::NOT_FOUND, "no component shows anything there\n").into_response();
     };
     match shown.await {

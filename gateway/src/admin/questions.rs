@@ -16,7 +16,7 @@ use super::findings;
 use crate::{
     app::App,
     batch::{Metadata, Refusal, Reservation, Tenant},
-    cluster::{Door, Open, Parcel, TakeFuture, Taken},
+    cluster::{Open, PeerHandler, PeerRequest, TakeFuture, Taken},
     trail::TraceId,
 };
 
@@ -90,7 +90,7 @@ pub(super) async fn ask<T: DeserializeOwned>(app: &App, question: &Question) -> 
 }
 
 async fn send(app: &App, member: &str, question: &Question) -> Option<String> {
-    let parcel = Parcel {
+    let parcel = PeerRequest {
         component: HANDLER.to_owned(),
         signal: protos::Signal::Logs,
         tenant: Tenant::default(),
@@ -153,8 +153,8 @@ impl Handler {
     }
 }
 
-impl Door for Handler {
-    fn take(&self, parcel: Parcel, _: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+impl PeerHandler for Handler {
+    fn take(&self, parcel: PeerRequest, _: Option<Arc<Reservation>>) -> TakeFuture<'_> {
         Box::pin(async move { self.read(&parcel.body).await })
     }
 }

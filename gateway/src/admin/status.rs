@@ -30,7 +30,7 @@ struct Backlog {
     oldest: Option<SystemTime>,
     is_paused: bool,
     /// The setback that ends last.
-    setback: Option<ledger::Setback>,
+    setback: Option<ledger::RetryableFailure>,
 }
 
 fn queues(accounts: &[ledger::Account], now: SystemTime) -> Value {
@@ -164,7 +164,7 @@ mod tests {
                     bytes: 200.0,
                 },
                 oldest: Some(now - Duration::from_secs(age)),
-                setback: again.map(|again| ledger::Setback {
+                setback: again.map(|again| ledger::RetryableFailure {
                     message: "503".to_owned(),
                     since: None,
                     again: now + Duration::from_secs(again),

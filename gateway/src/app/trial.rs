@@ -5,12 +5,12 @@ use std::num::NonZeroU64;
 use syntax::{FieldKind, Schema, SourceFile};
 
 use super::{App, check};
-use crate::{batch::Batch, components::rehearsal, graph::Stability};
+use crate::{batch::Batch, components::test_mode, graph::Stability};
 
 impl App {
     /// Whether a component of this kind can be tried out alone.
     pub fn can_be_tried(name: &str) -> bool {
-        Self::definition(name).is_some_and(rehearsal::stands_alone)
+        Self::definition(name).is_some_and(test_mode::stands_alone)
     }
 
     /// The names of all arguments of such a component that are secrets.
@@ -44,12 +44,12 @@ impl App {
 
     /// What refers to somebody who takes data, in place of a handle of this type.
     pub fn sink(type_name: &str) -> Option<&'static str> {
-        rehearsal::sink(type_name)
+        test_mode::sink(type_name)
     }
 
     /// The first items of a batch, as people write them in a test.
     pub fn written(batch: &Batch, items_max: NonZeroU64) -> Vec<String> {
-        rehearsal::text::written(&batch.payload, items_max)
+        test_mode::text::written(&batch.payload, items_max)
     }
 }
 
@@ -57,7 +57,7 @@ impl App {
 pub fn alone(block: &str) -> Vec<SourceFile> {
     vec![
         SourceFile::new("block", block),
-        SourceFile::new("next", rehearsal::SINKS),
+        SourceFile::new("next", test_mode::SINKS),
     ]
 }
 

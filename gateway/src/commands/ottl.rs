@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     cli::OttlOptions,
-    components::{otelcol::statements::pattern, rehearsal::text::signal},
+    components::{otelcol::statements::pattern, test_mode::text::signal},
 };
 
 /// Applies a statement to a file and prints what differs.

@@ -24,7 +24,7 @@ use crate::{
     app::App,
     batch::MemoryBudget,
     cli::RunOptions,
-    cluster::Tier,
+    cluster::ClusterNode,
     net::server::{Limits, Server, Versions},
     services::Services,
     telemetry::Logs,
@@ -235,7 +235,7 @@ fn tell_systemd(state: &str) -> io::Result<()> {
 async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
     if let Some(membership) = membership(&options.cluster, &options.listen)? {
         let (metrics, listeners) = (services.metrics(), services.listeners());
-        services.join(Tier::join(membership, metrics, listeners, services.memory()).await?);
+        services.join(ClusterNode::join(membership, metrics, listeners, services.memory()).await?);
     }
     Ok(())
 }

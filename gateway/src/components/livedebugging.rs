@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::graph::{self, Site};
+use crate::graph::{self, ComponentContext};
 
 /// The `livedebugging` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -28,17 +28,17 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     enabled: bool,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             enabled: arguments.enabled,
-            site,
+            ctx,
         })
     }
 
@@ -47,7 +47,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let live = self.site.services().live_debugging();
+        let live = self.ctx.services().live_debugging();
         live.allow(self.enabled);
         stop.cancelled().await;
         live.allow(false);

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     batch::{Entry, Labels, Loki, Payload, Stream},
     components::own::Own,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     telemetry::{Format, Level, LogSettings, OwnLine, SERVICE_NAME, WantedLines},
 };
 
@@ -57,7 +57,7 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     settings: LogSettings,
-    site: Site,
+    ctx: ComponentContext,
     own: Own,
 }
 
@@ -65,7 +65,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let Arguments {
             level,
             format,
@@ -74,8 +74,8 @@ impl graph::Component for Component {
         } = arguments;
         Ok(Self {
             settings: LogSettings { level, format },
-            own: Own::new(&site, fanout(&write_to).of(&site)),
-            site,
+            own: Own::new(&ctx, fanout(&write_to).of(&ctx)),
+            ctx,
         })
     }
 
@@ -84,12 +84,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let logs = self.site.services().logs();
+        let logs = self.ctx.services().logs();
         logs.apply(self.settings);
         if self.own.is_empty() {
             stop.cancelled().await;
         } else {
-            self.hand_on(&logs.lines().want(), &stop).await;
+            self.forward(&logs.lines().want(), &stop).await;
         }
         logs.apply(LogSettings::default());
         Ok(())
@@ -98,7 +98,7 @@ impl graph::Component for Component {
 
 impl Component {
     /// Hands the lines on until told to stop, and then what waits still.
-    async fn hand_on(&self, wanted: &WantedLines, stop: &CancellationToken) {
+    async fn forward(&self, wanted: &WantedLines, stop: &CancellationToken) {
         loop {
             let lines = tokio::select! {
                 biased;
@@ -124,7 +124,7 @@ impl Component {
         stop: &CancellationToken,
     ) {
         let count = lines.len();
-        if !self.own.hand_on(payload(lines), stop).await {
+        if !self.own.forward(payload(lines), stop).await {
             wanted.lose(count);
         }
     }

@@ -11,9 +11,9 @@ pub mod logging;
 pub mod mimir;
 mod own;
 pub mod pyroscope;
-pub(crate) mod rehearsal;
 pub mod remote;
 pub mod remotecfg;
+pub(crate) mod test_mode;
 pub mod tracing;
 
 use std::sync::LazyLock;
@@ -23,11 +23,11 @@ pub use common::{blocks, discovery, http, local, relabeller, scrape};
 
 use crate::{
     batch::{Batch, Payload},
-    graph::{self, Definition, Stability, Vocabulary, block, component},
+    graph::{self, ComponentRegistry, Definition, Stability, block, component},
 };
 
 /// What a configuration may consist of.
-pub static VOCABULARY: LazyLock<Vocabulary> = LazyLock::new(|| Vocabulary {
+pub static VOCABULARY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentRegistry {
     definitions: &TABLE,
     alloy: alloy::BLOCKS,
 });

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     batch::{Batch, Context, Payload},
     delivery::Intake,
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
     telemetry::quietly,
 };
 
@@ -25,10 +25,10 @@ pub(super) struct Own {
 
 impl Own {
     /// The way from the block that stands here.
-    pub(super) fn new(site: &Site, to: Fanout) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, to: Fanout) -> Self {
         Self {
-            id: site.id().clone(),
-            intake: Intake::new(site),
+            id: ctx.id().clone(),
+            intake: Intake::new(ctx),
             to,
         }
     }
@@ -40,7 +40,7 @@ impl Own {
 
     /// Hands a payload on, again and again until it is taken; false if it can never be, or the
     /// block stops first.
-    pub(super) async fn hand_on(&self, payload: Payload, stop: &CancellationToken) -> bool {
+    pub(super) async fn forward(&self, payload: Payload, stop: &CancellationToken) -> bool {
         let context = Context {
             own: true,
             ..Context::default()

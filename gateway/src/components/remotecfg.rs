@@ -29,7 +29,7 @@ use self::{
     meters::Meters,
 };
 use crate::{
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     services::BesideHold,
 };
 
@@ -108,7 +108,7 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    site: Site,
+    ctx: ComponentContext,
     beside: Option<Arc<BesideHold>>,
 }
 
@@ -116,14 +116,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Whoever comes next holds it before this one lets go, so a reload stops nothing.
         let wants = !arguments.url.is_empty();
-        let beside = wants.then(|| Arc::new(site.services().beside().hold()));
+        let beside = wants.then(|| Arc::new(ctx.services().beside().hold()));
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
-            site,
+            ctx,
             beside,
         })
     }
@@ -137,12 +137,12 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         };
-        let (follower, site) = (self.follower(beside)?, &self.site);
+        let (follower, ctx) = (self.follower(beside)?, &self.ctx);
         let report = |polled: Result<(), &str>| match polled {
-            Ok(()) => site.report(Health::healthy("the server's configuration runs")),
+            Ok(()) => ctx.report(Health::healthy("the server's configuration runs")),
             Err(error) => {
                 tracing::error!(block = "remotecfg", "{error}");
-                site.report(Health::unhealthy(error));
+                ctx.report(Health::unhealthy(error));
             }
         };
         follower.run(&stop, report).await;
@@ -159,7 +159,7 @@ impl Component {
             url,
             ..
         } = &self.arguments;
-        let services = self.site.services();
+        let services = self.ctx.services();
         let storage = services
             .storage()
             .ok_or("there is no folder to keep anything in")?;

@@ -34,7 +34,7 @@ pub use self::jaeger::JaegerRemote;
 use crate::{
     batch::{Otlp, Payload},
     components::own::Own,
-    graph::{self, ConsumerHandle, Fanout, Site},
+    graph::{self, ComponentContext, ConsumerHandle, Fanout},
     telemetry::{Sampling, is_sampled, resource},
 };
 
@@ -80,7 +80,7 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
     own: Own,
     endpoint: Option<Endpoint>,
 }
@@ -89,16 +89,16 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let ports = arguments.write_to.iter().map(|handle| handle.0.clone());
         if let Some(remote) = arguments.jaeger_remote() {
             remote.uri()?;
         }
         Ok(Self {
-            own: Own::new(&site, Fanout::new(ports).of(&site)),
+            own: Own::new(&ctx, Fanout::new(ports).of(&ctx)),
             endpoint: Endpoint::from_environment()?,
             arguments,
-            site,
+            ctx,
         })
     }
 
@@ -116,14 +116,14 @@ impl graph::Component for Component {
             None => {
                 let fraction = self.arguments.sampling_fraction;
                 let sampling = Box::new(move |trace, _: &str| is_sampled(trace, fraction));
-                self.hand_on(sampling, &stop).await;
+                self.forward(sampling, &stop).await;
             }
             Some(remote) => {
                 let strategies = remote.strategies(self.arguments.sampling_fraction)?;
                 let kept = strategies.clone();
                 let sampling = Box::new(move |trace, name: &str| kept.keeps(trace, name));
                 tokio::select! {
-                    () = self.hand_on(sampling, &stop) => {}
+                    () = self.forward(sampling, &stop) => {}
                     never = strategies.follow() => match never {},
                 }
             }
@@ -140,8 +140,8 @@ impl Arguments {
 
 impl Component {
     /// Makes spans and hands them on until told to stop, and then what waits still.
-    async fn hand_on(&self, sampling: Box<Sampling>, stop: &CancellationToken) {
-        let spans = self.site.services().logs().spans();
+    async fn forward(&self, sampling: Box<Sampling>, stop: &CancellationToken) {
+        let spans = self.ctx.services().logs().spans();
         let mut wanted = spans.want(sampling);
         let mut taken = Vec::new();
         loop {
@@ -181,10 +181,10 @@ impl Component {
             }
         };
         let here =
-            async { self.own.is_empty() || self.own.hand_on(payload(spans.clone()), stop).await };
+            async { self.own.is_empty() || self.own.forward(payload(spans.clone()), stop).await };
         let (elsewhere, here) = tokio::join!(elsewhere, here);
         if !elsewhere || !here {
-            self.site.services().logs().spans().lose(count);
+            self.ctx.services().logs().spans().lose(count);
         }
     }
 }

@@ -16,7 +16,7 @@ use corten::{
         Profile, Prometheus, Pyroscope, Refusal, Staged, Stream,
     },
     delivery::Intake,
-    graph::Site,
+    graph::ComponentContext,
 };
 use protos::{
     Budget, Signal, count_items, json,
@@ -121,7 +121,7 @@ async fn submit(
     };
     let (signal, family, items) = (batch.signal(), discriminant(&batch.payload), batch.items());
     let before = (accepted(), sink.items.load(Relaxed));
-    let intake = Intake::new(&Site::alone("source", node.services.clone()));
+    let intake = Intake::new(&ComponentContext::alone("source", node.services.clone()));
     let port = node.engine.port(&example.id).await.unwrap();
     let answer = intake.submit(&*port, batch).await;
     let (counted, out) = (accepted() - before.0, sink.items.load(Relaxed) - before.1);

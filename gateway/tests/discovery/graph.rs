@@ -14,7 +14,7 @@ use axum::{
 use corten::{
     batch::MemoryBudget,
     components::discovery,
-    graph::{Component, Definition, Engine, HealthState, Site, Stability},
+    graph::{Component, ComponentContext, Definition, Engine, HealthState, Stability},
     services::Services,
     telemetry::Logs,
 };
@@ -66,9 +66,9 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = Nothing;
 
-    fn build(arguments: SinkArguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, String> {
         let mut given = GIVEN.lock().unwrap();
-        given.insert(site.id().to_string(), arguments.targets);
+        given.insert(ctx.id().to_string(), arguments.targets);
         Ok(Self)
     }
 

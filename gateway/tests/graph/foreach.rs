@@ -32,10 +32,10 @@ async fn each_item_has_components_of_its_own_that_stay_with_it() {
     assert_eq!(foreach.modules.len(), 2);
 
     let _following = Following::of(&engine);
-    let site = seen("test.text.f1").site.unwrap();
+    let ctx = seen("test.text.f1").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();
-        site.publish(&TextExports { value });
+        ctx.publish(&TextExports { value });
     };
     publish("b,c");
     eventually(async || seen("foreach.f1/foreach_c_1/test.sink.s").running == 1).await;
@@ -62,10 +62,10 @@ async fn a_list_of_which_nothing_can_be_made_leaves_what_is_there() {
     ";
     load(&engine, text).await;
     let _following = Following::of(&engine);
-    let site = seen("test.text.f2").site.unwrap();
+    let ctx = seen("test.text.f2").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();
-        site.publish(&TextExports { value });
+        ctx.publish(&TextExports { value });
     };
     publish("true");
     let ill = async || health(&engine, "foreach.f2").await;

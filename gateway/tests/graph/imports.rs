@@ -182,8 +182,8 @@ async fn a_text_is_imported_and_follows_what_it_is_made_of() {
     );
     load(&engine, &text).await;
     let _following = Following::of(&engine);
-    let site = seen("test.text.i4").site.unwrap();
-    let publish = |value: String| site.publish(&TextExports { value });
+    let ctx = seen("test.text.i4").ctx.unwrap();
+    let publish = |value: String| ctx.publish(&TextExports { value });
     publish("declare \"pipe\" {".to_owned());
     let message = becomes(&engine, "import.string.lib", HealthState::Unhealthy).await;
     assert!(message.contains("import.string.lib:1"), "{message}");

@@ -111,7 +111,7 @@ async fn a_value_finds_its_way_into_and_out_of_custom_components() {
     let _following = Following::of(&engine);
     let value = "new".to_owned();
     seen("test.text.m3")
-        .site
+        .ctx
         .unwrap()
         .publish(&TextExports { value });
     eventually(async || seen("test.sink.m3").built == 2).await;

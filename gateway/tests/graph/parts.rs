@@ -13,8 +13,8 @@ use corten::{
     },
     components::{import, remote},
     graph::{
-        Component, ConsumerHandle, Definition, Engine, HealthState, Reloaded, Site, Stability,
-        standard_library,
+        Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Reloaded,
+        Stability, standard_library,
     },
     services::Services,
     telemetry::Logs,
@@ -59,7 +59,7 @@ pub(crate) struct Seen {
     pub(crate) told_at: Option<Instant>,
     pub(crate) stopped_at: Option<Instant>,
     pub(crate) items: u64,
-    pub(crate) site: Option<Site>,
+    pub(crate) ctx: Option<ComponentContext>,
 }
 
 pub(crate) fn note(id: &str, change: impl FnOnce(&mut Seen)) {
@@ -74,7 +74,7 @@ pub(crate) fn seen(id: &str) -> Seen {
 
 /// Counts what it takes, or refuses it.
 pub(crate) struct Sink {
-    pub(crate) site: Site,
+    pub(crate) ctx: ComponentContext,
     pub(crate) refuse: bool,
     pub(crate) linger: Duration,
 }
@@ -106,16 +106,16 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = Input;
 
-    fn build(arguments: Self::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         if arguments.broken {
             return Err("it is broken".to_owned());
         }
-        note(site.id(), |seen| {
+        note(ctx.id(), |seen| {
             seen.built += 1;
             seen.notes.push(arguments.note);
         });
         Ok(Self {
-            site,
+            ctx,
             refuse: arguments.refuse,
             linger: arguments.linger,
         })
@@ -123,7 +123,7 @@ impl Component for Sink {
 
     fn exports(&self) -> Input {
         Input {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -132,11 +132,11 @@ impl Component for Sink {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        note(self.site.id(), |seen| seen.running += 1);
+        note(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         let told = Instant::now();
         tokio::time::sleep(self.linger).await;
-        note(self.site.id(), |seen| {
+        note(self.ctx.id(), |seen| {
             seen.stopped += 1;
             seen.told_at = Some(told);
         });
@@ -150,7 +150,7 @@ impl Consumer for Sink {
             if self.refuse {
                 return Err(Refusal::unavailable("full", "full"));
             }
-            note(self.site.id(), |seen| seen.items += batch.items());
+            note(self.ctx.id(), |seen| seen.items += batch.items());
             Ok(Staged::nothing())
         })
     }
@@ -158,7 +158,7 @@ impl Consumer for Sink {
 
 /// Refers to others.
 pub(crate) struct Source {
-    pub(crate) site: Site,
+    pub(crate) ctx: ComponentContext,
 }
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -178,9 +178,9 @@ impl Component for Source {
     type Arguments = SourceArguments;
     type Exports = Nothing;
 
-    fn build(_: Self::Arguments, site: Site) -> Result<Self, String> {
-        note(site.id(), |seen| seen.built += 1);
-        Ok(Self { site })
+    fn build(_: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        note(ctx.id(), |seen| seen.built += 1);
+        Ok(Self { ctx })
     }
 
     fn exports(&self) -> Nothing {
@@ -190,16 +190,14 @@ impl Component for Source {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         stop.cancelled().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        note(self.site.id(), |seen| {
-            seen.stopped_at = Some(Instant::now())
-        });
+        note(self.ctx.id(), |seen| seen.stopped_at = Some(Instant::now()));
         Ok(())
     }
 }
 
 /// Cannot be made without a file.
 pub(crate) struct Reader {
-    site: Site,
+    ctx: ComponentContext,
 }
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -213,11 +211,11 @@ impl Component for Reader {
     type Arguments = ReaderArguments;
     type Exports = Nothing;
 
-    fn build(arguments: Self::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let text = std::fs::read_to_string(&arguments.file);
         let text = text.map_err(|error| format!("cannot read {}: {error}", arguments.file))?;
-        note(site.id(), |seen| seen.notes.push(text));
-        Ok(Self { site })
+        note(ctx.id(), |seen| seen.notes.push(text));
+        Ok(Self { ctx })
     }
 
     fn exports(&self) -> Nothing {
@@ -225,7 +223,7 @@ impl Component for Reader {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        note(self.site.id(), |seen| seen.running += 1);
+        note(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         Ok(())
     }
@@ -254,8 +252,8 @@ impl Component for Text {
     type Arguments = TextArguments;
     type Exports = TextExports;
 
-    fn build(arguments: Self::Arguments, site: Site) -> Result<Self, String> {
-        note(site.id(), |seen| seen.site = Some(site.clone()));
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        note(ctx.id(), |seen| seen.ctx = Some(ctx.clone()));
         Ok(Self {
             value: arguments.value,
         })
@@ -278,7 +276,7 @@ impl Component for Young {
     type Arguments = NoArguments;
     type Exports = Nothing;
 
-    fn build(_: Self::Arguments, _: Site) -> Result<Self, String> {
+    fn build(_: Self::Arguments, _: ComponentContext) -> Result<Self, String> {
         Ok(Self)
     }
 

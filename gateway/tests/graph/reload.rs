@@ -126,11 +126,11 @@ async fn a_changed_export_reaches_those_who_use_it_and_nobody_else() {
         let engine = engine.clone();
         async move { engine.follow().await }
     });
-    let site = seen("test.text.e").site.unwrap();
-    site.publish(&TextExports {
+    let ctx = seen("test.text.e").ctx.unwrap();
+    ctx.publish(&TextExports {
         value: "old".to_owned(),
     });
-    site.publish(&TextExports {
+    ctx.publish(&TextExports {
         value: "new".to_owned(),
     });
     eventually(async || seen("test.sink.e1").built == 2).await;
@@ -150,18 +150,18 @@ async fn what_a_replaced_instance_exports_is_ignored() {
         test.sink \"s\" { note = test.text.s.value }
     ";
     load(&engine, text).await;
-    let replaced = seen("test.text.s").site.unwrap();
+    let replaced = seen("test.text.s").ctx.unwrap();
     load(&engine, &text.replace("first", "second")).await;
-    let present = seen("test.text.s").site.unwrap();
+    let present = seen("test.text.s").ctx.unwrap();
     assert_eq!(seen("test.sink.s").built, 2);
     let following = tokio::spawn({
         let engine = engine.clone();
         async move { engine.follow().await }
     });
     // They are taken in order, so the first has had its effect when the second shows.
-    for (site, value) in [(replaced, "stale"), (present, "third")] {
+    for (ctx, value) in [(replaced, "stale"), (present, "third")] {
         let value = value.to_owned();
-        site.publish(&TextExports { value });
+        ctx.publish(&TextExports { value });
     }
     eventually(async || seen("test.sink.s").built >= 3).await;
     let notes = seen("test.sink.s").notes;

@@ -49,7 +49,7 @@ async fn what_uses_an_answer_waits_for_it_and_follows_it() {
     let path = TextExports {
         value: "/b".to_owned(),
     };
-    seen("test.text.path1").site.unwrap().publish(&path);
+    seen("test.text.path1").ctx.unwrap().publish(&path);
     eventually(async || seen(user).notes.len() == 3).await;
     assert_eq!(seen(user).notes, ["one\n/a", "two/a", "two/b"]);
     // What has not changed is not asked for again.

@@ -15,7 +15,9 @@ use corten::{
         processor::{batch, memory_limiter},
         receiver::otlp,
     },
-    graph::{Component, ConsumerHandle, Definition, Engine, HealthState, Site, Stability},
+    graph::{
+        Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Stability,
+    },
     services::Services,
     telemetry::Logs,
 };
@@ -200,7 +202,7 @@ pub(crate) struct Exports {
 }
 
 pub(crate) struct Sink {
-    site: Site,
+    ctx: ComponentContext,
     answer: String,
 }
 
@@ -208,16 +210,16 @@ impl Component for Sink {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            site,
+            ctx,
             answer: arguments.answer,
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -259,7 +261,7 @@ impl Consumer for Sink {
                 });
             }
             let name = self
-                .site
+                .ctx
                 .id()
                 .rsplit('.')
                 .next()

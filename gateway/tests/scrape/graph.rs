@@ -14,7 +14,7 @@ use corten::{
         exporter::{self, Exporter},
         operator, relabel, scrape,
     },
-    graph::{Component, Definition, Engine, Site, Stability},
+    graph::{Component, ComponentContext, Definition, Engine, Stability},
     services::Services,
     telemetry::Logs,
 };
@@ -63,7 +63,7 @@ static GIVEN: Mutex<BTreeMap<String, Vec<Arrived>>> = Mutex::new(BTreeMap::new()
 
 /// Remembers samples, or refuses the first of them.
 struct Sink {
-    site: Site,
+    ctx: ComponentContext,
     refusals: Mutex<u64>,
 }
 
@@ -78,16 +78,16 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: SinkArguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            site,
+            ctx,
             refusals: Mutex::new(arguments.refusals),
         })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: MetricsReceiver(self.site.input()),
+            receiver: MetricsReceiver(self.ctx.input()),
         }
     }
 
@@ -105,7 +105,7 @@ impl Consumer for Sink {
                 return Err(Refusal::unavailable("full", "the queue is full"));
             }
             let mut given = GIVEN.lock().unwrap();
-            let given = given.entry(self.site.id().to_string()).or_default();
+            let given = given.entry(self.ctx.id().to_string()).or_default();
             for series in series(batch.payload.prometheus()?.body()) {
                 let labels: BTreeMap<String, String> = series
                     .labels()

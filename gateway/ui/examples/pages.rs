@@ -10,7 +10,8 @@ use std::{
 use ui::{
     Account, Asked, Change, Cluster, Cost, Details, Finding, Flow, Found, Frame, History, Holder,
     Letter, Live, Member, Missing, Neighbour, Node, Overview, Owned, Part, Pipeline, Queue, Queues,
-    Relabelled, Room, Setback, Sought, Spender, State, Statement, Step, Traced, Trouble, Value,
+    Relabelled, RetryableFailure, Room, Sought, Spender, State, Statement, Step, Traced, Trouble,
+    Value,
 };
 
 fn main() -> io::Result<()> {
@@ -377,7 +378,7 @@ fn queues(frame: &Frame) -> Queues {
     let mut away = queue("otelcol.exporter.otlphttp.loki", "logs", "shop", 1_204_000);
     away.used = Some(0.41);
     away.lasts = Some(Duration::from_secs(17_000));
-    away.setback = Some(Setback {
+    away.setback = Some(RetryableFailure {
         message: "cannot connect to loki:3100: connection refused".into(),
         since: Some(ago(760)),
         again: frame.now + Duration::from_secs(12),

@@ -45,7 +45,7 @@ pub use offer::{Offer, Offered};
 pub use overview::{Flow, Overview, Room, Trouble};
 pub use owner::{Holder, Owned, Sought};
 pub use pipeline::{Node, Pipeline};
-pub use queues::{Done, Letter, Queue, Queues, Setback};
+pub use queues::{Done, Letter, Queue, Queues, RetryableFailure};
 pub use state::State;
 pub use traced::{Finding, Traced};
 pub use trial::{Fault, Outcome, Trial};

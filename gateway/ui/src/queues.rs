@@ -53,12 +53,12 @@ pub struct Queue {
     /// Whether an operator can hold it back.
     pub can_be_paused: bool,
     /// Why it is not delivered.
-    pub setback: Option<Setback>,
+    pub setback: Option<RetryableFailure>,
 }
 
 /// Why a destination gets nothing at the moment.
 #[derive(Clone, Debug)]
-pub struct Setback {
+pub struct RetryableFailure {
     /// What the last attempt came to.
     pub message: String,
     /// Since when nothing went through.
@@ -290,7 +290,7 @@ impl Queue {
     }
 }
 
-impl Setback {
+impl RetryableFailure {
     fn next(&self, frame: &Frame) -> String {
         match self.again.duration_since(frame.now) {
             Ok(wait) if wait >= Duration::from_secs(1) => {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
     delivery::{Accepted, Intake},
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
     net::{
         answer,
         body::{self, Pace},
@@ -23,7 +23,7 @@ use crate::blocks::http_server::HttpServer;
 
 /// An entrance for data of one signal.
 #[derive(Debug)]
-pub struct Entrance {
+pub struct PushIngest {
     signal: Signal,
     tenant: Option<HeaderName>,
     intake: Intake,
@@ -33,13 +33,13 @@ pub struct Entrance {
     write_timeout: Option<Duration>,
 }
 
-impl Entrance {
+impl PushIngest {
     /// The entrance of the component that stands here.
     ///
     /// # Errors
     /// If the tenant's header can be none.
     pub fn new(
-        site: &Site,
+        ctx: &ComponentContext,
         signal: Signal,
         http: &HttpServer,
         tenant: Option<&TenantBlock>,
@@ -48,9 +48,9 @@ impl Entrance {
         Ok(Self {
             signal,
             tenant: tenant.map(TenantBlock::name).transpose()?,
-            intake: Intake::new(site),
+            intake: Intake::new(ctx),
             outputs,
-            memory: site.services().memory().clone(),
+            memory: ctx.services().memory().clone(),
             read_timeout: http.read_timeout(),
             write_timeout: http.write_timeout(),
         })
@@ -91,7 +91,7 @@ impl Entrance {
     /// The same for clients that may send it in gzip, which has as many bytes at most when it is unpacked.
     ///
     /// # Errors
-    /// As [`Entrance::read`].
+    /// As [`PushIngest::read`].
     pub async fn read_gzip(
         &self,
         headers: &HeaderMap,

@@ -14,7 +14,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{
         client_certificates::ClientCertificates,
         gate::{Hold, Lock},
@@ -197,11 +197,11 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let tls = arguments.tls.as_ref().map(Tls::server).transpose();
         let tls = tls.map_err(|error| format!("tls: {error}"))?;
         Ok(Self {
-            hold: site.services().gate().hold(),
+            hold: ctx.services().gate().hold(),
             tls: tls.map(Arc::new),
             lock: arguments.auth.and_then(Auth::lock).map(Arc::new),
         })

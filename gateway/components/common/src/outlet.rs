@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use engine::{
     batch::{Batch, Context, Effects, Payload, RefusalKind, Reservation, Tenant, With},
     delivery::Intake,
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
     ledger::Outcome,
     services::Services,
 };
@@ -38,21 +38,21 @@ pub struct Attached {
 
 impl Outlet {
     /// The way from the component that stands here to these receivers.
-    pub fn new(site: &Site, forward_to: &[LogsReceiver]) -> Self {
-        Self::to(site, fanout(forward_to).of(site))
+    pub fn new(ctx: &ComponentContext, forward_to: &[LogsReceiver]) -> Self {
+        Self::to(ctx, fanout(forward_to).of(ctx))
     }
 
     /// The way from the component that stands here to its outputs.
-    pub fn to(site: &Site, outputs: Fanout) -> Self {
+    pub fn to(ctx: &ComponentContext, outputs: Fanout) -> Self {
         Self {
-            intake: Intake::new(site),
+            intake: Intake::new(ctx),
             outputs,
-            services: site.services().clone(),
+            services: ctx.services().clone(),
         }
     }
 
     /// Hands log lines on, again and again until they are on disk.
-    pub async fn hand_on(&self, payload: impl Into<Payload>, attached: Attached) {
+    pub async fn forward(&self, payload: impl Into<Payload>, attached: Attached) {
         let payload = payload.into();
         let mut effects = Effects::default();
         for (reason, items) in &attached.drops {

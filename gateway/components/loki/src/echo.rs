@@ -9,7 +9,7 @@ use std::sync::Arc;
 use common::receivers::loki::{metadata, time};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     ledger::Outcome,
     telemetry::SHOWN,
 };
@@ -23,20 +23,20 @@ pub struct Arguments {}
 /// A writer of what arrives.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(_: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { site })
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { ctx })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(self.ctx.input()),
         }
     }
 
@@ -52,7 +52,7 @@ impl Component {
             for entry in &stream.entries {
                 tracing::info!(
                     target: SHOWN,
-                    component_id = %self.site.id(),
+                    component_id = %self.ctx.id(),
                     entry = entry.line,
                     entry_timestamp = time(entry.timestamp_nanoseconds),
                     labels = %stream.labels,
@@ -61,10 +61,10 @@ impl Component {
                 );
             }
         }
-        let (ledger, tenant) = (self.site.services().ledger(), &batch.context.tenant);
+        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
         for outcome in [Outcome::Accepted, Outcome::Delivered] {
             ledger.count(
-                self.site.id(),
+                self.ctx.id(),
                 batch.signal(),
                 tenant,
                 outcome,

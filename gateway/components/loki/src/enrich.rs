@@ -20,7 +20,7 @@ use common::enrich::Matcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
     discovery::Target,
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -58,11 +58,11 @@ impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let name = match arguments.logs_match_label.is_empty() {
             true => &arguments.target_match_label,
             false => &arguments.logs_match_label,
@@ -81,7 +81,12 @@ impl Processor for Enricher {
         }
     }
 
-    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &ComponentContext,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let streams = batch.payload.loki()?.streams().iter();
         let streams = streams.map(|stream| Stream {
             labels: self.enriched(&stream.labels),
@@ -125,8 +130,8 @@ mod tests {
             );
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-            let site = Site::alone("loki.enrich.x", services);
-            let component = Enricher::new(arguments, &site).unwrap();
+            let ctx = ComponentContext::alone("loki.enrich.x", services);
+            let component = Enricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("rack", "old")];
             component
                 .enriched(&labels.into_iter().collect())

@@ -63,7 +63,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Effects, Loki, Payload, Refusal, Signal, Staged, Tenant,
     },
     delivery::Backlog,
-    graph::{self, Fanout, Site},
+    graph::{self, ComponentContext, Fanout},
 };
 use limit::Gate;
 use line::Line;
@@ -274,7 +274,7 @@ impl Pipeline {
 
 /// The stages of a configuration.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     pipeline: Pipeline,
     joining: Joining,
     /// What waits for further lines.
@@ -291,23 +291,23 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let mut builder = Builder::new(&site);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let mut builder = Builder::new(&ctx);
         Ok(Self {
             pipeline: Pipeline::new(&arguments.stages, &mut builder)?,
             joining: Joining::of(&arguments.stages, &mut true),
-            backlog: Backlog::new(site.clone()),
+            backlog: Backlog::new(ctx.clone()),
             gates: builder.gates,
             custom: builder.custom,
             metrics: builder.metrics,
-            outputs: fanout(&arguments.forward_to).of(&site),
-            site,
+            outputs: fanout(&arguments.forward_to).of(&ctx),
+            ctx,
         })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(self.ctx.input()),
         }
     }
 
@@ -354,7 +354,7 @@ impl Component {
     fn effects(&self, tenant: &Tenant, pass: Pass<'_>) -> Effects {
         let mut effects = pass.effects;
         for (reason, items) in pass.drops {
-            effects.dropped(self.site.id(), Signal::Logs, tenant, reason, items);
+            effects.dropped(self.ctx.id(), Signal::Logs, tenant, reason, items);
         }
         effects
     }

@@ -26,7 +26,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
     relabel::Rules,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -72,12 +72,12 @@ impl Processor for Relabel {
 
     const DROP_REASON: &'static str = "relabel";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
-        let metric = |name, help| counter(site, name, help);
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let metric = |name, help| counter(ctx, name, help);
         let cache = [
             metric("loki_relabel_cache_hits", "Streams whose labels were known"),
             metric("loki_relabel_cache_misses", "Streams whose labels were new"),
@@ -99,7 +99,7 @@ impl Processor for Relabel {
     async fn process(
         &self,
         batch: &mut Batch,
-        _: &Site,
+        _: &ComponentContext,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?;

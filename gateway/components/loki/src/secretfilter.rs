@@ -27,7 +27,7 @@ use common::meters::counter;
 use detector::{Detector, Finding};
 use engine::{
     batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -100,27 +100,27 @@ impl Processor for Redactor {
 
     const DROP_REASON: &'static str = "processing_timeout";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let rules = match arguments.gitleaks_config.as_str() {
             "" => rules::built_in(),
             path => file::read(path).map_err(|why| format!("gitleaks_config: {why}"))?,
         };
-        let metric = |name, help| counter(site, name, help);
+        let metric = |name, help| counter(ctx, name, help);
         let filter = Filter {
             detector: Detector::new(rules)?,
             redacted: metric(
                 "loki_secretfilter_secrets_redacted",
                 "Secrets that were redacted",
             ),
-            by_category: site.services().metrics().family(
+            by_category: ctx.services().metrics().family(
                 "loki_secretfilter_secrets_redacted_by_category",
                 "Secrets that were redacted, by the rule that found them and where they come from",
             ),
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
             bypassed: metric(
                 "loki_secretfilter_entries_bypassed",
                 "Lines that were not looked at, as rate says",
@@ -149,7 +149,7 @@ impl Processor for Redactor {
     async fn process(
         &self,
         batch: &mut Batch,
-        _: &Site,
+        _: &ComponentContext,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let loki = batch.payload.loki()?.clone();
@@ -276,8 +276,8 @@ mod tests {
     fn filtered(arguments: &str, line: &str) -> Vec<(String, String)> {
         let arguments = decode::<Arguments>(&format!("forward_to = []\n{arguments}")).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("loki.secretfilter.x", services);
-        let component = Redactor::new(arguments, &site).unwrap();
+        let ctx = ComponentContext::alone("loki.secretfilter.x", services);
+        let component = Redactor::new(arguments, &ctx).unwrap();
         let entry = Entry {
             line: line.to_owned(),
             ..Entry::default()

@@ -30,7 +30,7 @@ use encode::Encoder;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Loki, QueueKey, Refusal, Signal, Staged, Tenant},
     delivery::{Family, QueueName, Sender, admit},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use futures::future::try_join_all;
 use metrics::WriteMetrics;
@@ -42,7 +42,7 @@ pub use arguments::Arguments;
 
 /// A writer to all of its endpoints.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     external_labels: Vec<(String, String)>,
     max_streams: usize,
     ends: Vec<End>,
@@ -61,19 +61,19 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let queues = arguments.queues(site.id())?;
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let queues = arguments.queues(ctx.id())?;
         let mut ends: Vec<End> = Vec::new();
         let pauses = Arc::default();
         for (number, endpoint) in arguments.endpoints.iter().enumerate() {
-            let metrics = WriteMetrics::new(&site, &endpoint.push.host());
+            let metrics = WriteMetrics::new(&ctx, &endpoint.push.host());
             let backend = Backend::new(endpoint, metrics.clone())?;
-            admit(&site, &backend)?;
+            admit(&ctx, &backend)?;
             let settings = endpoint.settings();
             let sender = Sender::of(
                 Family::Loki,
                 QueueName::Endpoint(queues.clone(), number),
-                site.clone(),
+                ctx.clone(),
                 settings,
                 Arc::new(backend),
             );
@@ -85,7 +85,7 @@ impl graph::Component for Component {
             });
         }
         Ok(Self {
-            site,
+            ctx,
             external_labels: arguments.external_labels.into_iter().collect(),
             max_streams: usize::try_from(arguments.max_streams).unwrap_or(usize::MAX),
             ends,
@@ -94,7 +94,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(self.ctx.input()),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp},
-    graph::{ConsumerHandle, Fanout, Site},
+    graph::{ComponentContext, ConsumerHandle, Fanout},
 };
 use protos::Signal;
 
@@ -22,9 +22,9 @@ pub struct Output {
 
 impl Output {
     /// The ways out of the component that stands here, for each signal its own.
-    pub fn outputs(&self, site: &Site) -> Outputs {
+    pub fn outputs(&self, ctx: &ComponentContext) -> Outputs {
         let fanout = |handles: &[ConsumerHandle]| {
-            Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(site)
+            Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
         };
         Outputs {
             logs: fanout(&self.logs),

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use common::meters::counter;
 use engine::{
     batch::{Batch, Consumer, Context, Otlp, Payload, Refusal, Reservation},
-    cluster::{Door, NotTaken, Owners, Parcel, TakeFuture, Taken, Tier},
+    cluster::{ClusterNode, NotTaken, Owners, PeerHandler, PeerRequest, TakeFuture, Taken},
     delivery::{Accepted, Intake},
-    graph::Site,
+    graph::ComponentContext,
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
@@ -99,7 +99,7 @@ fn service(piece: &[u8]) -> RingKey {
 /// A component's way to itself on all nodes.
 #[derive(Clone)]
 pub struct Sharing {
-    tier: Tier,
+    tier: ClusterNode,
     keys: Keys,
     component: Arc<str>,
     intake: Intake,
@@ -122,29 +122,29 @@ impl Sharing {
     /// these signals. None without a cluster, where everything stays where it comes.
     pub fn new(
         keys: Keys,
-        site: &Site,
+        ctx: &ComponentContext,
         intake: Intake,
         to: Arc<dyn Consumer>,
         signals: impl IntoIterator<Item = Signal>,
     ) -> Option<Self> {
-        let tier = site.services().tier();
+        let tier = ctx.services().tier();
         if !tier.is_clustered() {
             return None;
         }
         Some(Self {
             tier: tier.clone(),
             keys,
-            component: site.id().clone(),
+            component: ctx.id().clone(),
             intake,
             to,
             signals: signals.into_iter().collect(),
             forwarded: counter(
-                site,
+                ctx,
                 "corten_cluster_forwarded_items",
                 "Items that were handed to the nodes that own them",
             ),
             taken_for_others: counter(
-                site,
+                ctx,
                 "corten_cluster_failover_items",
                 "Items that were taken here because the node that owns them could not take them",
             ),
@@ -289,8 +289,8 @@ impl Sharing {
         refusal
     }
 
-    fn parcel(&self, piece: &Piece) -> Parcel {
-        Parcel {
+    fn parcel(&self, piece: &Piece) -> PeerRequest {
+        PeerRequest {
             component: self.component.to_string(),
             signal: piece.signal,
             tenant: piece.context.tenant.clone(),
@@ -312,7 +312,7 @@ impl Sharing {
     /// with the next request.
     async fn receive(
         &self,
-        parcel: Parcel,
+        parcel: PeerRequest,
         reservation: Option<Arc<Reservation>>,
     ) -> Result<Taken, Refusal> {
         let signal = parcel.signal;
@@ -344,8 +344,8 @@ impl Sharing {
     }
 }
 
-impl Door for Sharing {
-    fn take(&self, parcel: Parcel, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+impl PeerHandler for Sharing {
+    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
         Box::pin(self.receive(parcel, reservation))
     }
 }

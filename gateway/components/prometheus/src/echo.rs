@@ -8,7 +8,7 @@ use std::{fmt::Write as _, io::Write as _, sync::Arc};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     ledger::Outcome,
 };
 use protos::prometheus::{Labels, NAME, SeriesView, series};
@@ -38,23 +38,23 @@ pub enum Format {
 #[derive(Debug)]
 pub struct Component {
     format: Format,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             format: arguments.format,
-            site,
+            ctx,
         })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: MetricsReceiver(self.site.input()),
+            receiver: MetricsReceiver(self.ctx.input()),
         }
     }
 
@@ -85,14 +85,14 @@ impl Component {
             Ok(Ok(())) => Outcome::Delivered,
             Ok(Err(error)) => {
                 let words = format!("cannot write to standard output: {error}");
-                self.site.report(Health::unhealthy(words));
+                self.ctx.report(Health::unhealthy(words));
                 Outcome::Dropped("not_written")
             }
             Err(_) => Outcome::Dropped("not_written"),
         };
-        let (ledger, tenant) = (self.site.services().ledger(), &batch.context.tenant);
+        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
         for outcome in [Outcome::Accepted, outcome] {
-            ledger.count(self.site.id(), batch.signal(), tenant, outcome, items);
+            ledger.count(self.ctx.id(), batch.signal(), tenant, outcome, items);
         }
         Ok(Staged::nothing())
     }

@@ -20,7 +20,7 @@ use common::enrich::Matcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
     discovery::Target,
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
@@ -91,11 +91,11 @@ impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
             matcher: arguments.matcher(),
         })
@@ -107,7 +107,12 @@ impl Processor for Enricher {
         }
     }
 
-    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &ComponentContext,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let series = batch.payload.prometheus()?;
         let edited = edit(series.body(), |labels| enriched(&self.matcher, labels));
         if let Some((body, written)) = edited {

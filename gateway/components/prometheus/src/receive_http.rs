@@ -26,12 +26,12 @@ use std::sync::Arc;
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
-    entrance::Entrance,
+    entrance::PushIngest,
     tenant::Tenant,
 };
 use engine::{
     batch::Signal,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::prometheus::Version;
 use service::Service;
@@ -110,17 +110,17 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         arguments.http.server()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -129,9 +129,9 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
-        let outputs = fanout(&self.arguments.forward_to).of(&self.site);
-        let entrance = Entrance::new(&self.site, Signal::Metrics, http, tenant, outputs)?;
-        let service = Service::new(&self.arguments, entrance, &self.site);
-        http.serve(&self.site, service, stop).await
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
+        let service = Service::new(&self.arguments, entrance, &self.ctx);
+        http.serve(&self.ctx, service, stop).await
     }
 }

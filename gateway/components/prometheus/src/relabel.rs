@@ -34,7 +34,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
     relabel::{Rules, Scratch},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -107,11 +107,11 @@ impl Processor for Relabel {
 
     const DROP_REASON: &'static str = "relabel";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let bound = match arguments.max_cache_size {
             0 => Bound::Idle(arguments.cache_ttl),
             size => Bound::Results(usize::try_from(size).unwrap_or(usize::MAX)),
@@ -123,7 +123,7 @@ impl Processor for Relabel {
                 set: LabelSet::new(),
                 scratch: Scratch::default(),
             }),
-            counters: Counters::new(site),
+            counters: Counters::new(ctx),
         })
     }
 
@@ -137,7 +137,7 @@ impl Processor for Relabel {
     async fn process(
         &self,
         batch: &mut Batch,
-        _: &Site,
+        _: &ComponentContext,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let kept = self.edit(batch.payload.prometheus()?);
@@ -166,8 +166,8 @@ struct Counters {
 }
 
 impl Counters {
-    fn new(site: &Site) -> Self {
-        let counter = |name, help| meters::counter(site, name, help);
+    fn new(ctx: &ComponentContext) -> Self {
+        let counter = |name, help| meters::counter(ctx, name, help);
         Self {
             hits: counter(
                 "prometheus_relabel_cache_hits",
@@ -182,7 +182,7 @@ impl Counters {
                 "Remembered results that nobody asked for within cache_ttl",
             ),
             size: meters::gauge(
-                site,
+                ctx,
                 "prometheus_relabel_cache_size",
                 "Results that are remembered",
             ),
@@ -194,7 +194,7 @@ impl Counters {
                 "prometheus_relabel_metrics_written",
                 "Series that were kept",
             ),
-            forwarded: meters::forwarded(site),
+            forwarded: meters::forwarded(ctx),
         }
     }
 }

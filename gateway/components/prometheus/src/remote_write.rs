@@ -32,7 +32,7 @@ use engine::{
         offload,
     },
     delivery::{self, Endpoints, Family, Pauses, QueueName, Sender, Settings, admit},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use futures::future::try_join_all;
 use meters::{Meters, Taken, raise};
@@ -50,7 +50,7 @@ const LOOK: Duration = Duration::from_secs(5);
 /// Series on their way to endpoints.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
     taken: Taken,
     /// What is sent, each with the endpoints that want the same.
     routes: Vec<Route>,
@@ -72,7 +72,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let mut routes: Vec<Route> = Vec::new();
         let keys = arguments.keys();
         let known = keys.iter().zip(&arguments.endpoints);
@@ -80,12 +80,12 @@ impl graph::Component for Component {
             key: key.clone(),
             is_named: !endpoint.name.is_empty(),
         });
-        let queues = Endpoints::new(site.id(), known.collect())?;
+        let queues = Endpoints::new(ctx.id(), known.collect())?;
         let pauses = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let wishes = Wishes::new(&arguments, endpoint)?;
             let queue = QueueName::Endpoint(queues.clone(), number);
-            let built = Endpoint::new(&arguments, (endpoint, key), queue, &site)?.sharing(&pauses);
+            let built = Endpoint::new(&arguments, (endpoint, key), queue, &ctx)?.sharing(&pauses);
             match routes
                 .iter_mut()
                 .find(|route| route.outgoing.is_for(&wishes))
@@ -98,16 +98,16 @@ impl graph::Component for Component {
             }
         }
         Ok(Self {
-            taken: Taken::new(&site),
+            taken: Taken::new(&ctx),
             arguments,
-            site,
+            ctx,
             routes,
         })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: MetricsReceiver(self.site.input()),
+            receiver: MetricsReceiver(self.ctx.input()),
         }
     }
 
@@ -137,11 +137,11 @@ impl Endpoint {
         arguments: &Arguments,
         (endpoint, key): (&arguments::Endpoint, &str),
         queue: QueueName,
-        site: &Site,
+        ctx: &ComponentContext,
     ) -> Result<Self, String> {
         let sizes = endpoint.queue_config.sizes();
         let (name, url) = (engine::delivery::Endpoint::shown(key), endpoint.address());
-        let meters = Meters::new(site, &name, &engine::telemetry::redact::text(&url), sizes);
+        let meters = Meters::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
         let wal = arguments.wal.as_ref();
         let settings = Settings {
             queue: Some(
@@ -157,9 +157,9 @@ impl Endpoint {
             context_keys: Vec::new(),
         };
         let backend = Arc::new(Backend::new(endpoint, meters.clone())?);
-        admit(site, &*backend)?;
+        admit(ctx, &*backend)?;
         Ok(Self {
-            sender: Sender::of(Family::Prometheus, queue, site.clone(), settings, backend),
+            sender: Sender::of(Family::Prometheus, queue, ctx.clone(), settings, backend),
             meters,
         })
     }
@@ -225,7 +225,7 @@ impl Component {
 
     /// Says what the configuration asks for and does not get.
     fn warn(&self) {
-        let component = self.site.id();
+        let component = self.ctx.id();
         if self.arguments.endpoints.is_empty() {
             tracing::warn!(%component, "there is no endpoint: what comes in goes nowhere");
         }
@@ -237,7 +237,7 @@ impl Component {
         loop {
             timer.tick().await;
             self.taken.show_active();
-            let queues = self.site.services().log().queues();
+            let queues = self.ctx.services().log().queues();
             for endpoint in self.endpoints() {
                 let name = endpoint.sender.name();
                 let own = queues.iter().filter(|queue| {
@@ -256,6 +256,6 @@ fn not_ready(error: tokio::task::JoinError) -> Refusal {
 
 impl std::fmt::Debug for Component {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Component({})", self.site.id())
+        write!(formatter, "Component({})", self.ctx.id())
     }
 }

@@ -37,11 +37,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule, status::Statuses},
-    share::{Clustering, Letterbox},
+    share::{Clustering, HandoffInbox},
 };
 use engine::{
     discovery::Target,
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     relabel::Rules,
 };
 use failures::FailureLog;
@@ -314,7 +314,7 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    site: Site,
+    ctx: ComponentContext,
     statuses: Arc<Statuses>,
     /// What is wrong with targets that are left out.
     faults: Vec<String>,
@@ -324,12 +324,12 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let (targets, faults) = target::resolve(&arguments, site.id());
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let (targets, faults) = target::resolve(&arguments, ctx.id());
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
-            site,
+            ctx,
             statuses: Arc::new(Statuses::new(targets)),
             faults,
         })
@@ -341,7 +341,7 @@ impl graph::Component for Component {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         let job = match self.arguments.job_name.as_str() {
-            "" => self.site.id(),
+            "" => self.ctx.id(),
             name => name,
         };
         self.statuses.show(job)
@@ -352,29 +352,29 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let kept: Arc<Kept> = self.site.keepsake();
+        let kept: Arc<Kept> = self.ctx.reload_state();
         let failures = self.failure_log().await;
         let (client, rules) = (self.client.clone(), Rules::default());
-        let job = Job::new(&self.arguments, client, rules, &self.site, &kept);
+        let job = Job::new(&self.arguments, client, rules, &self.ctx, &kept);
         let mut job = job.with_failures(failures);
-        schedule::report(&self.site, &self.faults);
+        schedule::report(&self.ctx, &self.faults);
         let (targets, limit) = (self.statuses.targets().len(), self.arguments.target_limit);
         if limit > 0 && targets as u64 > limit {
             job = job.with_too_many();
-            self.site.report(Health::unhealthy(format!(
+            self.ctx.report(Health::unhealthy(format!(
                 "there are {targets} targets and target_limit is {limit}: none is asked"
             )));
         }
         let (job, clustering) = (Arc::new(job), self.arguments.clustering.as_ref());
         let (statuses, pool) = (self.statuses.clone(), kept.pool.clone());
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let letterbox = Arc::new(Letterbox(kept.letters.clone()));
-            self.site
+            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
+            self.ctx
                 .services()
                 .tier()
-                .open_door(self.site.id(), letterbox)
+                .open_door(self.ctx.id(), letterbox)
         });
-        schedule::run(job, &self.site, statuses, pool, clustering, stop).await;
+        schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
         Ok(())
     }
 }
@@ -382,7 +382,7 @@ impl graph::Component for Component {
 impl Component {
     /// The file for failed scrapes. If it cannot be opened, targets are asked all the same.
     async fn failure_log(&self) -> Option<FailureLog> {
-        let (path, id) = (&self.arguments.scrape_failure_log_file, self.site.id());
+        let (path, id) = (&self.arguments.scrape_failure_log_file, self.ctx.id());
         if path.is_empty() {
             return None;
         }
@@ -394,7 +394,7 @@ impl Component {
             Ok(log) => Some(log),
             Err(error) => {
                 tracing::error!(component = %id, "{error}");
-                self.site.report(Health::unhealthy(error));
+                self.ctx.report(Health::unhealthy(error));
                 None
             }
         }

@@ -22,7 +22,7 @@ pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
 
 /// An uncompressed OTLP request, and where it belongs.
 #[derive(Clone, Debug)]
-pub struct Parcel {
+pub struct PeerRequest {
     /// The component that shares it out, on both nodes.
     pub component: String,
     /// Which of the three requests it is.
@@ -108,8 +108,8 @@ struct Answer {
 }
 
 /// Parcels as one message, in parts: bodies are not copied.
-pub(super) fn encode(parcels: Vec<Parcel>) -> Vec<Bytes> {
-    let parts = |parcel: Parcel| {
+pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
+    let parts = |parcel: PeerRequest| {
         let (start, body) = parcel.encode();
         let mut head = Vec::with_capacity(HEAD_BYTES);
         encode_key(PARCELS, WireType::LengthDelimited, &mut head);
@@ -124,9 +124,9 @@ pub(super) fn encode(parcels: Vec<Parcel>) -> Vec<Bytes> {
 ///
 /// # Errors
 /// If it is no load that this version understands.
-pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<Parcel, Refusal>>, Refusal> {
+pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
     let load = Load::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
-    Ok(load.parcels.into_iter().map(Parcel::read).collect())
+    Ok(load.parcels.into_iter().map(PeerRequest::read).collect())
 }
 
 fn unreadable(why: String) -> Refusal {
@@ -134,7 +134,7 @@ fn unreadable(why: String) -> Refusal {
     Refusal::unavailable("peer", message)
 }
 
-impl Parcel {
+impl PeerRequest {
     /// The head of the message, and the body behind it.
     fn encode(self) -> (Vec<u8>, Bytes) {
         let header = |(name, value): (&str, &str)| Header {
@@ -253,8 +253,8 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
 mod tests {
     use super::*;
 
-    fn parcel(tenant: &str, body: &'static [u8]) -> Parcel {
-        Parcel {
+    fn parcel(tenant: &str, body: &'static [u8]) -> PeerRequest {
+        PeerRequest {
             component: "otelcol.receiver.otlp.default".to_owned(),
             signal: Signal::Traces,
             tenant: Tenant::new(tenant).unwrap(),
@@ -273,7 +273,7 @@ mod tests {
         ];
         for load in [&sent[..1], &sent[..]] {
             let read = decode(encode(load.to_vec()).concat().into()).unwrap();
-            let read: Vec<Parcel> = read.into_iter().map(Result::unwrap).collect();
+            let read: Vec<PeerRequest> = read.into_iter().map(Result::unwrap).collect();
             assert_eq!(format!("{read:?}"), format!("{load:?}"));
         }
         decode(Bytes::from_static(b"\xff")).unwrap_err();

@@ -20,8 +20,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Parcel, Taken,
-    doors::Doors,
+    PeerRequest, Taken,
+    doors::PeerHandlers,
     gather::{Carried, Gather},
     parcel::{self, METHOD},
 };
@@ -87,12 +87,12 @@ struct Line {
     channel: Channel,
     /// By component and signal: these take the same way on the other node, so that nobody waits for an
     /// answer that is slower than his own.
-    lanes: HashMap<(String, Signal), Arc<Lane>>,
+    lanes: HashMap<(String, Signal), Arc<PeerChannel>>,
 }
 
 /// The parcels for one component on one member.
 #[derive(Debug)]
-struct Lane {
+struct PeerChannel {
     channel: Channel,
     gather: Mutex<Gather<Waiting>>,
 }
@@ -100,7 +100,7 @@ struct Lane {
 /// A parcel, and who waits for its answer.
 #[derive(Debug)]
 struct Waiting {
-    parcel: Parcel,
+    parcel: PeerRequest,
     answer: oneshot::Sender<Result<Taken, NotTaken>>,
 }
 
@@ -116,7 +116,7 @@ impl Post {
     }
 
     /// Hands a parcel to a member, and returns when it is on that node's disk.
-    pub(super) async fn send(&self, member: &str, parcel: Parcel) -> Result<Taken, NotTaken> {
+    pub(super) async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
         let lane = self.lane(member, &parcel).map_err(NotTaken::Unreachable)?;
         let answer = lane.send(parcel);
         match timeout(TAKE_TIMEOUT, answer).await {
@@ -129,7 +129,7 @@ impl Post {
         }
     }
 
-    fn lane(&self, name: &str, parcel: &Parcel) -> Result<Arc<Lane>, String> {
+    fn lane(&self, name: &str, parcel: &PeerRequest) -> Result<Arc<PeerChannel>, String> {
         let view = self.views.borrow().clone();
         let member = view.member(name);
         let (address, certificate) = member
@@ -152,7 +152,7 @@ impl Post {
         let line = lines.get_mut(name).ok_or("the line is gone")?;
         let key = (parcel.component.clone(), parcel.signal);
         let lane = line.lanes.entry(key).or_insert_with(|| {
-            Arc::new(Lane {
+            Arc::new(PeerChannel {
                 channel: line.channel.clone(),
                 gather: Mutex::default(),
             })
@@ -183,9 +183,9 @@ impl Post {
 
 // === impl Lane ===
 
-impl Lane {
+impl PeerChannel {
     /// Sends a parcel with those that wait, now or when a call ends. The answer comes for it alone.
-    fn send(self: Arc<Self>, parcel: Parcel) -> oneshot::Receiver<Result<Taken, NotTaken>> {
+    fn send(self: Arc<Self>, parcel: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
         let (answer, answered) = oneshot::channel();
         let load = self.gather(|gather| gather.add(Waiting { parcel, answer }));
         if let Some(load) = load {
@@ -213,7 +213,7 @@ impl Lane {
     }
 
     /// Makes one call; what became of each parcel.
-    async fn call(&self, parcels: Vec<Parcel>) -> Vec<Result<Taken, NotTaken>> {
+    async fn call(&self, parcels: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
         let count = parcels.len();
         let call = Call {
             path: PathAndQuery::from_static(METHOD),
@@ -287,7 +287,7 @@ pub(super) async fn serve(
 /// The end of the line that receives.
 #[derive(Debug)]
 pub(super) struct Counter {
-    pub(super) doors: Doors,
+    pub(super) doors: PeerHandlers,
     pub(super) memory: MemoryBudget,
 }
 

@@ -17,11 +17,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Door, Keys, NotTaken, Open, Owners, Ownership, Parcel, Seeds, Standing, Taken, Wait, Workload,
+    Keys, NotTaken, Open, Owners, Ownership, PeerHandler, PeerRequest, Seeds, Standing, Taken,
+    Wait, Workload,
     admission::Admission,
     audit::{Audit, Finding},
     balance,
-    doors::Doors,
+    doors::PeerHandlers,
     events::{Events, say, say_admission},
     greet::Greeter,
     meters::Meters,
@@ -77,9 +78,9 @@ pub struct Options {
 
 /// This node's place in its cluster, or that it has none. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Tier {
+pub struct ClusterNode {
     owners: watch::Receiver<Arc<Owners>>,
-    doors: Doors,
+    doors: PeerHandlers,
     workload: Workload,
     node: Option<Arc<Node>>,
 }
@@ -109,20 +110,20 @@ pub(super) struct Shared {
 
 // === impl Tier ===
 
-impl Tier {
+impl ClusterNode {
     /// A node without a cluster.
     pub fn alone() -> Self {
         // What is received stays when the sender is gone.
         let (_, owners) = watch::channel(Arc::new(Owners::alone()));
         Self {
             owners,
-            doors: Doors::default(),
+            doors: PeerHandlers::default(),
             workload: Workload::default(),
             node: None,
         }
     }
 
-    /// Joins a cluster, and owns nothing until [`Tier::activate`]. Takes a few seconds, in which it
+    /// Joins a cluster, and owns nothing until [`ClusterNode::activate`]. Takes a few seconds, in which it
     /// sees whether its name is taken.
     ///
     /// # Errors
@@ -197,7 +198,7 @@ impl Tier {
                 workload
             }
         };
-        let doors = Doors::default();
+        let doors = PeerHandlers::default();
         tasks.spawn({
             let counter = Counter {
                 doors: doors.clone(),
@@ -262,7 +263,7 @@ impl Tier {
     }
 
     /// Takes parcels for a component from now on, as long as what it returns exists.
-    pub fn open_door(&self, component: &str, door: Arc<dyn Door>) -> Open {
+    pub fn open_door(&self, component: &str, door: Arc<dyn PeerHandler>) -> Open {
         self.doors.open(component, door)
     }
 
@@ -271,7 +272,7 @@ impl Tier {
     /// # Errors
     /// If it is not known to be.
     #[boxed]
-    pub async fn send(&self, member: &str, parcel: Parcel) -> Result<Taken, NotTaken> {
+    pub async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
         match &self.node {
             Some(node) => node.post.send(member, parcel).await,
             None => Err(NotTaken::Unreachable(

@@ -18,7 +18,7 @@ pub struct Workload(Option<Arc<Mutex<Windows>>>);
 
 /// Counts the bytes of one part of the work.
 #[derive(Clone, Debug)]
-pub struct Toll {
+pub struct LoadMeter {
     workload: Workload,
     key: RingKey,
 }
@@ -43,9 +43,9 @@ impl Workload {
     }
 
     /// Counts the bytes of what has this key, all of which are done here.
-    pub fn toll(&self, key: RingKey) -> Toll {
+    pub fn toll(&self, key: RingKey) -> LoadMeter {
         let workload = self.clone();
-        Toll { workload, key }
+        LoadMeter { workload, key }
     }
 
     /// Something of so many bytes was done here.
@@ -100,7 +100,7 @@ impl Workload {
     }
 }
 
-impl Toll {
+impl LoadMeter {
     /// So many more.
     pub fn add(&self, bytes: u64) {
         self.workload.add(bytes);

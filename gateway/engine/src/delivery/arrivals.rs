@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     batch::{Signal, Tenant},
-    graph::Site,
+    graph::ComponentContext,
     ledger::Outcome,
     services::Services,
 };
@@ -18,10 +18,10 @@ pub(super) struct Arrivals {
 
 impl Arrivals {
     /// The account of the component that stands here.
-    pub(super) fn new(site: &Site) -> Self {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
-            component: site.id().clone(),
-            services: site.services().clone(),
+            component: ctx.id().clone(),
+            services: ctx.services().clone(),
         }
     }
 

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    course::Course,
-    lane::{Job, Lane, Outgoing, Way},
+    course::RetryState,
+    lane::{Job, Outgoing, QueueConsumer, Way},
     order::Order,
 };
 
@@ -40,7 +40,7 @@ const PATIENCE_PART: u32 = 5;
 const EXPLAIN_MAX: Duration = Duration::from_secs(30);
 
 /// What is held beside a lane.
-pub(super) struct Aside {
+pub(super) struct BisectionQueue {
     waiting: VecDeque<Outgoing>,
     /// What is stored, and others did not wait until it was found out what of it was refused; with when that was.
     /// Later ones may tell.
@@ -70,7 +70,7 @@ struct Patience {
     waits: bool,
 }
 
-impl Aside {
+impl BisectionQueue {
     pub(super) fn new() -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -105,7 +105,7 @@ impl Aside {
     }
 
     /// Begins to look through what waits, as far as its order allows it.
-    pub(super) fn start(&mut self, lane: &Arc<Lane>, order: &Order) {
+    pub(super) fn start(&mut self, lane: &Arc<QueueConsumer>, order: &Order) {
         while self.running.len() < AT_ONCE {
             let may_go = |outgoing: &Outgoing| outgoing.is_first(order);
             let Some(next) = self.waiting.iter().position(may_go) else {
@@ -118,7 +118,7 @@ impl Aside {
         }
     }
 
-    fn look_through(&mut self, lane: &Arc<Lane>, mut outgoing: Outgoing) {
+    fn look_through(&mut self, lane: &Arc<QueueConsumer>, mut outgoing: Outgoing) {
         let signal = Signal {
             end: self.end.child_token(),
             explains: Arc::default(),
@@ -143,7 +143,7 @@ impl Aside {
     }
 
     /// Settles what is stored with what is known, when no more is to be expected.
-    pub(super) fn explain(&mut self, lane: &Arc<Lane>, is_idle: bool) {
+    pub(super) fn explain(&mut self, lane: &Arc<QueueConsumer>, is_idle: bool) {
         let is_idle = is_idle && self.running.is_empty() && self.waiting.is_empty();
         let is_due = |(since, _): &mut (Instant, Outgoing)| {
             is_idle || since.elapsed() >= EXPLAIN_MAX || self.bytes >= BYTES_MAX / 2
@@ -154,7 +154,7 @@ impl Aside {
     }
 
     /// Ends the searches in what is stored, because others wait for them.
-    pub(super) fn hurry(&mut self, lane: &Arc<Lane>) {
+    pub(super) fn hurry(&mut self, lane: &Arc<QueueConsumer>) {
         while let Some(next) = self.waiting.iter().position(is_stored)
             && let Some(outgoing) = self.waiting.remove(next)
         {
@@ -167,7 +167,7 @@ impl Aside {
     }
 
     /// Ends everything, and notes how far it had come.
-    pub(super) fn end(&mut self, lane: &Arc<Lane>, course: &mut Course) {
+    pub(super) fn end(&mut self, lane: &Arc<QueueConsumer>, course: &mut RetryState) {
         self.end.cancel();
         for (_, outgoing) in self.unexplained.drain(..) {
             self.running.push(lane.job(outgoing, Way::Explained));
@@ -220,7 +220,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn others_wait_for_a_part_of_the_time_at_most() {
-        let mut patience = Aside::new().patience;
+        let mut patience = BisectionQueue::new().patience;
         let began = Instant::now();
         assert_eq!(patience.look(false), None);
         assert_eq!(patience.look(true), Some(began + PATIENCE_MAX));

@@ -20,7 +20,7 @@ use crate::{
         QueueRole, Refusal, Signal, Staged, Tenant,
     },
     boxed,
-    graph::Site,
+    graph::ComponentContext,
 };
 
 /// The part of the log that such a queue may take up. What waits in it leaves it through the log, so there
@@ -30,7 +30,7 @@ const LOG_PART: u64 = 2;
 /// What a component keeps in the log. As a consumer it takes OTLP, and it is the log's as soon as the
 /// source has committed it.
 pub struct Backlog {
-    site: Site,
+    ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
     /// Told when a queue was opened.
     opened: Notify,
@@ -38,9 +38,9 @@ pub struct Backlog {
 
 impl Backlog {
     /// The backlog of the component that stands here. Touches nothing until a batch comes or it runs.
-    pub fn new(site: Site) -> Self {
+    pub fn new(ctx: ComponentContext) -> Self {
         Self {
-            site,
+            ctx,
             queues: Mutex::default(),
             opened: Notify::new(),
         }
@@ -87,9 +87,9 @@ impl Backlog {
 
     /// Opens the queues that an earlier run has filled.
     async fn open_leftovers(&self) -> Result<(), String> {
-        for stats in self.site.services().log().queues() {
+        for stats in self.ctx.services().log().queues() {
             if let Some((component, key)) = QueueKey::parse(&stats.name)
-                && component == &**self.site.id()
+                && component == &**self.ctx.id()
             {
                 self.queue(&key).await?;
             }
@@ -102,8 +102,8 @@ impl Backlog {
         if let Some(queue) = self.lock().get(key) {
             return Ok(queue.clone());
         }
-        let log = self.site.services().log().clone();
-        let name = key.queue_name(self.site.id(), QueuePlace::First);
+        let log = self.ctx.services().log().clone();
+        let name = key.queue_name(self.ctx.id(), QueuePlace::First);
         // A new queue is a synced write.
         let opened = tokio::task::spawn_blocking(move || {
             let (owed, room) = log.room();
@@ -171,7 +171,7 @@ impl Backlog {
             queues.len() >= LANES_MAX && !queues.contains_key(&key)
         };
         if is_crowded {
-            let message = format!("{} has {LANES_MAX} tenants already", self.site.id());
+            let message = format!("{} has {LANES_MAX} tenants already", self.ctx.id());
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let queue = self.queue(&key).await;
@@ -186,8 +186,8 @@ impl Backlog {
             tenant: tenant.clone(),
         };
         let queue = self.lock().get(&key).cloned();
-        let log = self.site.services().log();
-        let find = || log.find_queue(&key.queue_name(self.site.id(), QueuePlace::First));
+        let log = self.ctx.services().log();
+        let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueuePlace::First));
         queue
             .or_else(find)
             .is_some_and(|queue| queue.owed_records() > 0)

@@ -8,7 +8,9 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{job::Setback, limit::Limit, progress::Progress, settings::Retry};
+use super::{
+    job::RetryableFailure, limit::AdaptiveConcurrency, progress::Progress, settings::Retry,
+};
 
 /// How often a destination that refuses our credentials or our path is asked again: an operator
 /// who mends them should see it work within a minute, and the backend should not mind.
@@ -33,7 +35,7 @@ const ASKED_JITTER: f64 = 0.1;
 
 /// The state of a lane's way.
 #[derive(Debug)]
-pub(super) struct Course {
+pub(super) struct RetryState {
     /// Requests to send again with the bounds that they had, by their first record.
     pub(super) again: BTreeMap<wal::Position, Progress>,
     /// Requests over which the backend fails again and again, by their first record, while it is
@@ -43,16 +45,16 @@ pub(super) struct Course {
     passed: u32,
     /// What stands before this may have been under way when the lane before this one ended.
     pub(super) handed_out: wal::Position,
-    limit: Arc<Limit>,
+    limit: Arc<AdaptiveConcurrency>,
     /// Failures in a row.
     failures: u32,
     /// Since when nothing has gone through.
     failing_since: Option<Instant>,
 }
 
-impl Course {
+impl RetryState {
     /// A way without troubles so far.
-    pub(super) fn new(limit: Arc<Limit>, handed_out: wal::Position) -> Self {
+    pub(super) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
         Self {
             again: BTreeMap::new(),
             suspects: BTreeSet::new(),
@@ -108,7 +110,7 @@ impl Course {
 
     /// Nothing came that could go past those that stand aside: they are tried once more without a
     /// proof.
-    pub(super) fn acquit(&mut self) {
+    pub(super) fn clear_poison_candidates(&mut self) {
         self.passed = 0;
         self.suspects.clear();
     }
@@ -127,7 +129,11 @@ impl Course {
     }
 
     /// Requests came back. Returns how long to wait, and for how long nothing has gone through.
-    pub(super) fn failed(&mut self, setback: &Setback, retry: &Retry) -> (Duration, Duration) {
+    pub(super) fn failed(
+        &mut self,
+        setback: &RetryableFailure,
+        retry: &Retry,
+    ) -> (Duration, Duration) {
         let is_load = self.failures == 0 && setback.fault.is_none() && !setback.suspect;
         self.limit.set_back(is_load);
         self.failures = self.failures.saturating_add(1);
@@ -166,16 +172,16 @@ impl Course {
 }
 
 /// How long to wait after so many failures in a row.
-pub(super) fn pause(setback: &Setback, retry: &Retry, failures: u32) -> Duration {
+pub(super) fn pause(setback: &RetryableFailure, retry: &Retry, failures: u32) -> Duration {
     let usual = || retry.pause(failures, rand::random());
     let pause = match setback {
         // "At once" is no pause: who says so to everybody is stormed.
-        Setback {
+        RetryableFailure {
             after: Some(after), ..
         } if !after.is_zero() => after.mul_f64(1.0 + ASKED_JITTER * rand::random::<f64>()),
-        Setback { unready: true, .. } => usual().min(UNREADY_RETRY_MAX),
-        Setback { fault: Some(_), .. } => PAUSED_RETRY,
-        Setback { .. } => usual(),
+        RetryableFailure { unready: true, .. } => usual().min(UNREADY_RETRY_MAX),
+        RetryableFailure { fault: Some(_), .. } => PAUSED_RETRY,
+        RetryableFailure { .. } => usual(),
     };
     pause.max(PAUSE_MIN)
 }

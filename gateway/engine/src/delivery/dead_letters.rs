@@ -74,7 +74,7 @@ pub struct DeadLetters {
 
 /// What is to be done with the letters that are meant.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Deed {
+enum DeadLetterAction {
     Replay,
     Remove,
 }
@@ -104,7 +104,7 @@ impl DeadLetters {
     ///
     /// # Errors
     /// If the log does not take them; none is kept then.
-    pub(super) async fn bury(
+    pub(super) async fn write_dead_letters(
         &self,
         component: &str,
         letters: &[Letter],
@@ -158,7 +158,7 @@ impl DeadLetters {
     /// A sentence, if some cannot be put back at the moment; they are dead letters still.
     #[boxed]
     pub async fn replay(&self, selection: &Selection) -> Result<Moved, String> {
-        self.sweep(selection, Deed::Replay).await
+        self.sweep(selection, DeadLetterAction::Replay).await
     }
 
     /// Removes letters.
@@ -167,10 +167,10 @@ impl DeadLetters {
     /// A sentence, if some cannot be removed at the moment.
     #[boxed]
     pub async fn remove(&self, selection: &Selection) -> Result<Moved, String> {
-        self.sweep(selection, Deed::Remove).await
+        self.sweep(selection, DeadLetterAction::Remove).await
     }
 
-    async fn sweep(&self, selection: &Selection, deed: Deed) -> Result<Moved, String> {
+    async fn sweep(&self, selection: &Selection, deed: DeadLetterAction) -> Result<Moved, String> {
         let mut moved = Moved::default();
         for (component, queue) in self.queues(selection) {
             let last = last_meant(&queue, selection).await?;
@@ -193,7 +193,7 @@ impl DeadLetters {
                         plan.moved.letters += 1;
                         plan.moved.items += letter.items;
                     }
-                    if twice || deed == Deed::Remove {
+                    if twice || deed == DeadLetterAction::Remove {
                         plan.ends.push((entry.position, Some(REMOVED)));
                     } else {
                         let target = self.target(&component, &letter.key).await?;
@@ -413,7 +413,7 @@ mod tests {
         let letters = DeadLetters::new(log.clone());
         let many: Vec<_> = (0..LETTERS_MAX + 3).map(letter).collect();
         for some in many.chunks(500) {
-            letters.bury("x", some).await.unwrap();
+            letters.write_dead_letters("x", some).await.unwrap();
         }
         let stats = log.queues().remove(0);
         let pushed_out = stats.dropped["budget_records"];
@@ -428,8 +428,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let letters = DeadLetters::new(log.clone());
-        letters.bury("x", &[letter(1), letter(2)]).await.unwrap();
-        letters.bury("x", &[letter(1)]).await.unwrap();
+        letters
+            .write_dead_letters("x", &[letter(1), letter(2)])
+            .await
+            .unwrap();
+        letters.write_dead_letters("x", &[letter(1)]).await.unwrap();
         let kept = letters.list(&Selection::default()).await.unwrap();
         assert_eq!(kept[0].letters.len(), 2);
         let moved = letters.replay(&Selection::default()).await.unwrap();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::classify::refusals::{Fault, Known, Rest};
 use crate::{
     batch::{Frame, Metadata, Signal, Tenant},
-    graph::Site,
+    graph::ComponentContext,
 };
 
 /// An attempt under way.
@@ -44,8 +44,8 @@ pub trait Destination: Send + Sync + 'static {
 ///
 /// # Errors
 /// What it lacks.
-pub fn admit(site: &Site, destination: &impl Destination) -> Result<(), String> {
-    match site.works() {
+pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(), String> {
+    match ctx.works() {
         true => destination.ready(),
         false => Ok(()),
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protos::{Grain, Metric, Signal, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::layout::{Joint, Run};
+use super::layout::{Run, SplitBoundary};
 use crate::batch;
 
 /// The families of payloads that are delivered.
@@ -178,28 +178,34 @@ impl Form {
             Self::Otlp(signal) => {
                 let mut runs = Vec::new();
                 for resource in protos::resources(body) {
-                    let mut joint = Joint::Origin;
+                    let mut joint = SplitBoundary::Origin;
                     for scope in resource.scopes() {
                         let items = scope.entries().map(|entry| match signal {
                             Signal::Logs | Signal::Traces => 1,
                             Signal::Metrics => Metric::new(entry).count_points(),
                         });
                         runs.push(run(resource.identity(), items.sum(), joint));
-                        joint = Joint::Part;
+                        joint = SplitBoundary::Part;
                     }
                 }
                 runs
             }
             Self::Prometheus => prometheus::series(body)
-                .map(|series| run(series.labels().encoded(), series.items(), Joint::Origin))
+                .map(|series| {
+                    run(
+                        series.labels().encoded(),
+                        series.items(),
+                        SplitBoundary::Origin,
+                    )
+                })
                 .collect(),
             Self::Loki => loki::streams(body)
                 .map(|stream| {
                     let items = stream.entries().count() as u64;
-                    run(stream.labels(), items, Joint::Origin)
+                    run(stream.labels(), items, SplitBoundary::Origin)
                 })
                 .collect(),
-            Self::Profile => vec![run(b"", 1, Joint::Origin)],
+            Self::Profile => vec![run(b"", 1, SplitBoundary::Origin)],
         }
     }
 
@@ -304,7 +310,11 @@ mod tests {
     fn a_run_is_a_scope_of_a_resource() {
         let runs = FORM.runs(&logs(&[&[3, 1], &[2]]));
         let found: Vec<_> = runs.iter().map(|run| (run.items, run.joint)).collect();
-        let expected = [(3, Joint::Origin), (1, Joint::Part), (2, Joint::Origin)];
+        let expected = [
+            (3, SplitBoundary::Origin),
+            (1, SplitBoundary::Part),
+            (2, SplitBoundary::Origin),
+        ];
         assert_eq!(found, expected);
     }
 

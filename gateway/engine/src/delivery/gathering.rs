@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-use super::{course::Course, lane::Lane, progress::Progress, request::Gathered};
+use super::{course::RetryState, lane::QueueConsumer, progress::Progress, request::MergedRequest};
 
 /// How soon a request follows another if it may still grow. Where there are hundreds of small ones a second, a
 /// few go as one, which costs the backend and this process a fraction; nobody waits for their delivery.
@@ -15,13 +15,13 @@ const PACE: Duration = Duration::from_millis(10);
 pub(super) const READ_WAIT: Duration = Duration::from_secs(5);
 
 /// Why a lane cannot read on.
-pub(super) enum Trouble {
+pub(super) enum ReadError {
     Log(wal::Error),
     /// A record has something that this version does not know.
     Newer(String),
 }
 
-impl From<wal::Error> for Trouble {
+impl From<wal::Error> for ReadError {
     fn from(error: wal::Error) -> Self {
         Self::Log(error)
     }
@@ -29,7 +29,7 @@ impl From<wal::Error> for Trouble {
 
 /// A request that is being put together.
 struct Pending {
-    gathered: Gathered,
+    gathered: MergedRequest,
     /// How far it had come, if it failed before.
     again: Option<Progress>,
     /// When it no longer waits for more records.
@@ -37,7 +37,7 @@ struct Pending {
 }
 
 /// Where the lane reads, and what it has read but not sent.
-pub(super) struct Gathering {
+pub(super) struct RequestBuilder {
     reader: wal::Reader,
     pending: Option<Pending>,
     /// A record that did not go into the request before it.
@@ -46,7 +46,7 @@ pub(super) struct Gathering {
     due: Instant,
 }
 
-impl Gathering {
+impl RequestBuilder {
     pub(super) fn new(reader: wal::Reader) -> Self {
         Self {
             reader,
@@ -60,16 +60,16 @@ impl Gathering {
     /// was read stays here.
     pub(super) async fn gather(
         &mut self,
-        lane: &Lane,
-        course: &mut Course,
-    ) -> Result<(Gathered, Progress, Option<OwnedSemaphorePermit>), Trouble> {
+        lane: &QueueConsumer,
+        course: &mut RetryState,
+    ) -> Result<(MergedRequest, Progress, Option<OwnedSemaphorePermit>), ReadError> {
         let (merging, codec) = (lane.settings.merging, lane.context.codec);
         if self.pending.is_none() {
             let first = match self.next.take() {
                 Some(entry) => entry,
                 None => self.reader.next().await?,
             };
-            let gathered = lane.gathered(&first).map_err(Trouble::Newer)?;
+            let gathered = lane.gathered(&first).map_err(ReadError::Newer)?;
             let again = course.resume(first.position);
             let deadline = match (&again, gathered.first().merging.or(merging)) {
                 (Some(_), _) => Instant::now() + READ_WAIT,
@@ -116,7 +116,7 @@ impl Gathering {
             gathered, again, ..
         }) = self.pending.take()
         else {
-            return Err(Trouble::Log(wal::Error::Closed));
+            return Err(ReadError::Log(wal::Error::Closed));
         };
         let progress = again.unwrap_or_else(|| {
             let mut progress = Progress::default();

@@ -14,7 +14,7 @@ use crate::{
         Batch, Consumer, Dropped, Effects, Payload, QueueKey, Refusal, RefusalKind, Signal, Staged,
         Tenant,
     },
-    graph::Site,
+    graph::ComponentContext,
     ledger::Outcome,
     services::Services,
 };
@@ -44,7 +44,7 @@ pub struct Intake {
     component: Arc<str>,
     services: Services,
     /// Whether what is taken is counted here, and recognised when it comes again.
-    keeps_books: bool,
+    counts_in_ledger: bool,
     /// Whether each large body that comes has its memory to itself.
     has_own_buffers: bool,
     /// When it was last said that a destination misses something.
@@ -53,11 +53,11 @@ pub struct Intake {
 
 impl Intake {
     /// The intake of the component that stands here.
-    pub fn new(site: &Site) -> Self {
+    pub fn new(ctx: &ComponentContext) -> Self {
         Self {
-            component: site.id().clone(),
-            services: site.services().clone(),
-            keeps_books: true,
+            component: ctx.id().clone(),
+            services: ctx.services().clone(),
+            counts_in_ledger: true,
             has_own_buffers: false,
             warned: Arc::default(),
         }
@@ -65,21 +65,21 @@ impl Intake {
 
     /// The intake of a server whose bodies of OTLP went through [`in_own_buffer`]. The log keeps a large one without a
     /// copy; of a slice of something larger it would keep all, and count a part.
-    pub fn with_own_buffers(site: &Site) -> Self {
+    pub fn with_own_buffers(ctx: &ComponentContext) -> Self {
         Self {
             has_own_buffers: true,
-            ..Self::new(site)
+            ..Self::new(ctx)
         }
     }
 
     /// The intake of a component that has a [`Backlog`](super::Backlog): its queues keep the account of
     /// what it takes. Nor is anything taken for a repetition here: what leaves the backlog, or comes back
     /// from another node, may be the very bytes that came once.
-    pub fn behind_backlog(site: &Site) -> Self {
-        let keeps_books = false;
+    pub fn behind_backlog(ctx: &ComponentContext) -> Self {
+        let counts_in_ledger = false;
         Self {
-            keeps_books,
-            ..Self::new(site)
+            counts_in_ledger,
+            ..Self::new(ctx)
         }
     }
 
@@ -137,7 +137,7 @@ impl Intake {
         // Held until the answer: what is in flight stays inside the memory budget.
         let _reservation = batch.context.reservation.clone();
         // What a source notes is new each time, whatever the bytes are.
-        let may_repeat = self.keeps_books && counts.is_empty();
+        let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = match self.services.remembers_requests() && may_repeat {
             true => repeat::key(&self.component, &batch),
             false => None,
@@ -151,7 +151,7 @@ impl Intake {
             Ok(mut staged) => {
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
-                if self.keeps_books {
+                if self.counts_in_ledger {
                     let (ledger, outcome) = (self.services.ledger(), Outcome::Accepted);
                     let tally = ledger.tally(&self.component, signal, &tenant, outcome);
                     counts.extend(tally.map(|tally| (tally, accepted)));
@@ -214,7 +214,7 @@ impl Intake {
     }
 
     fn count(&self, signal: Signal, tenant: &Tenant, outcome: Outcome, items: u64) {
-        if self.keeps_books {
+        if self.counts_in_ledger {
             let ledger = self.services.ledger();
             ledger.count(&self.component, signal, tenant, outcome, items);
         }

@@ -18,15 +18,15 @@ use super::{
     classify::refusals::{Fault, Rest},
     course,
     form::Form,
-    layout::{Joint, Layout},
+    layout::{Layout, SplitBoundary},
     letter::{Letter, words},
-    limit::Limit,
+    limit::AdaptiveConcurrency,
     named::complaints,
-    pace::Pace,
-    progress::{Piece, Progress},
-    request::{Gathered, within},
+    pace::BisectionRateLimiter,
+    progress::{Progress, SubRequest},
+    request::{MergedRequest, within},
     settings::Retry,
-    suspects::Suspects,
+    suspects::RecentlyRejected,
 };
 use crate::batch::{Codec, CodecError, Frame, QueueKey};
 
@@ -49,7 +49,7 @@ const ITEMS_FOR_ONE_MORE: u64 = 64;
 
 /// Why a request has to wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Setback {
+pub(super) struct RetryableFailure {
     /// When the backend wants to hear of us again, if it said so.
     pub(super) after: Option<std::time::Duration>,
     /// Why only an operator can help, if that is so.
@@ -65,7 +65,7 @@ pub(super) struct Setback {
 /// Why a request is not done.
 #[derive(Debug)]
 pub(super) enum Stop {
-    SetBack(Setback),
+    SetBack(RetryableFailure),
     /// What is left goes beside the lane.
     Aside,
     /// Others do not wait any longer until it is found out what was refused of what is stored.
@@ -83,15 +83,15 @@ pub(super) struct Context {
     /// How many requests the destination may have at once, over all its lanes.
     pub(super) permits: Arc<Semaphore>,
     /// How many of the lane's own it may have.
-    pub(super) limit: Arc<Limit>,
+    pub(super) limit: Arc<AdaptiveConcurrency>,
     /// How many it may have beside the lanes.
-    pub(super) pace: Arc<Pace>,
+    pub(super) pace: Arc<BisectionRateLimiter>,
     /// Whose items were refused lately.
-    pub(super) suspects: Arc<Mutex<Suspects>>,
+    pub(super) suspects: Arc<Mutex<RecentlyRejected>>,
 }
 
 /// What is known of a request when a piece of it is sent.
-struct Terms {
+struct AttemptOptions {
     layout: Option<Arc<Layout>>,
     attempted: bool,
     bytes_max: Option<NonZeroU64>,
@@ -112,7 +112,7 @@ enum Outcome {
     Unreadable(CodecError),
 }
 
-impl Terms {
+impl AttemptOptions {
     fn of(progress: &Progress) -> Self {
         Self {
             layout: progress.layout.clone(),
@@ -123,7 +123,7 @@ impl Terms {
 }
 
 impl Context {
-    pub(super) fn suspects(&self) -> MutexGuard<'_, Suspects> {
+    pub(super) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
         // A panic elsewhere cannot leave it half changed.
         self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -131,11 +131,13 @@ impl Context {
     /// Sends the request, or what is left of it, but for what goes beside the lane.
     pub(super) async fn send(
         &self,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &mut Progress,
     ) -> Result<(), Stop> {
         while let Some(piece) = progress.next(gathered.items()) {
-            let outcome = self.attempt(gathered, &Terms::of(progress), &piece).await;
+            let outcome = self
+                .attempt(gathered, &AttemptOptions::of(progress), &piece)
+                .await;
             if let Outcome::Asked { verdict, took, .. } = &outcome
                 && verdict.is_answer()
             {
@@ -154,17 +156,17 @@ impl Context {
     /// something may be left.
     pub(super) async fn search(
         &self,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &mut Progress,
         retry: &Retry,
         end: &CancellationToken,
     ) -> Result<(), Stop> {
-        lay_out(gathered, progress, &Piece::default());
+        lay_out(gathered, progress, &SubRequest::default());
         let mut asked = FuturesUnordered::new();
-        let mut under_way: Vec<Piece> = Vec::new();
+        let mut under_way: Vec<SubRequest> = Vec::new();
         let mut failures = 0;
         let mut pause: Option<Instant> = None;
-        let mut fault: Option<Setback> = None;
+        let mut fault: Option<RetryableFailure> = None;
         loop {
             let at_once = (1 + progress.items_left() / ITEMS_FOR_ONE_MORE).min(PIECES_AT_ONCE);
             while !end.is_cancelled()
@@ -174,7 +176,7 @@ impl Context {
                 && let Some(piece) = progress.next_aside(&under_way)
             {
                 under_way.push(piece.clone());
-                let terms = Terms::of(progress);
+                let terms = AttemptOptions::of(progress);
                 asked.push(async move {
                     let _turn = self.pace.turn().await;
                     (self.attempt(gathered, &terms, &piece).await, piece)
@@ -218,7 +220,7 @@ impl Context {
     /// If a record cannot be decompressed.
     pub(super) async fn letters(
         &self,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &Progress,
     ) -> Result<Vec<Letter>, CodecError> {
         let mut letters = Vec::new();
@@ -249,7 +251,12 @@ impl Context {
     }
 
     /// Sends a piece once.
-    async fn attempt(&self, gathered: &Gathered, terms: &Terms, piece: &Piece) -> Outcome {
+    async fn attempt(
+        &self,
+        gathered: &MergedRequest,
+        terms: &AttemptOptions,
+        piece: &SubRequest,
+    ) -> Outcome {
         let (preceding, frame, items) = match self.in_parts(gathered, terms, piece) {
             Some((preceding, last)) => (preceding, last, piece.items()),
             None => match self.frame(gathered, terms, piece).await {
@@ -285,9 +292,9 @@ impl Context {
     /// The records as they are, if the piece is all of them and the destination takes them so.
     fn in_parts(
         &self,
-        gathered: &Gathered,
-        terms: &Terms,
-        piece: &Piece,
+        gathered: &MergedRequest,
+        terms: &AttemptOptions,
+        piece: &SubRequest,
     ) -> Option<(Vec<Bytes>, Frame)> {
         let is_whole = terms.layout.is_none() && piece.places == (0..gathered.items());
         let may = self.codec == Codec::Identity && self.destination.takes_parts();
@@ -297,9 +304,9 @@ impl Context {
     /// The body of a piece, and how many items are in it; or where to cut it, because it is known to be too large.
     async fn frame(
         &self,
-        gathered: &Gathered,
-        terms: &Terms,
-        piece: &Piece,
+        gathered: &MergedRequest,
+        terms: &AttemptOptions,
+        piece: &SubRequest,
     ) -> Result<Result<(Frame, u64), Vec<u64>>, CodecError> {
         let Some(layout) = &terms.layout else {
             let items = &piece.places;
@@ -324,7 +331,7 @@ impl Context {
         let frame = gathered.frame_with(&items, self.codec).await?;
         let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
         if terms.bytes_max.is_some_and(is_too_large)
-            && let Some(middle) = layout.middle(&piece.places, Joint::Item)
+            && let Some(middle) = layout.middle(&piece.places, SplitBoundary::Item)
         {
             return Ok(Err(vec![middle]));
         }
@@ -334,9 +341,9 @@ impl Context {
     fn apply(
         &self,
         outcome: Outcome,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &mut Progress,
-        piece: Piece,
+        piece: SubRequest,
     ) -> Result<(), Stop> {
         match outcome {
             Outcome::Asked {
@@ -351,7 +358,7 @@ impl Context {
             }
             Outcome::Unreadable(error) => {
                 let layout = lay_out(gathered, progress, &piece);
-                match layout.middle(&piece.places, Joint::Record) {
+                match layout.middle(&piece.places, SplitBoundary::Record) {
                     Some(joint) => progress.cut(&piece, &[joint]),
                     None => {
                         tracing::error!(component = %self.component, "dropping a record: {error}");
@@ -367,9 +374,9 @@ impl Context {
         &self,
         (verdict, again): (Verdict, bool),
         plain_bytes: u64,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &mut Progress,
-        mut piece: Piece,
+        mut piece: SubRequest,
     ) -> Result<(), Stop> {
         let component = &self.component;
         match verdict {
@@ -441,38 +448,38 @@ impl Context {
                 if progress.is_proved() {
                     // The backend takes what is before and behind it: it is this.
                     let layout = lay_out(gathered, progress, &piece);
-                    match layout.middle(&piece.places, Joint::Item) {
+                    match layout.middle(&piece.places, SplitBoundary::Item) {
                         Some(middle) => progress.halve(piece, middle),
                         None => progress.lost(&piece, "failed", Some(message)),
                     }
                     return Ok(());
                 }
                 let suspect = progress.came_back(piece) >= SUSPICION;
-                return Err(Stop::SetBack(Setback {
+                return Err(Stop::SetBack(RetryableFailure {
                     after,
                     suspect,
                     message,
-                    ..Setback::default()
+                    ..RetryableFailure::default()
                 }));
             }
             Verdict::Pause { message } => {
                 progress.put_back(piece);
                 let advice = "delivery pauses until the credentials or the endpoint are mended";
-                return Err(Stop::SetBack(Setback {
+                return Err(Stop::SetBack(RetryableFailure {
                     fault: Some(format!("backend rejects our requests: {message}; {advice}")),
                     message,
-                    ..Setback::default()
+                    ..RetryableFailure::default()
                 }));
             }
             Verdict::Unready { message } => {
                 progress.put_back(piece);
-                return Err(Stop::SetBack(Setback {
+                return Err(Stop::SetBack(RetryableFailure {
                     fault: Some(format!(
                         "cannot send: {message}; data waits until that is mended"
                     )),
                     unready: true,
                     message,
-                    ..Setback::default()
+                    ..RetryableFailure::default()
                 }));
             }
         }
@@ -484,9 +491,9 @@ impl Context {
         &self,
         refused: Refused,
         again: bool,
-        gathered: &Gathered,
+        gathered: &MergedRequest,
         progress: &mut Progress,
-        mut piece: Piece,
+        mut piece: SubRequest,
     ) {
         let component = &self.component;
         let is_stale = refused.fault == Fault::Stale;
@@ -503,7 +510,10 @@ impl Context {
                 progress.put_back(piece);
                 return progress.hold_back();
             }
-            if layout.middle(&piece.places, Joint::Origin).is_some() {
+            if layout
+                .middle(&piece.places, SplitBoundary::Origin)
+                .is_some()
+            {
                 // It is true of one series at least; others may be refused for what they are.
                 return progress.look_through(piece, &Arc::new(refused));
             }
@@ -512,7 +522,8 @@ impl Context {
             tracing::debug!(%component, "backend has it already: {}", refused.message);
             return progress.delivered(&piece);
         }
-        let is_all = piece.stored && piece.least() > Joint::Item && refused.stored == Some(0);
+        let is_all =
+            piece.stored && piece.least() > SplitBoundary::Item && refused.stored == Some(0);
         let layout = (piece.items() > 1 && !is_all).then(|| lay_out(gathered, progress, &piece));
         let cuttable = |layout: &Arc<Layout>| layout.middle(&piece.places, piece.least()).is_some();
         let Some(mut layout) = layout.filter(cuttable) else {
@@ -605,7 +616,7 @@ impl Context {
 
 impl Context {
     /// Leaves out of what is stored the series of which it was found out lately that they are not refused.
-    fn pass_cleared(&self, progress: &mut Progress, piece: &mut Piece) {
+    fn pass_cleared(&self, progress: &mut Progress, piece: &mut SubRequest) {
         let Some(layout) = &mut progress.layout else {
             return;
         };
@@ -619,7 +630,7 @@ impl Context {
 }
 
 /// Sends a request in smaller pieces that comes back again and again.
-fn shrink(progress: &mut Progress, piece: &Piece, plain_bytes: u64) {
+fn shrink(progress: &mut Progress, piece: &SubRequest, plain_bytes: u64) {
     if (piece.setbacks + 1).is_multiple_of(PATIENCE) && plain_bytes > SHRINK_BYTES_MIN {
         let bytes = smaller(plain_bytes).max(SHRINK_BYTES_MIN);
         progress.bytes_max = NonZeroU64::new(bytes);
@@ -627,10 +638,10 @@ fn shrink(progress: &mut Progress, piece: &Piece, plain_bytes: u64) {
 }
 
 fn set_back(after: Option<Duration>, message: String) -> Result<(), Stop> {
-    Err(Stop::SetBack(Setback {
+    Err(Stop::SetBack(RetryableFailure {
         after,
         message,
-        ..Setback::default()
+        ..RetryableFailure::default()
     }))
 }
 
@@ -641,7 +652,7 @@ fn smaller(bytes: u64) -> u64 {
 }
 
 /// The order of a request's items, which it has from now on. What is done of it stays where it was.
-fn lay_out(gathered: &Gathered, progress: &mut Progress, piece: &Piece) -> Arc<Layout> {
+fn lay_out(gathered: &MergedRequest, progress: &mut Progress, piece: &SubRequest) -> Arc<Layout> {
     if let Some(layout) = &progress.layout {
         return layout.clone();
     }

@@ -22,23 +22,23 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    aside::{Aside, Signal},
+    aside::{BisectionQueue, Signal},
     classify::refusals::OUT_OF_ORDER,
-    course::Course,
+    course::RetryState,
     dead_letters::DeadLetters,
-    gathering::{Gathering, READ_WAIT, Trouble},
-    job::{Context, Setback, Stop},
+    gathering::{READ_WAIT, ReadError, RequestBuilder},
+    job::{Context, RetryableFailure, Stop},
     order::{Contents, Order},
-    pair::Post,
+    pair::QueueSlot,
     pauses::Pauses,
     progress::Progress,
-    request::{Gathered, interrupted},
+    request::{MergedRequest, interrupted},
     settings::{QueueSettings, Retry},
-    suspects::Suspects,
+    suspects::RecentlyRejected,
 };
 use crate::{
     batch::QueueKey,
-    graph::Site,
+    graph::ComponentContext,
     ledger::{self, Halted},
 };
 
@@ -66,10 +66,10 @@ const ASIDE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often a lane looks whether fresh data should pass what it sends, or whether it may go on.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-pub(super) struct Lane {
-    pub(super) site: Site,
+pub(super) struct QueueConsumer {
+    pub(super) ctx: ComponentContext,
     pub(super) queue: wal::Queue,
-    pub(super) post: Post,
+    pub(super) post: QueueSlot,
     pub(super) context: Context,
     pub(super) settings: QueueSettings,
     pub(super) retry: Retry,
@@ -78,7 +78,7 @@ pub(super) struct Lane {
 
 /// A request on its way.
 pub(super) struct Outgoing {
-    pub(super) gathered: Gathered,
+    pub(super) gathered: MergedRequest,
     pub(super) progress: Progress,
     /// What of it must arrive in order.
     contents: Contents,
@@ -111,7 +111,7 @@ pub(super) type Job = BoxFuture<'static, Ended>;
 /// Why a delivery ended.
 enum End {
     Stopped,
-    SetBack(Setback),
+    SetBack(RetryableFailure),
     /// Requests that stood aside are tried once more.
     Again,
     /// An operator lets nothing be sent.
@@ -121,7 +121,7 @@ enum End {
 /// What is under way.
 struct Traffic {
     ahead: FuturesUnordered<Job>,
-    aside: Aside,
+    aside: BisectionQueue,
     order: Order,
 }
 
@@ -136,11 +136,11 @@ impl Outgoing {
     }
 }
 
-impl Lane {
+impl QueueConsumer {
     /// Delivers until told to stop. What is not delivered then stays in the log.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut course = Course::new(self.context.limit.clone(), self.queue.handed_out());
-        let mut halted = self.site.services().ledger().watch_halted();
+        let mut course = RetryState::new(self.context.limit.clone(), self.queue.handed_out());
+        let mut halted = self.ctx.services().ledger().watch_halted();
         while !stop.is_cancelled() {
             let pause = match self.deliver(&mut course, &mut halted, &stop).await {
                 Ok(End::Stopped) => break,
@@ -150,14 +150,14 @@ impl Lane {
                 }
                 Ok(End::Again) => continue,
                 Ok(End::SetBack(setback)) => self.set_back(&mut course, &setback).await,
-                Err(Trouble::Log(error)) => {
-                    tracing::error!(component = %self.site.id(), "cannot read the queue: {error}");
+                Err(ReadError::Log(error)) => {
+                    tracing::error!(component = %self.ctx.id(), "cannot read the queue: {error}");
                     READ_RETRY
                 }
-                Err(Trouble::Newer(reason)) => {
+                Err(ReadError::Newer(reason)) => {
                     let reason = format!("{reason}; run the version that wrote it");
-                    tracing::error!(component = %self.site.id(), "delivery waits: {reason}");
-                    self.pauses.begin(&self.site, self.queue.name(), reason);
+                    tracing::error!(component = %self.ctx.id(), "delivery waits: {reason}");
+                    self.pauses.begin(&self.ctx, self.queue.name(), reason);
                     NEWER_RETRY
                 }
             };
@@ -166,23 +166,23 @@ impl Lane {
                 () = stop.cancelled() => {}
             }
         }
-        self.site.services().ledger().goes_on(self.queue.name());
+        self.ctx.services().ledger().goes_on(self.queue.name());
     }
 
     /// Sends from the cursor on until a setback, or until told to stop.
     async fn deliver(
         self: &Arc<Self>,
-        course: &mut Course,
+        course: &mut RetryState,
         halted: &mut watch::Receiver<Halted>,
         stop: &CancellationToken,
-    ) -> Result<End, Trouble> {
-        let mut gathering = Gathering::new(self.queue.reader()?);
+    ) -> Result<End, ReadError> {
+        let mut gathering = RequestBuilder::new(self.queue.reader()?);
         let mut traffic = Traffic {
             ahead: FuturesUnordered::new(),
-            aside: Aside::new(),
+            aside: BisectionQueue::new(),
             order: Order::default(),
         };
-        let mut end: Option<Result<End, Trouble>> = None;
+        let mut end: Option<Result<End, ReadError>> = None;
         let mut ready: Option<(Outgoing, Option<OwnedSemaphorePermit>)> = None;
         let mut looked: Option<Instant> = None;
         let is_ordered = self.context.form.is_ordered();
@@ -231,7 +231,7 @@ impl Lane {
                     let is_due = looked.is_none_or(|looked| looked.elapsed() >= LOOK_AGAIN);
                     if setback.is_none() && is_due {
                         looked = Some(Instant::now());
-                        self.post.make_way(&self.site).await;
+                        self.post.make_way(&self.ctx).await;
                     }
                     end = match (setback, end) {
                         (None, None) if course.went_past() => Some(Ok(End::Again)),
@@ -259,7 +259,7 @@ impl Lane {
                 () = tokio::time::sleep_until(began + QUICK), if takes_turns && ready.is_some() => {}
                 () = sleep_until(explains), if explains.is_some() => traffic.aside.hurry(self),
                 () = tokio::time::sleep_until(patience), if stands_aside && under_way == 0 => {
-                    course.acquit();
+                    course.clear_poison_candidates();
                     end = Some(Ok(End::Again));
                 }
             }
@@ -285,11 +285,11 @@ impl Lane {
     /// Sends nothing until an operator says to go on, or until told to stop.
     async fn rest(
         &self,
-        course: &mut Course,
+        course: &mut RetryState,
         halted: &mut watch::Receiver<Halted>,
         stop: &CancellationToken,
     ) {
-        self.site.services().ledger().goes_on(self.queue.name());
+        self.ctx.services().ledger().goes_on(self.queue.name());
         tokio::select! {
             () = self.until(halted, false) => {}
             () = stop.cancelled() => {}
@@ -298,7 +298,7 @@ impl Lane {
     }
 
     /// A request that nobody has looked into yet.
-    fn outgoing(&self, gathered: Gathered, progress: Progress) -> Outgoing {
+    fn outgoing(&self, gathered: MergedRequest, progress: Progress) -> Outgoing {
         Outgoing {
             contents: gathered.contents(),
             gathered,
@@ -405,7 +405,7 @@ impl Lane {
                 Ok(()) => {
                     progress.balance(gathered.items());
                     lane.learn(gathered, progress);
-                    lane.bury(gathered, progress).await;
+                    lane.write_dead_letters(gathered, progress).await;
                 }
                 Err(Stop::Unexplained) => lane.learn(gathered, progress),
                 Err(_) => {}
@@ -427,7 +427,12 @@ impl Lane {
     }
 
     /// Settles a request that is done, or notes what is left of it.
-    fn ended(&self, ended: Ended, course: &mut Course, traffic: &mut Traffic) -> Option<Setback> {
+    fn ended(
+        &self,
+        ended: Ended,
+        course: &mut RetryState,
+        traffic: &mut Traffic,
+    ) -> Option<RetryableFailure> {
         let Ended { outgoing, stop } = ended;
         let first = outgoing.gathered.first_position();
         let goes_on = matches!(stop, Some(Stop::Aside));
@@ -460,24 +465,24 @@ impl Lane {
             }
         }
         if let Some(outage) = course.succeeded() {
-            tracing::info!(component = %self.site.id(), ?outage, "backend takes data again");
-            self.site.services().ledger().goes_on(self.queue.name());
+            tracing::info!(component = %self.ctx.id(), ?outage, "backend takes data again");
+            self.ctx.services().ledger().goes_on(self.queue.name());
         }
-        self.pauses.end(&self.site, self.queue.name());
+        self.pauses.end(&self.ctx, self.queue.name());
         None
     }
 
     /// A request that begins with a record.
-    pub(super) fn gathered(&self, entry: &wal::Entry) -> Result<Gathered, String> {
-        Gathered::new(self.context.form, self.settings.merge_bytes_max, entry)
+    pub(super) fn gathered(&self, entry: &wal::Entry) -> Result<MergedRequest, String> {
+        MergedRequest::new(self.context.form, self.settings.merge_bytes_max, entry)
     }
 
-    fn suspects(&self) -> MutexGuard<'_, Suspects> {
+    fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
         self.context.suspects()
     }
 
     /// Learns from a request that is done whose items are refused.
-    fn learn(&self, gathered: &Gathered, progress: &Progress) {
+    fn learn(&self, gathered: &MergedRequest, progress: &Progress) {
         if let Some(refused) = &progress.cited {
             self.suspects().cite(&refused.said);
         }
@@ -493,7 +498,7 @@ impl Lane {
     }
 
     /// Settles the records of a request that is done.
-    fn settle(&self, gathered: &Gathered, progress: &Progress) {
+    fn settle(&self, gathered: &MergedRequest, progress: &Progress) {
         for loss in progress.losses() {
             let items = loss.places.end - loss.places.start;
             let bytes = gathered.plain_bytes() / gathered.items().max(1) * items;
@@ -514,33 +519,33 @@ impl Lane {
     }
 
     /// Notes a setback and says how long to wait.
-    async fn set_back(&self, course: &mut Course, setback: &Setback) -> Duration {
+    async fn set_back(&self, course: &mut RetryState, setback: &RetryableFailure) -> Duration {
         let (pause, failing) = course.failed(setback, &self.retry);
         let (message, key) = (&setback.message, &self.context.key);
         tracing::warn!(
-            component = %self.site.id(), signal = %key.signal, tenant = %key.tenant,
+            component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
             retry_in = ?pause, failing_for = ?failing, "not delivered: {message}"
         );
-        let known = ledger::Setback {
+        let known = ledger::RetryableFailure {
             message: message.clone(),
             since: SystemTime::now().checked_sub(failing),
             again: SystemTime::now() + pause,
         };
-        self.site
+        self.ctx
             .services()
             .ledger()
             .set_back(self.queue.name(), known);
         match &setback.fault {
             Some(fault) => self
                 .pauses
-                .begin(&self.site, self.queue.name(), fault.clone()),
+                .begin(&self.ctx, self.queue.name(), fault.clone()),
             None => self.give_up(course).await,
         }
         pause
     }
 
     /// Drops the requests that have failed for longer than the operator allows.
-    async fn give_up(&self, course: &mut Course) {
+    async fn give_up(&self, course: &mut RetryState) {
         let expired = course.expired(&self.retry);
         if expired.is_empty() {
             return;
@@ -553,9 +558,9 @@ impl Lane {
                 continue;
             };
             progress.give_up(gathered.items(), reason);
-            let component = self.site.id();
+            let component = self.ctx.id();
             tracing::error!(%component, items = gathered.items(), reason, "data dropped");
-            self.bury(&gathered, &mut progress).await;
+            self.write_dead_letters(&gathered, &mut progress).await;
             self.settle(&gathered, &progress);
         }
     }
@@ -567,9 +572,9 @@ impl Lane {
         reader: &mut wal::Reader,
         first: wal::Position,
         progress: &Progress,
-    ) -> Option<Gathered> {
+    ) -> Option<MergedRequest> {
         let last = progress.last?;
-        let mut gathered: Option<Gathered> = None;
+        let mut gathered: Option<MergedRequest> = None;
         loop {
             let next = tokio::time::timeout(READ_WAIT, reader.next()).await;
             let entry = next.ok()?.ok()?;
@@ -585,7 +590,7 @@ impl Lane {
     }
 
     /// Gives requests under way a moment to end when the lane stops.
-    async fn finish(self: &Arc<Self>, mut traffic: Traffic, course: &mut Course) {
+    async fn finish(self: &Arc<Self>, mut traffic: Traffic, course: &mut RetryState) {
         let ends = async {
             loop {
                 traffic.aside.end(self, course);
@@ -605,7 +610,7 @@ impl Lane {
 
     /// Keeps what the destination refused for good, so that it can be settled. Where there is no room for
     /// it, it is given up after a while: a queue must not stand still for what will never be delivered.
-    async fn bury(&self, gathered: &Gathered, progress: &mut Progress) {
+    async fn write_dead_letters(&self, gathered: &MergedRequest, progress: &mut Progress) {
         let component = &self.context.component;
         let letters = match self.context.letters(gathered, progress).await {
             Ok(letters) if letters.is_empty() => return,
@@ -628,9 +633,9 @@ impl Lane {
                 %component, %signal, %tenant, items, reason, "permanent error from the backend: {words}"
             );
         }
-        let dead_letters = DeadLetters::new(self.site.services().log().clone());
+        let dead_letters = DeadLetters::new(self.ctx.services().log().clone());
         let deadline = Instant::now() + LETTER_WAIT_MAX;
-        while let Err(error) = dead_letters.bury(component, &letters).await {
+        while let Err(error) = dead_letters.write_dead_letters(component, &letters).await {
             let for_good = matches!(error, wal::CommitError::TooLarge { .. });
             if for_good || Instant::now() >= deadline {
                 tracing::error!(%component, "no room for dead letters, which are dropped: {error}");
@@ -651,15 +656,15 @@ async fn sleep_until(moment: Option<Instant>) {
 
 /// What ends a delivery, with another setback: the longest wait that any answer asked for holds.
 fn later_of(
-    end: Option<Result<End, Trouble>>,
-    setback: Option<Setback>,
-) -> Option<Result<End, Trouble>> {
+    end: Option<Result<End, ReadError>>,
+    setback: Option<RetryableFailure>,
+) -> Option<Result<End, ReadError>> {
     match (end, setback) {
         (end, None) => end,
         (Some(Err(trouble)), _) => Some(Err(trouble)),
         (Some(Ok(End::SetBack(one))), Some(other)) => {
             let after = one.after.max(other.after);
-            Some(Ok(End::SetBack(Setback {
+            Some(Ok(End::SetBack(RetryableFailure {
                 after,
                 fault: one.fault.or(other.fault),
                 unready: one.unready && other.unready,

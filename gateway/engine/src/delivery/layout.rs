@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::HashMap, ops::Range};
 
 /// How much speaks for a cut between two items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Joint {
+pub(super) enum SplitBoundary {
     /// They have everything in common.
     Item,
     /// They are of two scopes.
@@ -27,7 +27,7 @@ pub(super) struct Run {
     pub(super) identity: u64,
     pub(super) items: u64,
     /// What speaks for a cut before it.
-    pub(super) joint: Joint,
+    pub(super) joint: SplitBoundary,
 }
 
 /// The order in which the items of a request are looked through. A place is where an item stands in it.
@@ -46,7 +46,7 @@ pub(super) struct Layout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Placed {
     identity: u64,
-    joint: Joint,
+    joint: SplitBoundary,
     record: u32,
     /// The first run of the same identity.
     first: u32,
@@ -102,7 +102,7 @@ impl Layout {
 
     /// Where to cut these places in two: between what has least in common, as near to the middle as may be. None
     /// if they cannot be cut between two that have no more than this in common.
-    pub(super) fn middle(&self, places: &Range<u64>, least: Joint) -> Option<u64> {
+    pub(super) fn middle(&self, places: &Range<u64>, least: SplitBoundary) -> Option<u64> {
         let middle = places.start + (places.end - places.start) / 2;
         (places.start + 1..places.end)
             .map(|place| (self.joint(place), Reverse(place.abs_diff(middle)), place))
@@ -124,7 +124,7 @@ impl Layout {
     /// The last item of each series in these places, in their own order.
     pub(super) fn newest(&self, places: &Range<u64>) -> Vec<u64> {
         let is_last =
-            |place: &u64| *place + 1 == places.end || self.joint(*place + 1) > Joint::Item;
+            |place: &u64| *place + 1 == places.end || self.joint(*place + 1) > SplitBoundary::Item;
         let newest = places.clone().filter(is_last);
         let mut items: Vec<u64> = newest
             .map(|place| u64::from(self.items[place as usize]))
@@ -155,23 +155,23 @@ impl Layout {
         self.by_series
     }
 
-    fn joint(&self, place: u64) -> Joint {
+    fn joint(&self, place: u64) -> SplitBoundary {
         let [before, item] = [place - 1, place].map(|place| self.items[place as usize]);
         let (one, other) = (self.run(before), self.run(item));
         if self.by_series {
             let record = |run: &Placed| self.runs[run.first as usize].record;
             return match one.first == other.first {
-                true => Joint::Item,
-                false if record(one) == record(other) => Joint::Origin,
-                false => Joint::Record,
+                true => SplitBoundary::Item,
+                false if record(one) == record(other) => SplitBoundary::Origin,
+                false => SplitBoundary::Record,
             };
         }
         let [one_run, other_run] = [before, item].map(|item| self.runs_of[item as usize]);
         match () {
-            () if one.record != other.record => Joint::Record,
-            () if one_run == other_run => Joint::Item,
+            () if one.record != other.record => SplitBoundary::Record,
+            () if one_run == other_run => SplitBoundary::Item,
             () if one_run + 1 == other_run => other.joint,
-            () => Joint::Origin,
+            () => SplitBoundary::Origin,
         }
     }
 
@@ -188,7 +188,7 @@ fn range(places: &Range<u64>) -> Range<usize> {
 mod tests {
     use super::*;
 
-    fn run(identity: u64, items: u64, joint: Joint) -> Run {
+    fn run(identity: u64, items: u64, joint: SplitBoundary) -> Run {
         Run {
             identity,
             items,
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn faults_are_looked_for_by_client_then_origin_then_part_then_item() {
-        use Joint::{Origin, Part};
+        use SplitBoundary::{Origin, Part};
         for (records, expected) in [
             (
                 &[&[(8, Origin)][..], &[(1, Origin)], &[(1, Origin)]][..],
@@ -220,7 +220,7 @@ mod tests {
             });
             let layout = Layout::new(records.collect::<Vec<_>>(), false);
             let places = 0..layout.items.len() as u64;
-            assert_eq!(layout.middle(&places, Joint::Item), expected);
+            assert_eq!(layout.middle(&places, SplitBoundary::Item), expected);
         }
     }
 
@@ -229,7 +229,7 @@ mod tests {
         // Two scrapes of three series.
         let scrape = || {
             (1..=3)
-                .map(|series| run(series, 1, Joint::Origin))
+                .map(|series| run(series, 1, SplitBoundary::Origin))
                 .collect()
         };
         let mut layout = Layout::new([scrape(), scrape()], true);
@@ -239,9 +239,9 @@ mod tests {
         assert_eq!(layout.items, [0, 3, 2, 5, 1, 4]);
         assert_eq!(layout.items(&(1..3)), [2, 3]);
         assert_eq!(layout.newest(&all), [3, 4, 5]);
-        assert_eq!(layout.middle(&(0..4), Joint::Origin), Some(2));
-        assert_eq!(layout.middle(&(0..2), Joint::Origin), None);
-        assert_eq!(layout.middle(&(0..2), Joint::Item), Some(1));
+        assert_eq!(layout.middle(&(0..4), SplitBoundary::Origin), Some(2));
+        assert_eq!(layout.middle(&(0..2), SplitBoundary::Origin), None);
+        assert_eq!(layout.middle(&(0..2), SplitBoundary::Item), Some(1));
         assert!(layout.share_series(&(0..1), &(1..4)));
         assert!(!layout.share_series(&(0..2), &(2..4)));
         assert_eq!(layout.origins(&(4..6)).collect::<Vec<_>>(), [2, 2]);

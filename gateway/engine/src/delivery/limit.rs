@@ -56,7 +56,7 @@ struct Labels {
 
 /// A limit that is found out.
 #[derive(Debug)]
-pub(super) struct Limit {
+pub(super) struct AdaptiveConcurrency {
     ceiling: usize,
     state: Mutex<State>,
     /// What is shown of it, together with other limits of the same name.
@@ -67,7 +67,7 @@ pub(super) struct Limit {
 struct State {
     limit: f64,
     ramp: Option<Ramp>,
-    usual: Option<Usual>,
+    usual: Option<BaselineLatency>,
     round: Round,
     shown: i64,
 }
@@ -83,7 +83,7 @@ struct Ramp {
 
 /// How long answers take as a rule, in seconds.
 #[derive(Clone, Copy, Debug)]
-struct Usual {
+struct BaselineLatency {
     mean: f64,
     deviation: f64,
 }
@@ -98,7 +98,7 @@ struct Round {
     full: bool,
 }
 
-impl Limit {
+impl AdaptiveConcurrency {
     /// The limit of a signal and a tenant, shown under their names.
     pub(super) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
         let family: Family<Labels, Gauge> = metrics.family(
@@ -155,7 +155,9 @@ impl Limit {
             return;
         }
         let average = state.round.seconds / f64::from(state.round.answers);
-        let usual = state.usual.get_or_insert_with(|| Usual::new(average));
+        let usual = state
+            .usual
+            .get_or_insert_with(|| BaselineLatency::new(average));
         let slow = usual.is_slow(average);
         usual.learn(average);
         let length = Duration::from_secs_f64(usual.mean);
@@ -215,7 +217,7 @@ impl Limit {
     }
 }
 
-impl Drop for Limit {
+impl Drop for AdaptiveConcurrency {
     fn drop(&mut self) {
         let shown = self.lock().shown;
         self.gauge.dec_by(shown);
@@ -231,7 +233,7 @@ impl State {
     }
 }
 
-impl Usual {
+impl BaselineLatency {
     fn new(average: f64) -> Self {
         Self {
             mean: average,
@@ -267,7 +269,7 @@ mod tests {
     use super::*;
 
     /// One round in which the whole window is used and every answer takes this long.
-    async fn round(limit: &Limit, latency: Duration) {
+    async fn round(limit: &AdaptiveConcurrency, latency: Duration) {
         let began = Instant::now();
         while began.elapsed() < latency.max(ROUND_MIN) {
             limit.in_use(limit.window());
@@ -279,7 +281,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_limit_grows_to_its_ceiling_while_answers_are_fast() {
         let gauge = Gauge::default();
-        let limit = Limit::new(16, gauge.clone());
+        let limit = AdaptiveConcurrency::new(16, gauge.clone());
         assert_eq!((limit.window(), gauge.get()), (10, 10));
         for _ in 0..20 {
             round(&limit, Duration::from_millis(20)).await;
@@ -291,7 +293,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_answers_shrink_it_step_by_step_and_never_to_nothing() {
-        let limit = Limit::new(10, Gauge::default());
+        let limit = AdaptiveConcurrency::new(10, Gauge::default());
         for _ in 0..10 {
             round(&limit, Duration::from_millis(20)).await;
         }
@@ -308,7 +310,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn it_does_not_grow_by_what_is_not_used() {
-        let limit = Limit::new(100, Gauge::default());
+        let limit = AdaptiveConcurrency::new(100, Gauge::default());
         for _ in 0..20 {
             limit.in_use(3);
             tokio::time::sleep(Duration::from_millis(60)).await;
@@ -319,7 +321,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_an_outage_one_probes_and_the_window_opens_slowly() {
-        let limit = Limit::new(8, Gauge::default());
+        let limit = AdaptiveConcurrency::new(8, Gauge::default());
         limit.set_back(true);
         limit.set_back(false);
         assert_eq!(limit.window(), 1);
@@ -341,7 +343,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_moment_of_trouble_costs_a_moment() {
-        let limit = Limit::new(8, Gauge::default());
+        let limit = AdaptiveConcurrency::new(8, Gauge::default());
         limit.set_back(true);
         for _ in 0..3 {
             limit.succeeded(Some(Duration::from_millis(10)));

@@ -20,13 +20,13 @@ const AT_ONCE: usize = 16;
 
 /// The pace at which a destination is asked about what it refused.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct BisectionRateLimiter {
     places: Semaphore,
     /// When the next request may go.
     next: Mutex<Instant>,
 }
 
-impl Default for Pace {
+impl Default for BisectionRateLimiter {
     fn default() -> Self {
         Self {
             places: Semaphore::new(AT_ONCE),
@@ -35,7 +35,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl BisectionRateLimiter {
     /// Waits for the turn of a request, which lasts for as long as this is held.
     pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         // Closed only when the process ends.
@@ -57,7 +57,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_destination_is_asked_so_often_a_second_and_no_more() {
-        let (pace, began) = (Pace::default(), Instant::now());
+        let (pace, began) = (BisectionRateLimiter::default(), Instant::now());
         let ask = async || {
             let _turn = pace.turn().await;
             tokio::time::sleep(Duration::from_millis(1)).await;

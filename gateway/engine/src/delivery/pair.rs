@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     batch::{QueueKey, QueuePlace},
-    graph::Site,
+    graph::ComponentContext,
 };
 
 /// How old the oldest data must be for fresh data to be sent beside it: older than what a backend's
@@ -52,7 +52,7 @@ enum Role {
 
 /// The queues of a signal and a tenant.
 #[derive(Debug)]
-pub(super) struct Pair {
+pub(super) struct QueuePair {
     component: Arc<str>,
     key: QueueKey,
     form: Form,
@@ -74,12 +74,12 @@ struct State {
 }
 
 /// Which of the queues a lane empties.
-pub(super) struct Post {
-    pub(super) pair: Arc<Pair>,
+pub(super) struct QueueSlot {
+    pub(super) pair: Arc<QueuePair>,
     pub(super) place: QueuePlace,
 }
 
-impl Post {
+impl QueueSlot {
     /// How many of so many requests the lane may have under way.
     pub(super) fn share(&self, window: usize) -> usize {
         match self.pair.role(self.place) {
@@ -94,13 +94,13 @@ impl Post {
     }
 
     /// Lets fresh data pass, if what the lane sends is so old that it should not wait behind it.
-    pub(super) async fn make_way(&self, site: &Site) {
+    pub(super) async fn make_way(&self, ctx: &ComponentContext) {
         if !self.pair.wants_split(self.place) {
             return;
         }
-        let (log, pair, place) = (site.services().log().clone(), self.pair.clone(), self.place);
+        let (log, pair, place) = (ctx.services().log().clone(), self.pair.clone(), self.place);
         let split = tokio::task::spawn_blocking(move || pair.split(&log, place)).await;
-        let (component, key) = (site.id(), &self.pair.key);
+        let (component, key) = (ctx.id(), &self.pair.key);
         match split {
             Ok(Ok(())) => tracing::info!(
                 %component, signal = %key.signal, tenant = %key.tenant,
@@ -113,7 +113,7 @@ impl Post {
     }
 }
 
-impl Pair {
+impl QueuePair {
     /// Opens the queues of a signal and a tenant: the first, and the second if there is one already.
     /// Blocks, for a new queue is a synced write.
     pub(super) fn open(

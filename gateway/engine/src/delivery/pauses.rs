@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use crate::graph::{Health, Site};
+use crate::graph::{ComponentContext, Health};
 
 /// The lanes that make no progress by themselves, by the names of their queues, and why.
 #[derive(Debug, Default)]
@@ -16,17 +16,17 @@ pub struct Pauses {
 
 impl Pauses {
     /// A lane waits for an operator.
-    pub(super) fn begin(&self, site: &Site, queue: &str, reason: String) {
+    pub(super) fn begin(&self, ctx: &ComponentContext, queue: &str, reason: String) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         lanes.insert(queue.to_owned(), reason.clone());
-        site.report(Health::unhealthy(reason));
+        ctx.report(Health::unhealthy(reason));
     }
 
     /// A lane goes on; the component is well again when no other waits.
-    pub(super) fn end(&self, site: &Site, queue: &str) {
+    pub(super) fn end(&self, ctx: &ComponentContext, queue: &str) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         if lanes.remove(queue).is_some() {
-            site.report(match lanes.values().next() {
+            ctx.report(match lanes.values().next() {
                 None => Health::healthy("delivers"),
                 Some(reason) => Health::unhealthy(reason.clone()),
             });

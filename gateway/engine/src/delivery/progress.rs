@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::{
     Refused,
     classify::refusals::Fault,
-    layout::{Joint, Layout},
-    suspects::Suspects,
+    layout::{Layout, SplitBoundary},
+    suspects::RecentlyRejected,
 };
 use crate::ledger::DEAD_LETTERED;
 
@@ -43,7 +43,7 @@ pub(super) struct Progress {
     /// The order of the items, once something was refused.
     pub(super) layout: Option<Arc<Layout>>,
     /// What is to be sent, in order; none before the first attempt.
-    left: Option<VecDeque<Piece>>,
+    left: Option<VecDeque<SubRequest>>,
     losses: Vec<Loss>,
     /// What the backend said that refused all of it and cited a rule.
     pub(super) cited: Option<Arc<Refused>>,
@@ -58,7 +58,7 @@ pub(super) struct Progress {
 
 /// Items that go in one piece.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Piece {
+pub(super) struct SubRequest {
     pub(super) places: Range<u64>,
     /// Whether something in it is refused for sure.
     pub(super) bad: bool,
@@ -95,20 +95,20 @@ pub(super) struct Loss {
 impl Progress {
     /// Takes out the next piece of a request that has so many items. None when all is done, or what is left goes
     /// beside the lane.
-    pub(super) fn next(&mut self, items: u64) -> Option<Piece> {
-        let whole = || VecDeque::from([Piece::new(0..items)]);
+    pub(super) fn next(&mut self, items: u64) -> Option<SubRequest> {
+        let whole = || VecDeque::from([SubRequest::new(0..items)]);
         let left = self.left.get_or_insert_with(whole);
         left.pop_front_if(|piece| !piece.aside)
     }
 
     /// Takes out the next piece that goes beside the lane, and may go at the same time as these.
-    pub(super) fn next_aside(&mut self, under_way: &[Piece]) -> Option<Piece> {
+    pub(super) fn next_aside(&mut self, under_way: &[SubRequest]) -> Option<SubRequest> {
         let layout = self.layout.clone()?;
         loop {
             let left = self.left.as_mut()?;
-            let mut before: Vec<&Piece> = under_way.iter().collect();
+            let mut before: Vec<&SubRequest> = under_way.iter().collect();
             let free = left.iter().position(|piece| {
-                let meets = |other: &&Piece| {
+                let meets = |other: &&SubRequest| {
                     let is_apart = other.part != piece.part || other.late || piece.late;
                     is_apart || layout.share_series(&piece.places, &other.places)
                 };
@@ -120,7 +120,7 @@ impl Progress {
                 is_free
             });
             // What nobody has refused yet goes first, for it may be good.
-            let is_new = |piece: &Piece| piece.apart && piece.refused.is_none();
+            let is_new = |piece: &SubRequest| piece.apart && piece.refused.is_none();
             let new = left
                 .iter()
                 .position(is_new)
@@ -179,7 +179,7 @@ impl Progress {
 
     /// Items that are left.
     pub(super) fn items_left(&self) -> u64 {
-        self.left.iter().flatten().map(Piece::items).sum()
+        self.left.iter().flatten().map(SubRequest::items).sum()
     }
 
     /// Forgets in which order it was to be sent.
@@ -189,18 +189,18 @@ impl Progress {
 
     /// Sends what stands behind the others from this place on by itself.
     pub(super) fn set_apart(&mut self, layout: Layout, items: u64, begins: u64) {
-        let apart = Piece {
+        let apart = SubRequest {
             aside: true,
             apart: true,
-            ..Piece::new(begins..items)
+            ..SubRequest::new(begins..items)
         };
-        let pieces = [Piece::new(0..begins), apart].into_iter();
+        let pieces = [SubRequest::new(0..begins), apart].into_iter();
         self.left = Some(pieces.filter(|piece| piece.items() > 0).collect());
         self.layout = Some(Arc::new(layout));
     }
 
     /// The backend has a piece.
-    pub(super) fn delivered(&mut self, piece: &Piece) {
+    pub(super) fn delivered(&mut self, piece: &SubRequest) {
         self.note(piece, 0);
         let Some(end) = piece.tells else { return };
         let behind = piece.places.end..end;
@@ -211,19 +211,19 @@ impl Progress {
     }
 
     /// The backend has a piece but for some items; it does not say which, so they are counted at its end.
-    pub(super) fn partly(&mut self, piece: &Piece, rejected: u64, reason: &'static str) {
+    pub(super) fn partly(&mut self, piece: &SubRequest, rejected: u64, reason: &'static str) {
         let Range { start, end } = piece.places;
         self.lose(end - rejected.min(end - start)..end, reason, None);
     }
 
     /// A piece will never arrive.
-    pub(super) fn lost(&mut self, piece: &Piece, reason: &'static str, words: Option<String>) {
+    pub(super) fn lost(&mut self, piece: &SubRequest, reason: &'static str, words: Option<String>) {
         self.note(piece, piece.items());
         self.lose(piece.places.clone(), reason, words);
     }
 
     /// Notes how many items of a piece were bad, to know how large the next ones should be.
-    fn note(&mut self, piece: &Piece, bad: u64) {
+    fn note(&mut self, piece: &SubRequest, bad: u64) {
         if piece.refused.is_some() && !piece.is_suspect() {
             (self.judged, self.bad) = (self.judged + piece.items(), self.bad + bad);
             while self.bad > BAD_REMEMBERED {
@@ -233,7 +233,7 @@ impl Progress {
     }
 
     /// The backend does not take a piece now. Gives how often in a row that was so.
-    pub(super) fn came_back(&mut self, mut piece: Piece) -> u32 {
+    pub(super) fn came_back(&mut self, mut piece: SubRequest) -> u32 {
         piece.setbacks = piece.setbacks.saturating_add(1);
         let setbacks = piece.setbacks;
         self.put_back(piece);
@@ -241,7 +241,7 @@ impl Progress {
     }
 
     /// Puts a piece back to its place.
-    pub(super) fn put_back(&mut self, piece: Piece) {
+    pub(super) fn put_back(&mut self, piece: SubRequest) {
         let left = self.left.get_or_insert_default();
         let place = left.partition_point(|other| other.places.start < piece.places.start);
         left.insert(place, piece);
@@ -249,13 +249,13 @@ impl Progress {
 
     /// Something in a piece was refused, and nobody knows what: that is found out beside the lane. What stands
     /// behind it does not overtake it.
-    pub(super) fn look_through(&mut self, piece: Piece, refused: &Arc<Refused>) {
+    pub(super) fn look_through(&mut self, piece: SubRequest, refused: &Arc<Refused>) {
         let part = match piece.refused {
             Some(_) => piece.part,
             None => piece.places.start,
         };
         let refused = refused.clone();
-        self.put_back(Piece {
+        self.put_back(SubRequest {
             bad: true,
             aside: true,
             part,
@@ -316,7 +316,7 @@ impl Progress {
 
     /// Nothing that is left of a request with so many items will arrive.
     pub(super) fn give_up(&mut self, items: u64, reason: &'static str) {
-        let whole = || VecDeque::from([Piece::new(0..items)]);
+        let whole = || VecDeque::from([SubRequest::new(0..items)]);
         for piece in std::mem::take(self.left.get_or_insert_with(whole)) {
             self.lose(piece.places, reason, None);
         }
@@ -324,7 +324,7 @@ impl Progress {
 
     /// Ends a search in what the backend has stored, because others wait for it: refused is what is known to be,
     /// and in each piece of which no more is known than that something was, one item.
-    pub(super) fn explain(&mut self, suspects: &Suspects) {
+    pub(super) fn explain(&mut self, suspects: &RecentlyRejected) {
         let Some(layout) = self.layout.clone() else {
             return;
         };
@@ -356,15 +356,15 @@ impl Progress {
     }
 
     /// Cuts a piece in two, to find out which of them is refused.
-    pub(super) fn halve(&mut self, piece: Piece, at: u64) {
-        let half = |places| Piece {
+    pub(super) fn halve(&mut self, piece: SubRequest, at: u64) {
+        let half = |places| SubRequest {
             places,
             bad: false,
             tells: None,
             ..piece.clone()
         };
         let Range { start, end } = piece.places;
-        let left = Piece {
+        let left = SubRequest {
             tells: piece.bad.then_some(end),
             ..half(start..at)
         };
@@ -373,11 +373,11 @@ impl Progress {
     }
 
     /// Cuts a piece in these places, because it is too large.
-    pub(super) fn cut(&mut self, piece: &Piece, at: &[u64]) {
+    pub(super) fn cut(&mut self, piece: &SubRequest, at: &[u64]) {
         let mut start = piece.places.start;
         for end in at.iter().copied().chain([piece.places.end]) {
             let places = start..end;
-            self.put_back(Piece {
+            self.put_back(SubRequest {
                 places,
                 bad: false,
                 tells: None,
@@ -422,7 +422,7 @@ impl Progress {
     }
 }
 
-impl Piece {
+impl SubRequest {
     fn new(places: Range<u64>) -> Self {
         Self {
             part: places.start,
@@ -449,11 +449,11 @@ impl Piece {
 
     /// Between what it may be cut. A series of which the newest sample is refused by its time, or by a limit, is
     /// refused as a whole.
-    pub(super) fn least(&self) -> Joint {
+    pub(super) fn least(&self) -> SplitBoundary {
         let by_item = |refused: &Arc<Refused>| refused.fault == Fault::Item;
         match self.stored && !self.late && !self.refused.as_ref().is_some_and(by_item) {
-            true => Joint::Origin,
-            false => Joint::Item,
+            true => SplitBoundary::Origin,
+            false => SplitBoundary::Item,
         }
     }
 }
@@ -477,14 +477,14 @@ mod tests {
         let run = Run {
             identity: 1,
             items,
-            joint: Joint::Origin,
+            joint: SplitBoundary::Origin,
         };
         let refused = Arc::new(Refused::default());
         let mut progress = Progress::default();
         let mut sent = Vec::new();
         let whole = progress.next(items).unwrap();
         progress.layout = Some(Arc::new(Layout::new([vec![run]], false)));
-        let mut judge = |progress: &mut Progress, piece: Piece| {
+        let mut judge = |progress: &mut Progress, piece: SubRequest| {
             sent.push(piece.places.clone());
             match bad.iter().any(|item| piece.places.contains(item)) {
                 false => progress.delivered(&piece),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::{
     form::Form,
-    layout::{Joint, Layout, Run},
+    layout::{Layout, Run, SplitBoundary},
     named::Rules,
     order::Contents,
     progress::Progress,
@@ -21,7 +21,7 @@ use crate::batch::{Codec, CodecError, Frame, Merging, offload};
 
 /// Neighbouring records on their way into one request.
 #[derive(Debug)]
-pub(super) struct Gathered {
+pub(super) struct MergedRequest {
     pub(super) form: Form,
     pub(super) entries: Vec<(wal::Position, u64)>,
     records: Vec<Stored>,
@@ -30,7 +30,7 @@ pub(super) struct Gathered {
     bytes_max: u64,
 }
 
-impl Gathered {
+impl MergedRequest {
     /// Starts with a record. Others are added as long as there are no more bytes than this.
     pub(super) fn new(form: Form, bytes_max: u64, entry: &wal::Entry) -> Result<Self, String> {
         let stored = record::decode(&entry.record)?;
@@ -204,7 +204,7 @@ impl Gathered {
                 vec![Run {
                     identity: 0,
                     items: record.items,
-                    joint: Joint::Record,
+                    joint: SplitBoundary::Record,
                 }]
             })
         };

@@ -16,7 +16,7 @@ const STEP_BYTES: usize = 4 << 20;
 
 /// A destination that is owed spans of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owing {
+pub struct PendingSpans {
     /// Its component, with the endpoint behind a `#` if it has several.
     pub component: String,
     /// How many spans.
@@ -29,7 +29,7 @@ pub struct Owing {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Who is owed something.
-    pub owing: Vec<Owing>,
+    pub owing: Vec<PendingSpans>,
     /// Whether all was looked through.
     pub is_whole: bool,
 }
@@ -86,13 +86,13 @@ pub fn owed(log: &wal::Log, trace: &TraceId) -> Result<Found, String> {
     Ok(found)
 }
 
-fn add(owing: &mut Vec<Owing>, component: &str, spans: usize, since: SystemTime) {
+fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: SystemTime) {
     match owing.iter_mut().find(|known| known.component == component) {
         Some(known) => {
             known.spans += spans;
             known.since = known.since.min(since);
         }
-        None => owing.push(Owing {
+        None => owing.push(PendingSpans {
             component: component.to_owned(),
             spans,
             since,

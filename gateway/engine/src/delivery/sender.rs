@@ -23,10 +23,10 @@ use super::{
     endpoints::QueueName,
     form::Form,
     job::Context,
-    lane::Lane,
-    limit::Limit,
-    pace::Pace,
-    pair::{Pair, Post},
+    lane::QueueConsumer,
+    limit::AdaptiveConcurrency,
+    pace::BisectionRateLimiter,
+    pair::{QueuePair, QueueSlot},
     pauses::Pauses,
     record, request,
 };
@@ -36,7 +36,7 @@ use crate::{
         Refusal, RefusalKind, Signal, Staged, Tenant,
     },
     boxed,
-    graph::Site,
+    graph::ComponentContext,
 };
 
 /// Queues that one destination may have: a signal and a tenant each, so a thousand tenants. Every
@@ -57,13 +57,13 @@ type Owned = (Arc<str>, QueueKey);
 
 /// Delivers to one backend: holds what it owes in the log, and sends it.
 pub struct Sender {
-    site: Site,
+    ctx: ComponentContext,
     name: QueueName,
     family: Family,
     settings: Settings,
     destination: Arc<dyn Destination>,
     /// By whose they are: its own, and those of an endpoint that is gone.
-    queues: Mutex<HashMap<Owned, Arc<Pair>>>,
+    queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
     /// Told when a queue was opened.
     opened: Arc<Notify>,
     pauses: Arc<Pauses>,
@@ -71,22 +71,26 @@ pub struct Sender {
 
 impl Sender {
     /// A sender to a destination. Touches nothing until a batch comes or it runs.
-    pub fn new(site: Site, settings: Settings, destination: Arc<dyn Destination>) -> Self {
-        let name = site.id().clone();
-        Self::of(Family::Otlp, name, site, settings, destination)
+    pub fn new(
+        ctx: ComponentContext,
+        settings: Settings,
+        destination: Arc<dyn Destination>,
+    ) -> Self {
+        let name = ctx.id().clone();
+        Self::of(Family::Otlp, name, ctx, settings, destination)
     }
 
     /// A sender of payloads of that family, whose queues have a name of their own.
     pub fn of(
         family: Family,
         name: impl Into<QueueName>,
-        site: Site,
+        ctx: ComponentContext,
         settings: Settings,
         destination: Arc<dyn Destination>,
     ) -> Self {
         let (queues, opened, pauses) = (Mutex::default(), Arc::default(), Arc::default());
         Self {
-            site,
+            ctx,
             name: name.into(),
             family,
             settings,
@@ -121,19 +125,20 @@ impl Sender {
         let name = self.name();
         let mut running = HashSet::new();
         // The two queues of a signal and a tenant have one backend, and so one limit.
-        let mut limits: HashMap<QueueKey, Arc<Limit>> = HashMap::new();
-        let metrics = self.site.services().metrics();
+        let mut limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>> = HashMap::new();
+        let metrics = self.ctx.services().metrics();
         let mut lanes = JoinSet::new();
         loop {
             for ((owner, key), pair) in lock(&self.queues).iter() {
                 for (place, queue) in pair.queues() {
                     if running.insert((owner.clone(), key.clone(), place)) {
-                        let post = Post {
+                        let post = QueueSlot {
                             pair: pair.clone(),
                             place,
                         };
                         let limit = limits.entry(key.clone()).or_insert_with(|| {
-                            let limit = Limit::of(metrics, &name, key, settings.consumers);
+                            let limit =
+                                AdaptiveConcurrency::of(metrics, &name, key, settings.consumers);
                             Arc::new(limit)
                         });
                         let context = self.context(key, limit, &shared);
@@ -159,9 +164,9 @@ impl Sender {
         let (name, mut told) = (self.name(), String::new());
         while let Err(reason) = self.destination.ready() {
             if reason != told {
-                let component = self.site.id();
+                let component = self.ctx.id();
                 tracing::error!(%component, "cannot send yet, what comes waits: {reason}");
-                self.pauses.begin(&self.site, &name, reason.clone());
+                self.pauses.begin(&self.ctx, &name, reason.clone());
                 told = reason;
             }
             if stop.run_until_cancelled(sleep(pause)).await.is_none() {
@@ -169,14 +174,14 @@ impl Sender {
             }
             pause = (pause * 2).min(longest);
         }
-        self.pauses.end(&self.site, &name);
+        self.pauses.end(&self.ctx, &name);
     }
 
     fn context(
         &self,
         key: &QueueKey,
-        limit: &Arc<Limit>,
-        (permits, pace): &(Arc<Semaphore>, Arc<Pace>),
+        limit: &Arc<AdaptiveConcurrency>,
+        (permits, pace): &(Arc<Semaphore>, Arc<BisectionRateLimiter>),
     ) -> Context {
         Context {
             component: self.name(),
@@ -195,11 +200,11 @@ impl Sender {
         &self,
         context: Context,
         queue: wal::Queue,
-        post: Post,
+        post: QueueSlot,
         settings: &QueueSettings,
-    ) -> Lane {
-        Lane {
-            site: self.site.clone(),
+    ) -> QueueConsumer {
+        QueueConsumer {
+            ctx: self.ctx.clone(),
             queue,
             post,
             context,
@@ -211,12 +216,12 @@ impl Sender {
 
     /// The name of its queues: the component's, with the endpoint's where a component has several.
     pub fn name(&self) -> Arc<str> {
-        self.name.get(self.site.services().log())
+        self.name.get(self.ctx.services().log())
     }
 
     /// Opens the queues that an earlier run has filled, and those of an endpoint that is gone.
     async fn open_leftovers(&self) -> Result<(), String> {
-        let (log, name) = (self.site.services().log(), self.name());
+        let (log, name) = (self.ctx.services().log(), self.name());
         for stats in log.queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
@@ -229,7 +234,7 @@ impl Sender {
                     continue;
                 }
                 tracing::info!(
-                    component = %self.site.id(), queue = &*owner, items = stats.items,
+                    component = %self.ctx.id(), queue = &*owner, items = stats.items,
                     "sends what is queued for an endpoint that is gone"
                 );
                 let own = self.pair(&key).await?;
@@ -240,21 +245,21 @@ impl Sender {
     }
 
     /// The queues of a signal and a tenant, opened at first use.
-    async fn pair(&self, key: &QueueKey) -> Result<Arc<Pair>, String> {
+    async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
         self.pair_of(self.name(), key).await
     }
 
-    async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<Pair>, String> {
+    async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
         let of = (owner, key.clone());
         if let Some(pair) = lock(&self.queues).get(&of) {
             return Ok(pair.clone());
         }
-        let log = self.site.services().log().clone();
+        let log = self.ctx.services().log().clone();
         let form = Form::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
         // A new queue is a synced write.
-        let open = move || Pair::open(&log, &name, &key, form, settings.as_ref(), opened);
+        let open = move || QueuePair::open(&log, &name, &key, form, settings.as_ref(), opened);
         let pair = tokio::task::spawn_blocking(open).await;
         let pair = pair.map_err(|error| error.to_string())?;
         let pair = Arc::new(pair.map_err(|error| error.to_string())?);
@@ -339,7 +344,7 @@ impl Sender {
         if self.is_crowded(&key) {
             let message = format!(
                 "{} has queues for {LANES_MAX} tenants and signals, and takes no new ones",
-                self.site.id()
+                self.ctx.id()
             );
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
@@ -392,7 +397,7 @@ impl Sender {
         items: u64,
         tenant: &Tenant,
     ) -> Result<Staged, Refusal> {
-        let arrivals = Arrivals::new(&self.site);
+        let arrivals = Arrivals::new(&self.ctx);
         let later = |after: Option<Duration>, message: String| {
             let retry_after = after.unwrap_or(Refusal::RETRY_AFTER);
             let kind = RefusalKind::Unavailable { retry_after };
@@ -475,19 +480,19 @@ fn plain(body: Bytes) -> Frame {
 }
 
 /// Runs a lane; one that panics is its own tenant's trouble, and starts again after a pause.
-async fn keep_running(lane: Arc<Lane>, stop: CancellationToken) {
+async fn keep_running(lane: Arc<QueueConsumer>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let run = AssertUnwindSafe(lane.clone().run(stop.clone()));
         if run.catch_unwind().await.is_ok() {
             return;
         }
-        let (component, key) = (lane.site.id(), &lane.context.key);
+        let (component, key) = (lane.ctx.id(), &lane.context.key);
         tracing::error!(
             %component, signal = %key.signal, tenant = %key.tenant, retry_in = ?PANIC_PAUSE,
             "delivery panicked"
         );
         let reason = format!("delivery of {} panicked, see the log", key.signal);
-        lane.pauses.begin(&lane.site, lane.queue.name(), reason);
+        lane.pauses.begin(&lane.ctx, lane.queue.name(), reason);
         tokio::select! {
             () = sleep(PANIC_PAUSE) => {}
             () = stop.cancelled() => {}

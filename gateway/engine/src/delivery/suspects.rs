@@ -20,7 +20,7 @@ const SUSPECTS_MAX: usize = 100_000;
 
 /// The origins whose items were refused, and when that was found out.
 #[derive(Debug, Default)]
-pub(super) struct Suspects {
+pub(super) struct RecentlyRejected {
     known: HashMap<u64, Instant>,
     /// Origins of which it was found out that they are not refused, and when: they are not asked about again when
     /// something beside them is.
@@ -33,7 +33,7 @@ pub(super) struct Suspects {
     changes: u64,
 }
 
-impl Suspects {
+impl RecentlyRejected {
     /// Whether there are none.
     pub(super) fn is_empty(&self) -> bool {
         self.known.is_empty() && self.cited().is_none()
@@ -141,7 +141,7 @@ impl Suspects {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::layout::{Joint, Run},
+        super::layout::{Run, SplitBoundary},
         *,
     };
 
@@ -150,10 +150,10 @@ mod tests {
         let run = |identity, items| Run {
             identity,
             items,
-            joint: Joint::Origin,
+            joint: SplitBoundary::Origin,
         };
         let layout = Layout::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
-        let mut suspects = Suspects::default();
+        let mut suspects = RecentlyRejected::default();
         // One line of ten, and the only one.
         suspects.learn(
             &layout,

@@ -31,7 +31,7 @@ use crate::{
     batch::{
         Batch, Codec, Context, MemoryBudget, Merging, Otlp, Payload, Refusal, RefusalKind, Tenant,
     },
-    graph::Site,
+    graph::ComponentContext,
     services::Services,
     telemetry::Logs,
 };
@@ -181,7 +181,7 @@ fn logs(numbers: impl IntoIterator<Item = u64>) -> Bytes {
 struct Rig {
     folder: tempfile::TempDir,
     services: Services,
-    site: Site,
+    ctx: ComponentContext,
     sender: Arc<Sender>,
     stop: CancellationToken,
     running: Option<JoinHandle<Result<(), String>>>,
@@ -210,12 +210,12 @@ impl Rig {
         let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
         options.path = folder.path().to_owned();
         services.open(wal::Log::open(options).unwrap());
-        let site = Site::alone("otelcol.exporter.otlp.x", services.clone());
-        let sender = Arc::new(Sender::new(site.clone(), settings, backend.clone()));
+        let ctx = ComponentContext::alone("otelcol.exporter.otlp.x", services.clone());
+        let sender = Arc::new(Sender::new(ctx.clone(), settings, backend.clone()));
         Self {
             folder,
             services,
-            site,
+            ctx,
             sender,
             stop: CancellationToken::new(),
             running: None,
@@ -245,7 +245,7 @@ impl Rig {
         };
         let payload = Payload::Otlp(Otlp::plain(Signal::Logs, items, body));
         let batch = Batch { context, payload };
-        Intake::new(&self.site)
+        Intake::new(&self.ctx)
             .submit(&*self.sender, batch)
             .await
             .map(|_| ())
@@ -816,7 +816,7 @@ async fn a_frame_in_the_destinations_codec_is_passed_on_untouched() {
         context: Context::default(),
         payload,
     };
-    Intake::new(&rig.site)
+    Intake::new(&rig.ctx)
         .submit(&*rig.sender, batch)
         .await
         .unwrap();

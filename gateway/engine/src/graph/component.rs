@@ -24,7 +24,7 @@ pub trait Component: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// A sentence that says what is wrong with the arguments and what to do.
-    fn build(arguments: Self::Arguments, site: Site) -> Result<Self, String>;
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String>;
 
     /// What the component offers to others at this moment.
     fn exports(&self) -> Self::Exports;
@@ -83,7 +83,7 @@ pub trait Fetch: Component {
 
 /// The place of a component in the graph: its name, its ports, and the node's services.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct ComponentContext {
     pub(super) id: Arc<str>,
     pub(super) services: Services,
     pub(super) port: Arc<Port>,
@@ -91,7 +91,7 @@ pub struct Site {
     pub(super) health: HealthReport,
 }
 
-impl Site {
+impl ComponentContext {
     /// A place outside of any graph, for a test of what stands in one.
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
@@ -124,8 +124,8 @@ impl Site {
 
     /// What an instance of the component leaves to the next one, when its arguments change: state that
     /// is costly to gather again. Of one type for a component, empty at first, and gone with its name.
-    pub fn keepsake<T: std::any::Any + Default + Send + Sync>(&self) -> Arc<T> {
-        self.port.keepsake()
+    pub fn reload_state<T: std::any::Any + Default + Send + Sync>(&self) -> Arc<T> {
+        self.port.reload_state()
     }
 
     /// Whether a component stands there already, and all is well with it.

@@ -6,7 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, Fetch, Import, Part, Site, TargetsDown,
+    Component, ComponentContext, Fetch, Import, Part, TargetsDown,
     import::{self, Read},
     late::Late,
 };
@@ -190,10 +190,10 @@ pub(super) trait Arguments: Send + Sync {
     fn equals(&self, other: &dyn Arguments) -> bool;
 
     /// Makes a component of them.
-    fn build(&self, site: Site) -> Result<Arc<dyn Instance>, String>;
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, String>;
 
     /// Stands for a component that cannot be made of them yet.
-    fn late(&self, site: Site) -> Arc<dyn Instance>;
+    fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance>;
 
     fn as_any(&self) -> &dyn Any;
 }
@@ -214,12 +214,12 @@ impl<C: Component> Arguments for Decoded<C> {
             .is_some_and(|other| self.0 == other.0)
     }
 
-    fn build(&self, site: Site) -> Result<Arc<dyn Instance>, String> {
-        Ok(Arc::new(Built(Arc::new(C::build(self.0.clone(), site)?))))
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, String> {
+        Ok(Arc::new(Built(Arc::new(C::build(self.0.clone(), ctx)?))))
     }
 
-    fn late(&self, site: Site) -> Arc<dyn Instance> {
-        Arc::new(Late::<C>::new(self.0.clone(), site))
+    fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance> {
+        Arc::new(Late::<C>::new(self.0.clone(), ctx))
     }
 
     fn as_any(&self) -> &dyn Any {
@@ -228,15 +228,15 @@ impl<C: Component> Arguments for Decoded<C> {
 }
 
 /// Makes a component that fetches its exports for the first time.
-pub(super) type Open = fn(&dyn Arguments, Site) -> Opened;
+pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
 
 /// Such a component in the making.
 pub(super) type Opened = Pin<Box<dyn Future<Output = Result<Arc<dyn Instance>, String>> + Send>>;
 
-fn open<C: Fetch>(arguments: &dyn Arguments, site: Site) -> Opened {
+fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
         .ok_or_else(|| "the arguments are of another kind of component".to_owned())
-        .and_then(|arguments| C::build(arguments.clone(), site));
+        .and_then(|arguments| C::build(arguments.clone(), ctx));
     Box::pin(async move {
         let component = Arc::new(built?);
         component.fetch().await?;

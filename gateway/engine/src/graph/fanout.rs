@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::{Port, Site};
+use super::{ComponentContext, Port};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged};
 
 /// The consumers to which an output leads.
@@ -25,11 +25,11 @@ impl Fanout {
     }
 
     /// The same as an output of the component that stands here.
-    pub fn of(mut self, site: &Site) -> Self {
+    pub fn of(mut self, ctx: &ComponentContext) -> Self {
         if !self.is_empty() {
-            site.port.hands_on();
+            ctx.port.hands_on();
         }
-        self.origin = Some(site.port.clone());
+        self.origin = Some(ctx.port.clone());
         self
     }
 

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, Health, Site,
+    Component, ComponentContext, Health,
     definition::Instance,
     supervise::{PAUSE_MAX, PAUSE_MIN},
 };
@@ -23,15 +23,15 @@ pub(super) struct Late<C: Component>(Arc<Waiting<C>>);
 
 struct Waiting<C: Component> {
     arguments: C::Arguments,
-    site: Site,
+    ctx: ComponentContext,
     made: OnceLock<Arc<C>>,
 }
 
 impl<C: Component> Late<C> {
-    pub(super) fn new(arguments: C::Arguments, site: Site) -> Self {
+    pub(super) fn new(arguments: C::Arguments, ctx: ComponentContext) -> Self {
         Self(Arc::new(Waiting {
             arguments,
-            site,
+            ctx,
             made: OnceLock::new(),
         }))
     }
@@ -41,13 +41,13 @@ impl<C: Component> Waiting<C> {
     /// The component, as soon as it can be made; none if it is told to stop before.
     async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
         if self.made.get().is_none() {
-            until_made(&self.site, stop, &|| self.make()).await?;
+            until_made(&self.ctx, stop, &|| self.make()).await?;
         }
         self.made.get().cloned()
     }
 
     fn make(&self) -> Result<(), String> {
-        let component = C::build(self.arguments.clone(), self.site.clone())?;
+        let component = C::build(self.arguments.clone(), self.ctx.clone())?;
         self.made.get_or_init(|| Arc::new(component));
         Ok(())
     }
@@ -56,21 +56,21 @@ impl<C: Component> Waiting<C> {
 /// Tries to make a component until that succeeds; nothing if it is told to stop before.
 #[boxed]
 async fn until_made(
-    site: &Site,
+    ctx: &ComponentContext,
     stop: &CancellationToken,
     make: &(dyn Fn() -> Result<(), String> + Send + Sync),
 ) -> Option<()> {
     let (mut pause, mut told) = (PAUSE_MIN, String::new());
     while let Err(reason) = make() {
         if reason != told {
-            tracing::error!(component = %site.id(), "cannot start yet: {reason}");
-            site.report(Health::unhealthy(reason.clone()));
+            tracing::error!(component = %ctx.id(), "cannot start yet: {reason}");
+            ctx.report(Health::unhealthy(reason.clone()));
             told = reason;
         }
         stop.run_until_cancelled(sleep(pause)).await?;
         pause = (pause * 2).min(PAUSE_MAX);
     }
-    site.report(Health::healthy("what it was waiting for is there"));
+    ctx.report(Health::healthy("what it was waiting for is there"));
     Some(())
 }
 

@@ -22,12 +22,12 @@ mod node;
 mod plan;
 mod port;
 mod processor;
-mod rehearsal;
 mod scope;
 mod supervise;
+mod test_mode;
 mod vocabulary;
 
-pub use component::{Component, Fetch, Site, TargetsDown};
+pub use component::{Component, ComponentContext, Fetch, TargetsDown};
 pub use definition::{Definition, Label, Stability, block, component};
 pub use draft::structural;
 pub use engine::{
@@ -39,5 +39,5 @@ pub use health::{Health, HealthReport, HealthState};
 pub use import::{Import, Module};
 pub use port::{ConsumerHandle, Port, Tap};
 pub use processor::{Processing, Processor};
-pub use rehearsal::{Part, Rehearsal};
-pub use vocabulary::{Known, STRUCTURAL, Vocabulary};
+pub use test_mode::{Part, TestMode};
+pub use vocabulary::{ComponentRegistry, Known, STRUCTURAL};

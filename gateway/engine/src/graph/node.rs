@@ -9,7 +9,7 @@ use syntax::{
 use tokio::sync::watch;
 
 use super::{
-    Definition, Health, HealthReport, Port, Site,
+    ComponentContext, Definition, Health, HealthReport, Port,
     definition::{Arguments, Instance},
     export::Publisher,
     plan::{Kind, PlannedNode},
@@ -68,13 +68,13 @@ impl Place {
     }
 
     /// What a new instance is told of where it stands.
-    pub(super) fn site(
+    pub(super) fn ctx(
         &self,
         node: &PlannedNode,
         services: &Services,
         publisher: &Publisher,
-    ) -> Site {
-        Site {
+    ) -> ComponentContext {
+        ComponentContext {
             id: node.id.clone(),
             services: services_of(node, services),
             port: self.port.clone(),
@@ -156,10 +156,10 @@ impl PlannedNode {
     pub(super) fn build(
         &self,
         arguments: &dyn Arguments,
-        site: Site,
+        ctx: ComponentContext,
     ) -> Result<Arc<dyn Instance>, Diagnostic> {
         arguments
-            .build(site)
+            .build(ctx)
             .map_err(|message| self.error(format!("failed to build {}: {message}", self.id)))
     }
 

@@ -45,7 +45,7 @@ pub struct Port {
     handed_on: broadcast::Sender<Batch>,
     /// Whether the component has outputs.
     hands_on: AtomicBool,
-    keepsake: OnceLock<Arc<dyn Any + Send + Sync>>,
+    reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// One more reference than there are batches whose commit may still come.
     under_way: Arc<()>,
 }
@@ -67,7 +67,7 @@ impl Port {
             taken,
             handed_on,
             hands_on: AtomicBool::new(false),
-            keepsake: OnceLock::new(),
+            reload_state: OnceLock::new(),
             under_way: Arc::default(),
         }
     }
@@ -133,10 +133,10 @@ impl Port {
     ///
     /// # Panics
     /// If it is asked for as two types.
-    pub(super) fn keepsake<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        let keepsake = self.keepsake.get_or_init(|| Arc::new(T::default()));
-        let keepsake = keepsake.clone().downcast();
-        keepsake.expect("a component leaves one type of thing")
+    pub(super) fn reload_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        let reload_state = self.reload_state.get_or_init(|| Arc::new(T::default()));
+        let reload_state = reload_state.clone().downcast();
+        reload_state.expect("a component leaves one type of thing")
     }
 
     /// The name of the component behind it.

@@ -4,7 +4,7 @@ use std::{future::Future, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Component, Port, Site};
+use super::{Component, ComponentContext, Port};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Effects, Refusal, Staged};
 
 /// One batch in, and one of the same family out.
@@ -22,13 +22,13 @@ pub trait Processor: Sized + Send + Sync + 'static {
     const DROP_REASON: &'static str = "processed";
 
     /// Who takes what it has processed.
-    fn outputs(arguments: &Self::Arguments, site: &Site) -> Box<dyn Consumer>;
+    fn outputs(arguments: &Self::Arguments, ctx: &ComponentContext) -> Box<dyn Consumer>;
 
     /// Makes one, without side effects.
     ///
     /// # Errors
     /// What is wrong with the arguments.
-    fn new(arguments: Self::Arguments, site: &Site) -> Result<Self, String>;
+    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
 
     /// What it offers to others, among that its input.
     fn exports(&self, input: Arc<Port>) -> Self::Exports;
@@ -40,7 +40,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         effects: &mut Effects,
     ) -> impl Future<Output = Result<(), Refusal>> + Send;
 
@@ -50,7 +50,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     /// Why it cannot go on.
     fn run(
         &self,
-        _site: &Site,
+        _site: &ComponentContext,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), String>> + Send {
         async move {
@@ -63,7 +63,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
 /// The component that a processor is.
 pub struct Processing<P> {
     processor: P,
-    site: Site,
+    ctx: ComponentContext,
     outputs: Box<dyn Consumer>,
 }
 
@@ -71,16 +71,16 @@ impl<P: Processor> Component for Processing<P> {
     type Arguments = P::Arguments;
     type Exports = P::Exports;
 
-    fn build(arguments: P::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: P::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            outputs: P::outputs(&arguments, &site),
-            processor: P::new(arguments, &site)?,
-            site,
+            outputs: P::outputs(&arguments, &ctx),
+            processor: P::new(arguments, &ctx)?,
+            ctx,
         })
     }
 
     fn exports(&self) -> P::Exports {
-        self.processor.exports(self.site.input())
+        self.processor.exports(self.ctx.input())
     }
 
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
@@ -88,7 +88,7 @@ impl<P: Processor> Component for Processing<P> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        self.processor.run(&self.site, stop).await
+        self.processor.run(&self.ctx, stop).await
     }
 }
 
@@ -96,12 +96,12 @@ impl<P: Processor> Consumer for Processing<P> {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let (came, mut effects) = (batch.items(), Effects::default());
-            let processed = self.processor.process(&mut batch, &self.site, &mut effects);
+            let processed = self.processor.process(&mut batch, &self.ctx, &mut effects);
             processed.await?;
             let named: u64 = effects.drops().iter().map(|dropped| dropped.items).sum();
             let others = came.saturating_sub(batch.items() + named);
             let (signal, tenant) = (batch.signal(), &batch.context.tenant);
-            effects.dropped(self.site.id(), signal, tenant, P::DROP_REASON, others);
+            effects.dropped(self.ctx.id(), signal, tenant, P::DROP_REASON, others);
             let mut staged = match batch.payload.is_empty() {
                 true => Staged::nothing(),
                 false => self.outputs.consume(batch).await?,
@@ -114,6 +114,6 @@ impl<P: Processor> Consumer for Processing<P> {
 
 impl<P> std::fmt::Debug for Processing<P> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Processing({})", self.site.id())
+        write!(formatter, "Processing({})", self.ctx.id())
     }
 }

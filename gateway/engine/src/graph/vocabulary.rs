@@ -8,7 +8,7 @@ use super::{Definition, Stability};
 
 /// What a configuration may consist of.
 #[derive(Clone, Copy, Debug)]
-pub struct Vocabulary {
+pub struct ComponentRegistry {
     /// The blocks that work here, by name.
     pub definitions: &'static [Definition],
     /// The blocks that Alloy has, by name, whether they work here or not.
@@ -78,7 +78,7 @@ impl Known {
     }
 }
 
-impl Vocabulary {
+impl ComponentRegistry {
     /// The definition of a block, if it works here.
     pub fn definition(&self, name: &str) -> Option<&'static Definition> {
         self.definitions.iter().find(|row| row.name == name)
@@ -118,7 +118,7 @@ impl Vocabulary {
     }
 }
 
-impl From<&'static [Definition]> for Vocabulary {
+impl From<&'static [Definition]> for ComponentRegistry {
     fn from(definitions: &'static [Definition]) -> Self {
         let alloy = &[];
         Self { definitions, alloy }

@@ -7,7 +7,9 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Halt, Labels, Ledger, QueueLabels, Setback, Speed, outlook, speed::Delivered};
+use super::{
+    Labels, Ledger, ManualPause, QueueLabels, RetryableFailure, Speed, outlook, speed::Delivered,
+};
 use crate::batch::{QueueKey, QueuePlace, Signal, Tenant};
 
 /// What became of the items that a component was given.
@@ -51,9 +53,9 @@ pub struct Owed {
     /// How long its room lasts at present, in seconds; infinity if it does not fill up.
     pub survives: f64,
     /// That an operator lets nothing be delivered, if it is so.
-    pub halt: Option<Halt>,
+    pub halt: Option<ManualPause>,
     /// Why it is not delivered at the moment.
-    pub setback: Option<Setback>,
+    pub setback: Option<RetryableFailure>,
 }
 
 impl Account {
@@ -167,7 +169,7 @@ impl Ledger {
     }
 
     /// What keeps either of the two queues of a signal and a tenant.
-    fn setback(&self, labels: &QueueLabels) -> Option<Setback> {
+    fn setback(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         let key = QueueKey {
             signal: labels.signal.parse().ok()?,
             tenant: Tenant::new(&labels.tenant).ok()?,
@@ -214,7 +216,7 @@ mod tests {
         for (outcome, items) in [(Outcome::Accepted, 10), (Outcome::Refused("memory"), 3)] {
             ledger.count(&source, Signal::Logs, &tenant, outcome, items);
         }
-        let setback = Setback {
+        let setback = RetryableFailure {
             message: "busy".to_owned(),
             since: None,
             again: SystemTime::now(),

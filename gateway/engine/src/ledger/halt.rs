@@ -26,7 +26,7 @@ pub struct Halted(BTreeMap<String, SystemTime>);
 
 /// Why a destination gets nothing: an operator wants it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Halt {
+pub struct ManualPause {
     /// What was paused: the destination, or its component.
     pub name: String,
     /// Since when.
@@ -35,20 +35,20 @@ pub struct Halt {
 
 impl Halted {
     /// What keeps a destination, by its name in the log, from getting anything.
-    pub fn halt(&self, destination: &str) -> Option<Halt> {
+    pub fn halt(&self, destination: &str) -> Option<ManualPause> {
         let component = destination.split('#').next();
         let names = component.into_iter().chain([destination]);
         let mut halts = names.filter_map(|name| Some((name, *self.0.get(name)?)));
         let (name, since) = halts.next()?;
-        Some(Halt {
+        Some(ManualPause {
             name: name.to_owned(),
             since,
         })
     }
 
     /// All that is paused.
-    pub fn all(&self) -> impl Iterator<Item = Halt> {
-        self.0.iter().map(|(name, since)| Halt {
+    pub fn all(&self) -> impl Iterator<Item = ManualPause> {
+        self.0.iter().map(|(name, since)| ManualPause {
             name: name.clone(),
             since: *since,
         })

@@ -23,11 +23,11 @@ const FOREVER_SECONDS: f64 = 315_360_000.0;
 
 /// What was seen of each queue, or of whatever else has amounts that grow.
 #[derive(Debug)]
-pub struct Outlook<K> {
+pub struct FillForecast<K> {
     seen: Mutex<HashMap<K, Seen>>,
 }
 
-impl<K> Default for Outlook<K> {
+impl<K> Default for FillForecast<K> {
     fn default() -> Self {
         Self {
             seen: Mutex::default(),
@@ -74,7 +74,7 @@ pub(super) fn bounds(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
     ]
 }
 
-impl<K: Clone + Eq + std::hash::Hash> Outlook<K> {
+impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
     /// Takes a look at what a queue holds; gives by how much that grows in a second. Nothing grows at
     /// the first look.
     pub fn look(&self, queue: &K, amounts: Amounts) -> Amounts {
@@ -148,7 +148,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn growth_is_intake_minus_drain() {
-        let outlook = Outlook::default();
+        let outlook = FillForecast::default();
         assert_eq!(outlook.look(&"a", [100.0, 1.0, 1.0, 0.0]), [0.0; 4]);
         tokio::time::sleep(Duration::from_secs(10)).await;
         let growth = outlook.look(&"a", [1100.0, 1.0, 0.0, 10.0]);

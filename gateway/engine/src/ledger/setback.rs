@@ -10,7 +10,7 @@ use super::Ledger;
 
 /// What keeps a queue from being delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setback {
+pub struct RetryableFailure {
     /// What the last attempt came to, in the words of whoever said it.
     pub message: String,
     /// Since when nothing went through.
@@ -21,21 +21,21 @@ pub struct Setback {
 
 /// By the name of the queue.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks(Mutex<HashMap<String, Setback>>);
+pub(super) struct Setbacks(Mutex<HashMap<String, RetryableFailure>>);
 
 impl Setbacks {
-    pub(super) fn of(&self, queue: &str) -> Option<Setback> {
+    pub(super) fn of(&self, queue: &str) -> Option<RetryableFailure> {
         self.lock().get(queue).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Setback>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, RetryableFailure>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Ledger {
     /// An attempt to deliver from a queue has failed.
-    pub fn set_back(&self, queue: &str, setback: Setback) {
+    pub fn set_back(&self, queue: &str, setback: RetryableFailure) {
         let mut known = self.shared.setbacks.lock();
         known.insert(queue.to_owned(), setback);
     }

@@ -32,9 +32,9 @@ pub(super) struct Delivered {
 
 /// What each destination had at the looks of the last minute, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Speeds(Mutex<HashMap<QueueLabels, VecDeque<(Instant, Delivered)>>>);
+pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, Delivered)>>>);
 
-impl Speeds {
+impl DeliveryRates {
     /// Takes a look, at each [`INTERVAL`]. Who is not named is forgotten.
     pub(super) fn look(&self, now: Instant, delivered: Vec<(QueueLabels, Delivered)>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn the_last_minute_counts_and_what_was_before_does_not() {
-        let (speeds, begun) = (Speeds::default(), Instant::now());
+        let (speeds, begun) = (DeliveryRates::default(), Instant::now());
         let labels = QueueLabels {
             component: "a.b.c".into(),
             signal: "logs",

@@ -83,17 +83,17 @@ pub const SHOWN: &str = "corten::shown";
 
 /// The program's own crates, whose lines the level is for. Of others only what goes wrong is shown.
 const OWN: [&str; 12] = [
+    "collectors",
     "common",
     "corten",
     "engine",
-    "collectors",
-    "tail",
     "loadtest",
     "loki",
     "otelcol",
     "profiler",
     "prometheus",
     "ring",
+    "tail",
     "wal",
 ];
 

@@ -41,7 +41,7 @@ use crate::{
     app::{App, REMOTE},
     cluster::Open,
     graph::{HealthState, NodeView},
-    ledger::{Account, Halt},
+    ledger::{Account, ManualPause},
 };
 
 /// What a browser may do with a page: run and load what this server has, and nothing else. Labels and log lines are
@@ -235,8 +235,8 @@ impl Wait {
         })
     }
 
-    fn paused(halt: &Halt) -> Self {
-        let Halt { name, since } = halt;
+    fn paused(halt: &ManualPause) -> Self {
+        let ManualPause { name, since } = halt;
         let message = format!(
             "delivery is paused; whoever may use this admin server can resume it, under Queues or with `corten queue \
              resume {name}`"

@@ -12,7 +12,7 @@ use crate::{
     batch::Signal,
     delivery::DeadLetters,
     graph::{HealthState, NodeView, TargetsDown},
-    ledger::{self, Halt, INTERVAL, Row, Totals},
+    ledger::{self, INTERVAL, ManualPause, Row, Totals},
 };
 
 /// A destination that has not answered for so long is named: a shorter pause is everyday life.
@@ -83,7 +83,7 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
         since: Some(view.since),
     }));
     // A destination has a queue for each signal and tenant, which mostly fail over the same.
-    let mut setbacks: BTreeMap<&str, (&ledger::Setback, u64)> = BTreeMap::new();
+    let mut setbacks: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
     for account in accounts {
         if let Some(owed) = &account.owed
             && let Some(setback) = &owed.setback
@@ -142,7 +142,7 @@ async fn targets_down(app: &App) -> Vec<Trouble> {
 
 /// What an operator has paused, also where nothing has come for it yet.
 fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
-    let trouble = |halt: Halt| {
+    let trouble = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
         let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
         let items: u64 = owed.map(|owed| owed.items).sum();

@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use serde::Deserialize;
-use ui::{Done, Letter, Queue, Queues, Setback};
+use ui::{Done, Letter, Queue, Queues, RetryableFailure};
 
 use super::Visit;
 use crate::{
@@ -108,7 +108,7 @@ fn queue(account: ledger::Account) -> Option<Queue> {
         setback,
         ..
     } = account.owed?;
-    let setback = setback.map(|setback| Setback {
+    let setback = setback.map(|setback| RetryableFailure {
         message: redact::text(&setback.message).into_owned(),
         since: setback.since,
         again: setback.again,

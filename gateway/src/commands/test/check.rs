@@ -20,7 +20,7 @@ use crate::{
     batch::{Batch, Labels, Payload, Tenant},
     components::{
         otelcol::statements::pattern,
-        rehearsal::text::{self, Shown, Sides},
+        test_mode::text::{self, Shown, Sides},
     },
 };
 

@@ -16,11 +16,11 @@ use crate::{
     admin::{Answer, Finding, Task},
     app::trial::{alone, faults},
     commands::write_out,
-    components::rehearsal::{
+    components::test_mode::{
         self,
         text::{Shown, items},
     },
-    graph::{Rehearsal, Stability, standard_library},
+    graph::{Stability, TestMode, standard_library},
 };
 
 /// Bytes that it may write to.
@@ -74,9 +74,9 @@ fn answer(task: &Task) -> Answer {
 
 /// What a block makes of the input.
 fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
-    let rehearsal = Rehearsal {
-        part: rehearsal::part,
-        handle: rehearsal::handle,
+    let test_mode = TestMode {
+        part: test_mode::part,
+        handle: test_mode::handle,
         exports: HashMap::new(),
         modules: HashMap::new(),
         library: standard_library(),
@@ -85,7 +85,7 @@ fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
     on_stage(
         &files,
         stability,
-        rehearsal,
+        test_mode,
         SystemTime::now(),
         async |mut stage| {
             stage.watch(&task.component).await?;

@@ -23,10 +23,10 @@ use crate::{
     },
     components::{
         self,
-        rehearsal::{self, Family, StandIn, text},
+        test_mode::{self, Family, StandIn, text},
     },
     delivery::{Intake, body_of},
-    graph::{Engine, Part, Rehearsal, Site, Stability, Tap},
+    graph::{ComponentContext, Engine, Part, Stability, Tap, TestMode},
     services::Services,
     telemetry::{Level, LogSettings, Logs},
 };
@@ -92,7 +92,7 @@ impl Stage {
     pub(super) async fn build(
         files: &[SourceFile],
         stability: Stability,
-        rehearsal: Rehearsal,
+        test_mode: TestMode,
         log: wal::Log,
         standstill: Standstill,
     ) -> Result<Self, String> {
@@ -104,8 +104,8 @@ impl Stage {
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
         services.open(log);
         let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
-        let given = rehearsal.exports.clone();
-        let engine = engine.rehearsing(rehearsal);
+        let given = test_mode.exports.clone();
+        let engine = engine.rehearsing(test_mode);
         engine.load(files).await.map_err(|found| {
             let mut found = components::alloy::note(files, found);
             found.sort();
@@ -114,7 +114,7 @@ impl Stage {
         let views = engine.view().await;
         let mut parts = BTreeMap::new();
         for view in &views {
-            let mut part = rehearsal::part(&view.name);
+            let mut part = test_mode::part(&view.name);
             // One that could not be made, for want of a file, does not serve.
             if part == Part::Serves && !view.can_be_watched {
                 part = Part::Stands;
@@ -194,8 +194,8 @@ impl Stage {
                 ..Context::default()
             };
             let batch = Batch { context, payload };
-            let site = Site::alone("test", self.services.clone());
-            let intake = Intake::new(&site);
+            let ctx = ComponentContext::alone("test", self.services.clone());
+            let intake = Intake::new(&ctx);
             let (waiting, refusals) = (self.waiting.clone(), self.refusals.clone());
             let (port, id) = (port.clone(), id.to_owned());
             waiting.fetch_add(1, Ordering::Relaxed);

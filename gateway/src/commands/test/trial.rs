@@ -27,8 +27,8 @@ use super::{
 };
 use crate::{
     cli::ConfigOptions,
-    components::{import, rehearsal},
-    graph::{Module, Rehearsal, Stability},
+    components::{import, test_mode},
+    graph::{Module, Stability, TestMode},
 };
 
 /// How long tasks may take to end behind a test.
@@ -67,15 +67,15 @@ pub(super) fn run(
     let begin = begin.map_err(|_| format!("{:?} is no time like 2026-01-01T00:00:00Z", test.time));
     let begin = SystemTime::from(begin?);
     let Plan { events, exports } = plan(file, test)?;
-    let rehearsal = Rehearsal {
-        part: rehearsal::part,
-        handle: rehearsal::handle,
+    let test_mode = TestMode {
+        part: test_mode::part,
+        handle: test_mode::handle,
         exports,
         modules: modules(file, test, &files)?,
         library: library(&test.environment),
     };
     let stability = options.stability.into();
-    on_stage(&files, stability, rehearsal, begin, async |stage| {
+    on_stage(&files, stability, test_mode, begin, async |stage| {
         play(stage, events).await
     })
 }
@@ -87,7 +87,7 @@ pub(super) fn run(
 pub(super) fn on_stage<T>(
     files: &[SourceFile],
     stability: Stability,
-    rehearsal: Rehearsal,
+    test_mode: TestMode,
     begin: SystemTime,
     play: impl AsyncFnOnce(Stage) -> Result<T, String>,
 ) -> Result<T, String> {
@@ -105,7 +105,7 @@ pub(super) fn on_stage<T>(
         let standstill = Standstill::begin();
         clock::set(begin);
         ottl::tell_time_by(clock::timestamp);
-        let stage = Stage::build(files, stability, rehearsal, log.clone(), standstill).await;
+        let stage = Stage::build(files, stability, test_mode, log.clone(), standstill).await;
         play(stage?).await
     });
     runtime.shutdown_timeout(GRACE);

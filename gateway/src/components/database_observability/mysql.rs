@@ -75,7 +75,7 @@ use super::{
 };
 use crate::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 
 /// The collectors that can be chosen, and whether they run where nobody has.
@@ -524,7 +524,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let mut databases = Vec::new();
         for (name, secret, provider) in arguments.servers() {
             let source = source(secret).map_err(|(name, why)| format!("{name} {why}"))?;
@@ -549,7 +549,7 @@ impl graph::Component for Component {
             ..
         } = arguments;
         Ok(Self {
-            watch: Watch::new(site, forward_to, clustering, databases),
+            watch: Watch::new(ctx, forward_to, clustering, databases),
         })
     }
 
@@ -560,11 +560,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let publish = || {
-            self.watch
-                .site()
-                .publish(&graph::Component::exports(&*self))
-        };
+        let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())
     }

@@ -71,7 +71,7 @@ use super::{
 use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Staged},
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     ledger::Outcome,
 };
 
@@ -340,7 +340,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let source = arguments
             .source()
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -361,14 +361,14 @@ impl graph::Component for Component {
             look: Mutex::default(),
         };
         Ok(Self {
-            watch: Watch::new(site, arguments.forward_to, None, vec![database]),
+            watch: Watch::new(ctx, arguments.forward_to, None, vec![database]),
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
             targets: self.watch.targets(),
-            logs_receiver: LogsReceiver(self.watch.site().input()),
+            logs_receiver: LogsReceiver(self.watch.ctx().input()),
         }
     }
 
@@ -377,11 +377,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let publish = || {
-            self.watch
-                .site()
-                .publish(&graph::Component::exports(&*self))
-        };
+        let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())
     }
@@ -401,10 +397,10 @@ impl Consumer for Component {
                 let seen: Vec<Seen> = seen.collect();
                 staged.effects.then(move || errors.count(&seen));
             }
-            let site = self.watch.site();
-            let (ledger, tenant) = (site.services().ledger(), &batch.context.tenant);
+            let ctx = self.watch.ctx();
+            let (ledger, tenant) = (ctx.services().ledger(), &batch.context.tenant);
             for outcome in [Outcome::Accepted, Outcome::Delivered] {
-                ledger.count(site.id(), batch.signal(), tenant, outcome, loki.entries());
+                ledger.count(ctx.id(), batch.signal(), tenant, outcome, loki.entries());
             }
             Ok(staged)
         })

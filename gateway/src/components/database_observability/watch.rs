@@ -32,8 +32,8 @@ use crate::{
     batch::{Entry, Labels, Loki},
     cluster::RingKey,
     discovery::Target,
-    graph::{Health, Site},
-    telemetry::{Exhibit, Exhibits, IN_PROCESS_ADDRESS},
+    graph::{ComponentContext, Health},
+    telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 
 /// The `job` of all that is told and measured.
@@ -48,7 +48,7 @@ const SHOWN: usize = 3;
 /// Databases of one component.
 #[derive(Debug)]
 pub(super) struct Watch<O> {
-    site: Site,
+    ctx: ComponentContext,
     forward_to: Vec<LogsReceiver>,
     clustering: Option<Clustering>,
     databases: Vec<Arc<Database<O>>>,
@@ -75,18 +75,18 @@ pub(super) struct Database<O> {
     pub(super) look: Mutex<Option<WeakShared<Looking>>>,
 }
 
-type Looking = BoxFuture<'static, Result<Exhibit, String>>;
+type Looking = BoxFuture<'static, Result<MetricsEndpoint, String>>;
 
 impl<O: Observer> Watch<O> {
     pub(super) fn new(
-        site: Site,
+        ctx: ComponentContext,
         forward_to: Vec<LogsReceiver>,
         clustering: Option<Clustering>,
         databases: Vec<Database<O>>,
     ) -> Self {
         Self {
-            identities: site.keepsake(),
-            site,
+            identities: ctx.reload_state(),
+            ctx,
             forward_to,
             clustering,
             databases: databases.into_iter().map(Arc::new).collect(),
@@ -94,8 +94,8 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    pub(super) fn site(&self) -> &Site {
-        &self.site
+    pub(super) fn ctx(&self) -> &ComponentContext {
+        &self.ctx
     }
 
     pub(super) fn observers(&self) -> impl Iterator<Item = &O> {
@@ -114,16 +114,16 @@ impl<O: Observer> Watch<O> {
 
     /// Watches until told to stop. `publish` tells others of new targets.
     pub(super) async fn run(&self, stop: &CancellationToken, publish: impl Fn() + Sync) {
-        let exhibits = self.site.services().exhibits();
+        let metrics_endpoints = self.ctx.services().metrics_endpoints();
         let _open: Vec<_> = self
             .databases
             .iter()
             .map(|database| {
                 let (shown, identities) = (database.clone(), self.identities.clone());
-                exhibits.open(&self.path(database), move |_| shown.look(&identities))
+                metrics_endpoints.open(&self.path(database), move |_| shown.look(&identities))
             })
             .collect();
-        let outlet = Outlet::new(&self.site, &self.forward_to);
+        let outlet = Outlet::new(&self.ctx, &self.forward_to);
         let (mine, others): (Vec<_>, Vec<_>) =
             self.databases.iter().map(|_| watch::channel(false)).unzip();
         let followed = self.databases.iter().zip(others);
@@ -140,7 +140,7 @@ impl<O: Observer> Watch<O> {
 
     /// Says which databases are this node's, whenever that changes.
     async fn share(&self, mine: &[watch::Sender<bool>]) {
-        let mut share = Share::new(&self.site, self.clustering.as_ref());
+        let mut share = Share::new(&self.ctx, self.clustering.as_ref());
         let keys = self.databases.iter();
         let keys: Vec<_> = keys
             .map(|database| RingKey::of(database.instance.as_bytes()))
@@ -151,7 +151,7 @@ impl<O: Observer> Watch<O> {
                 mine.send_replace(*is_mine);
             }
             if !owned.contains(&true) {
-                self.site
+                self.ctx
                     .report(Health::healthy("other nodes watch the databases"));
             }
             share.changed().await;
@@ -210,7 +210,7 @@ impl<O: Observer> Watch<O> {
             let (collector, error) = match told {
                 Told::Lines(lines) => {
                     let lines = database.streams(identity, lines);
-                    outlet.hand_on(lines, Attached::default()).await;
+                    outlet.forward(lines, Attached::default()).await;
                     continue;
                 }
                 Told::Looked { collector, error } => (collector, error),
@@ -233,7 +233,7 @@ impl<O: Observer> Watch<O> {
         let key = (database.instance.clone(), collector);
         let changed = match error {
             Some(why) if failures.get(&key) != Some(&why) => {
-                let component = &**self.site.id();
+                let component = &**self.ctx.id();
                 tracing::warn!(component, "{collector} of {}: {why}", database.instance);
                 failures.insert(key, why);
                 true
@@ -242,7 +242,7 @@ impl<O: Observer> Watch<O> {
             None => failures.remove(&key).is_some() || failures.is_empty(),
         };
         if changed {
-            self.site.report(match failures.is_empty() {
+            self.ctx.report(match failures.is_empty() {
                 true => Health::healthy("watches the database"),
                 false => {
                     let some = failures.iter().take(SHOWN);
@@ -257,8 +257,8 @@ impl<O: Observer> Watch<O> {
     /// What stands for a database in paths.
     fn path(&self, database: &Database<O>) -> String {
         match &*database.name {
-            "" => self.site.id().to_string(),
-            name => format!("{}/db/{name}", self.site.id()),
+            "" => self.ctx.id().to_string(),
+            name => format!("{}/db/{name}", self.ctx.id()),
         }
     }
 }
@@ -269,7 +269,7 @@ impl<O: Observer> Database<O> {
         let own = Target::new([
             ("__address__", IN_PROCESS_ADDRESS),
             ("__scheme__", "http"),
-            ("__metrics_path__", &*Exhibits::path_of(path)),
+            ("__metrics_path__", &*MetricsEndpoints::path_of(path)),
             ("instance", &*self.instance),
             ("job", JOB),
         ]);
@@ -316,7 +316,7 @@ impl<O: Observer> Database<O> {
             let identity = lock(&identities.0).get(&database.instance).cloned();
             let mut page = Exposition::new();
             database.observer.write(identity.as_ref(), &mut page).await;
-            Ok(Exhibit {
+            Ok(MetricsEndpoint {
                 content_type: Exposition::CONTENT_TYPE,
                 body: page.finish().into(),
             })

@@ -41,7 +41,7 @@ use bytes::Bytes;
 use common::{
     blocks::http_server::{HttpServer, Receiver},
     bucket::Bucket,
-    entrance::Entrance,
+    entrance::PushIngest,
     meters::counter,
     receivers::loki::LogsReceiver,
     time::now,
@@ -65,7 +65,7 @@ use self::{
 };
 use crate::{
     batch::{self, Batch, Context, Entry, Labels, Loki, Otlp, Refusal, Signal},
-    graph::{self, Fanout, Site},
+    graph::{self, ComponentContext, Fanout},
     net::{
         answer::{Answer, only_post, plain, refuse},
         cors::Cors,
@@ -223,16 +223,16 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         arguments.server.http().address()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -250,8 +250,8 @@ impl graph::Component for Component {
             tracing::warn!(path, "there is no such folder with source maps");
         }
         let http = self.arguments.server.http();
-        let service = Service::new(&self.arguments, &http, &self.site)?;
-        http.serve(&self.site, service, stop).await
+        let service = Service::new(&self.arguments, &http, &self.ctx)?;
+        http.serve(&self.ctx, service, stop).await
     }
 }
 
@@ -259,8 +259,8 @@ impl graph::Component for Component {
 struct Service {
     arguments: Arguments,
     cors: Cors,
-    logs: Entrance,
-    traces: Option<Entrance>,
+    logs: PushIngest,
+    traces: Option<PushIngest>,
     has_logs: bool,
     maps: Store,
     limit: Option<Bucket>,
@@ -276,14 +276,18 @@ struct Counters {
 }
 
 impl Service {
-    fn new(arguments: &Arguments, http: &HttpServer, site: &Site) -> Result<Self, String> {
+    fn new(
+        arguments: &Arguments,
+        http: &HttpServer,
+        ctx: &ComponentContext,
+    ) -> Result<Self, String> {
         let Output { logs, traces } = &arguments.output;
         let tenant = otlp::Tenant {
             header: "X-Scope-OrgID".to_owned(),
         };
         let tenant = arguments.server.include_metadata.then_some(&tenant);
-        let entrance = |signal, outputs| Entrance::new(site, signal, http, tenant, outputs);
-        let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).of(site);
+        let entrance = |signal, outputs| PushIngest::new(ctx, signal, http, tenant, outputs);
+        let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).of(ctx);
         let RateLimiting {
             burst_size,
             enabled,
@@ -292,7 +296,7 @@ impl Service {
         } = arguments.server.rate_limiting;
         Ok(Self {
             cors: arguments.server.cors()?,
-            logs: entrance(Signal::Logs, loki::fanout(logs).of(site))?,
+            logs: entrance(Signal::Logs, loki::fanout(logs).of(ctx))?,
             traces: match traces.is_empty() {
                 true => None,
                 false => Some(entrance(Signal::Traces, spans)?),
@@ -302,19 +306,19 @@ impl Service {
             limit: (enabled && strategy == Strategy::Global).then(|| Bucket::new(rate, burst_size)),
             apps: Mutex::default(),
             counters: Counters {
-                logs: counter(site, "faro_receiver_logs", "Total number of ingested logs"),
+                logs: counter(ctx, "faro_receiver_logs", "Total number of ingested logs"),
                 exceptions: counter(
-                    site,
+                    ctx,
                     "faro_receiver_exceptions",
                     "Total number of ingested exceptions",
                 ),
                 measurements: counter(
-                    site,
+                    ctx,
                     "faro_receiver_measurements",
                     "Total number of ingested measurements",
                 ),
                 events: counter(
-                    site,
+                    ctx,
                     "faro_receiver_events",
                     "Total number of ingested events",
                 ),
@@ -394,11 +398,11 @@ impl Service {
             ..Context::default()
         };
         if let (Some(traces), Some(spans)) = (&self.traces, spans.flatten()) {
-            self.hand_on(traces, context.clone(), batch::Payload::Otlp(spans))
+            self.forward(traces, context.clone(), batch::Payload::Otlp(spans))
                 .await?;
         }
         if lines.entries() > 0 && self.has_logs {
-            self.hand_on(&self.logs, context, batch::Payload::Loki(lines))
+            self.forward(&self.logs, context, batch::Payload::Loki(lines))
                 .await?;
         }
         self.counters.logs.inc_by(payload.logs.len() as u64);
@@ -412,9 +416,9 @@ impl Service {
         Ok(true)
     }
 
-    async fn hand_on(
+    async fn forward(
         &self,
-        entrance: &Entrance,
+        entrance: &PushIngest,
         context: Context,
         payload: batch::Payload,
     ) -> Result<(), Refusal> {

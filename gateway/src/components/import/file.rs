@@ -12,7 +12,7 @@ use common::watch::{Detector, Watch};
 use tokio_util::sync::CancellationToken;
 
 use super::Held;
-use crate::graph::{self, Module, Site};
+use crate::graph::{self, ComponentContext, Module};
 
 /// The file, and how to see its changes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -75,8 +75,8 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let held = Held::new(site);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let held = Held::new(ctx);
         Ok(Self { arguments, held })
     }
 
@@ -91,7 +91,7 @@ impl graph::Component for Component {
             ..
         } = self.arguments;
         let path = Path::new(&self.arguments.filename);
-        let mut watch = Watch::new(self.held.site.id(), path, detector, poll_frequency);
+        let mut watch = Watch::new(self.held.ctx.id(), path, detector, poll_frequency);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),

@@ -34,7 +34,7 @@ use self::{
     repository::Repository,
 };
 use super::Held;
-use crate::graph::{self, Health, Module, Site};
+use crate::graph::{self, ComponentContext, Health, Module};
 
 /// Where the repositories are under the storage path.
 const FOLDER: &str = "import.git";
@@ -191,10 +191,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             arguments,
-            held: Held::new(site),
+            held: Held::new(ctx),
             stale: Mutex::default(),
         })
     }
@@ -205,7 +205,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         if let Some(reason) = self.stale().take() {
-            self.held.site.report(Health::unhealthy(reason));
+            self.held.ctx.report(Health::unhealthy(reason));
         }
         let frequency = self.arguments.pull_frequency;
         if frequency.is_zero() {
@@ -241,7 +241,7 @@ impl graph::Fetch for Component {
             Err(reason) => {
                 let module = self.kept().ok_or_else(|| reason.clone())?;
                 let why = format!("{reason}; the files that were pulled last are used");
-                tracing::error!(component = %self.held.site.id(), "{why}");
+                tracing::error!(component = %self.held.ctx.id(), "{why}");
                 *self.stale() = Some(why);
                 module
             }
@@ -279,11 +279,11 @@ impl Component {
     }
 
     fn repository(&self) -> Result<Repository, String> {
-        let site = &self.held.site;
-        let storage = site.services().storage();
+        let ctx = &self.held.ctx;
+        let storage = ctx.services().storage();
         let storage =
             storage.ok_or("a repository needs a folder to be kept in (--storage.path)")?;
-        self.arguments.repository(storage.to_owned(), site.id())
+        self.arguments.repository(storage.to_owned(), ctx.id())
     }
 
     fn stale(&self) -> std::sync::MutexGuard<'_, Option<String>> {

@@ -13,7 +13,7 @@ use syntax::SourceFile;
 use tokio_util::sync::CancellationToken;
 
 use super::Held;
-use crate::graph::{self, Module, Site};
+use crate::graph::{self, ComponentContext, Module};
 
 /// Bytes of an answer that are read: what the parser takes, and some white space around it.
 const ANSWER_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
@@ -37,11 +37,11 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
-            held: Held::new(site),
+            held: Held::new(ctx),
         })
     }
 

@@ -14,7 +14,7 @@ use std::{
 
 use syntax::SourceFile;
 
-use crate::graph::{Health, Module, Site};
+use crate::graph::{ComponentContext, Health, Module};
 
 /// Files that are read of a folder. The engine has the same limit for all modules together, and
 /// says so; here it keeps a wrong folder from being read.
@@ -26,14 +26,14 @@ const FILE_BYTES_MAX: u64 = syntax::FILE_BYTES_MAX as u64 + 1;
 /// The module that an import has at this moment.
 #[derive(Debug)]
 struct Held {
-    site: Site,
+    ctx: ComponentContext,
     module: Mutex<Module>,
 }
 
 impl Held {
-    fn new(site: Site) -> Self {
+    fn new(ctx: ComponentContext) -> Self {
         let module = Mutex::default();
-        Self { site, module }
+        Self { ctx, module }
     }
 
     fn module(&self) -> Module {
@@ -53,15 +53,15 @@ impl Held {
     fn take(&self, fetched: Result<Module, String>) {
         match fetched {
             Ok(module) => {
-                self.site.report(Health::healthy("module was read"));
+                self.ctx.report(Health::healthy("module was read"));
                 if self.replace(module) {
-                    self.site.publish(&self.module());
+                    self.ctx.publish(&self.module());
                 }
             }
             Err(reason) => {
-                tracing::error!(component = %self.site.id(), "{reason}");
+                tracing::error!(component = %self.ctx.id(), "{reason}");
                 let message = format!("{reason}; the module that was read before goes on");
-                self.site.report(Health::unhealthy(message));
+                self.ctx.report(Health::unhealthy(message));
             }
         }
     }

@@ -9,7 +9,7 @@
 use syntax::{OptionalSecret, SourceFile};
 
 use super::Held;
-use crate::graph::{self, Module, Site};
+use crate::graph::{self, ComponentContext, Module};
 
 /// The module.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -39,9 +39,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let held = Held::new(site);
-        held.replace(arguments.module(held.site.id()));
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let held = Held::new(ctx);
+        held.replace(arguments.module(held.ctx.id()));
         Ok(Self { held })
     }
 

@@ -50,7 +50,7 @@ use super::{ProfilesReceiver, fanout, labels::SERVICE_NAME};
 use crate::{
     batch::{Batch, Codec, Content, Context, Payload, Profile, Pyroscope, offload},
     discovery::Target,
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
 };
 
 /// The longest pause of the thread that reads samples: so long may it take to stop.
@@ -296,7 +296,7 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     targets: Targets,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// What an instance leaves to the next: targets come and go, and the clocks go on.
@@ -316,11 +316,11 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             targets: Targets::new(&arguments.targets, !arguments.targets_only),
             arguments,
-            site,
+            ctx,
         })
     }
 
@@ -341,32 +341,29 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let (id, useless) = (self.site.id(), self.targets.useless);
+        let (id, useless) = (self.ctx.id(), self.targets.useless);
         if useless > 0 {
             tracing::warn!(
                 component = %id,
                 "{useless} targets name neither a process nor a container, and are left out"
             );
         }
-        let meters = Meters::new(&self.site);
+        let meters = Meters::new(&self.ctx);
         meters.targets.set(self.targets.labels().len() as i64);
-        let kept: Arc<Kept> = self.site.keepsake();
+        let kept: Arc<Kept> = self.ctx.reload_state();
         if self.targets.labels().is_empty() {
             kept.put(None);
             stop.cancelled().await;
             return Ok(());
         }
-        let outlet = Outlet::new(
-            &self.site,
-            fanout(&self.arguments.forward_to).of(&self.site),
-        );
+        let outlet = Outlet::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
         // Who hands on has until the next interval; what comes earlier is dropped, not piled up.
         let (sender, mut receiver) = mpsc::channel(1);
         let (this, token, dropped) = (self.clone(), stop.clone(), meters.dropped.clone());
         let sampling =
             tokio::task::spawn_blocking(move || this.sample(&kept, &sender, &dropped, &token));
         while let Some((taken, times)) = receiver.recv().await {
-            self.hand_on(taken, times, &outlet, &meters, &stop).await;
+            self.forward(taken, times, &outlet, &meters, &stop).await;
         }
         let ended = sampling.await.map_err(|error| error.to_string())?;
         ended.inspect_err(|_| {
@@ -423,7 +420,7 @@ impl Component {
         Ok(())
     }
 
-    async fn hand_on(
+    async fn forward(
         self: &Arc<Self>,
         taken: Taken,
         times: Times,
@@ -432,7 +429,7 @@ impl Component {
         stop: &CancellationToken,
     ) {
         meters.lost.inc_by(taken.lost);
-        self.site.report(health(&taken));
+        self.ctx.report(health(&taken));
         let this = self.clone();
         let period = Duration::from_secs(1) / self.arguments.sample_rate;
         let work = move || {
@@ -469,9 +466,9 @@ impl Component {
             payload: Payload::Pyroscope(Pyroscope::new(profiles)),
         };
         let patience = self.arguments.collect_interval;
-        if let Err(refusal) = outlet.hand_on(&batch, length, patience, stop).await {
+        if let Err(refusal) = outlet.forward(&batch, length, patience, stop).await {
             meters.dropped.inc_by(count);
-            let component = self.site.id();
+            let component = self.ctx.id();
             tracing::error!(%component, "{count} profiles are dropped, no component accepted them: {refusal}");
         }
     }
@@ -529,29 +526,29 @@ struct Meters {
 
 impl Meters {
     /// Counts a session, too.
-    fn new(site: &Site) -> Self {
-        let metrics = site.services().metrics();
+    fn new(ctx: &ComponentContext) -> Self {
+        let metrics = ctx.services().metrics();
         let sessions = "Times that sampling began";
-        counter(site, "pyroscope_ebpf_profiling_sessions", sessions).inc();
+        counter(ctx, "pyroscope_ebpf_profiling_sessions", sessions).inc();
         Self {
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
             targets: gauge(
-                site,
+                ctx,
                 "pyroscope_ebpf_active_targets",
                 "Targets that are sampled",
             ),
             failed: counter(
-                site,
+                ctx,
                 "pyroscope_ebpf_profiling_sessions_failing",
                 "Times that sampling could not begin",
             ),
             dropped: counter(
-                site,
+                ctx,
                 "pyroscope_ebpf_pprofs_dropped",
                 "Profiles that no component accepted before the next were due",
             ),
             lost: counter(
-                site,
+                ctx,
                 "corten_profiler_dropped_samples",
                 "Samples that found no room, or whose process had ended",
             ),

@@ -22,7 +22,7 @@ use super::{ProfilesReceiver, ReceiverExports, fanout};
 use crate::{
     batch::{Batch, Consumer, Effects, Labels, Payload, Profile, Pyroscope, Refusal},
     discovery::Target,
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 
 /// Where profiles go, and how their targets are found.
@@ -57,11 +57,11 @@ impl Processor for Enricher {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let name = match arguments.profiles_match_label.is_empty() {
             true => &arguments.target_match_label,
             false => &arguments.profiles_match_label,
@@ -78,7 +78,12 @@ impl Processor for Enricher {
         }
     }
 
-    async fn process(&self, batch: &mut Batch, _: &Site, _: &mut Effects) -> Result<(), Refusal> {
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &ComponentContext,
+        _: &mut Effects,
+    ) -> Result<(), Refusal> {
         let profiles = batch.payload.pyroscope()?.profiles().iter();
         let profiles = profiles.map(|profile| Profile {
             labels: self.enriched(&profile.labels),
@@ -117,8 +122,8 @@ mod tests {
             );
             let arguments = common::testing::decode(&text).unwrap();
             let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-            let site = Site::alone("pyroscope.enrich.x", services);
-            let component = Enricher::new(arguments, &site).unwrap();
+            let ctx = ComponentContext::alone("pyroscope.enrich.x", services);
+            let component = Enricher::new(arguments, &ctx).unwrap();
             let labels = [("host", "web-1"), ("node", "web-2"), ("zone", "old")];
             let labels = labels.into_iter().collect();
             component.enriched(&labels).to_string()

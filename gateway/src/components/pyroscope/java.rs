@@ -55,7 +55,7 @@ use super::{
 use crate::{
     batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, Pyroscope},
     discovery::Target,
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
 };
 
 /// The label with the number of a process.
@@ -201,15 +201,15 @@ pub struct Exports {}
 /// Recordings of processes.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { arguments, site })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -230,13 +230,13 @@ impl graph::Component for Component {
         let recorder = Recorder {
             profiler,
             config: &arguments.profiling_config,
-            outlet: Outlet::new(&self.site, fanout(&arguments.forward_to)),
+            outlet: Outlet::new(&self.ctx, fanout(&arguments.forward_to)),
             forwarded: counter(
-                &self.site,
+                &self.ctx,
                 "pyroscope_forwarded_entries",
                 "Profiles that were handed on",
             ),
-            site: &self.site,
+            ctx: &self.ctx,
         };
         let recordings = processes
             .into_iter()
@@ -255,12 +255,12 @@ impl Component {
         loop {
             match Profiler::find(&self.arguments.dist) {
                 Ok(profiler) => {
-                    self.site.report(Health::healthy("measures processes"));
+                    self.ctx.report(Health::healthy("measures processes"));
                     return Some(profiler);
                 }
                 Err(why) if why != said => {
-                    tracing::error!(component = %self.site.id(), "{why}");
-                    self.site.report(Health::unhealthy(why.clone()));
+                    tracing::error!(component = %self.ctx.id(), "{why}");
+                    self.ctx.report(Health::unhealthy(why.clone()));
                     said = why;
                 }
                 Err(_) => {}
@@ -278,7 +278,7 @@ struct Recorder<'r> {
     config: &'r ProfilingConfig,
     outlet: Outlet,
     forwarded: Counter,
-    site: &'r Site,
+    ctx: &'r ComponentContext,
 }
 
 impl Recorder<'_> {
@@ -296,7 +296,7 @@ impl Recorder<'_> {
                     let message = format!("process {pid} cannot be measured: {why}");
                     if message != said {
                         tracing::error!("{message}");
-                        self.site.report(Health::unhealthy(message.clone()));
+                        self.ctx.report(Health::unhealthy(message.clone()));
                         said = message;
                     }
                     PAUSE
@@ -304,7 +304,7 @@ impl Recorder<'_> {
             };
             if pause.is_zero() && !said.is_empty() {
                 said.clear();
-                self.site.report(Health::healthy("measures processes"));
+                self.ctx.report(Health::healthy("measures processes"));
             }
             let _ = timeout(pause, stop.cancelled()).await;
         }
@@ -335,7 +335,7 @@ impl Recorder<'_> {
             payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
         };
         // The next recording waits for it, as nothing else keeps this one.
-        let taken = self.outlet.hand_on(&batch, length, interval, stop).await;
+        let taken = self.outlet.forward(&batch, length, interval, stop).await;
         taken.map_err(|refusal| {
             format!("a recording is dropped, no component accepted it: {refusal}")
         })?;
@@ -440,8 +440,8 @@ mod tests {
         let text = "forward_to = []\ntargets = [{ __process_pid__ = \"7\" }]\ndist = \"/none\"";
         let arguments = decode::<Arguments>(text).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("pyroscope.java.x", services);
-        let component = <Component as graph::Component>::build(arguments, site).unwrap();
+        let ctx = ComponentContext::alone("pyroscope.java.x", services);
+        let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
         let stop = CancellationToken::new();
         stop.cancel();
         // An error would keep the gateway from being ready.

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
-    entrance::Entrance,
+    entrance::PushIngest,
     tenant::Tenant,
 };
 use push::Depth;
@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 use super::{ProfilesReceiver, fanout};
 use crate::{
     batch::Signal,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 
 /// Where to listen, and who takes the profiles.
@@ -72,17 +72,17 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         arguments.http.server()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -91,13 +91,13 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
-        let outputs = fanout(&self.arguments.forward_to).of(&self.site);
-        let entrance = Entrance::new(&self.site, Signal::Profiles, http, tenant, outputs)?;
-        let depth = match self.site.services().remembers_requests() {
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
+        let depth = match self.ctx.services().remembers_requests() {
             true => Depth::Whole,
             false => Depth::Ends,
         };
-        http.serve(&self.site, Service { entrance, depth }, stop)
+        http.serve(&self.ctx, Service { entrance, depth }, stop)
             .await
     }
 }

@@ -32,7 +32,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use super::{ProfilesReceiver, fanout};
 use crate::{
     batch::{Batch, Consumer, Effects, Payload, Profile, Pyroscope, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
     relabel::Rules,
 };
 
@@ -75,12 +75,12 @@ impl Processor for Relabel {
 
     const DROP_REASON: &'static str = "relabel";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(fanout(&arguments.forward_to).of(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
-        let metric = |name, help| counter(site, name, help);
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let metric = |name, help| counter(ctx, name, help);
         let cache = [
             metric(
                 "pyroscope_relabel_cache_hits",
@@ -106,7 +106,7 @@ impl Processor for Relabel {
                 "Profiles that were dropped",
             ),
             known: gauge(
-                site,
+                ctx,
                 "pyroscope_relabel_cache_size",
                 "Sets of labels that are remembered",
             ),
@@ -123,7 +123,7 @@ impl Processor for Relabel {
     async fn process(
         &self,
         batch: &mut Batch,
-        _: &Site,
+        _: &ComponentContext,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let kept = self.apply(batch.payload.pyroscope()?);

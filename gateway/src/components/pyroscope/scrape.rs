@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use super::{ProfilesReceiver, fanout};
 use crate::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 
 pub use kinds::{CustomProfile, Profile, ProfilingConfig};
@@ -123,7 +123,7 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    site: Site,
+    ctx: ComponentContext,
     statuses: Arc<Statuses>,
     /// What is wrong with targets that are left out.
     faults: Vec<String>,
@@ -133,12 +133,12 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let (targets, faults) = target::resolve(&arguments);
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
             arguments,
-            site,
+            ctx,
             statuses: Arc::new(Statuses::new(targets)),
             faults,
         })
@@ -157,12 +157,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let pool: Arc<Pool> = self.site.keepsake();
-        let outputs = fanout(&self.arguments.forward_to).of(&self.site);
-        let job = Arc::new(Job::new(self.client.clone(), outputs, &self.site));
-        schedule::report(&self.site, &self.faults);
+        let pool: Arc<Pool> = self.ctx.reload_state();
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let job = Arc::new(Job::new(self.client.clone(), outputs, &self.ctx));
+        schedule::report(&self.ctx, &self.faults);
         let (statuses, clustering) = (self.statuses.clone(), self.arguments.clustering.as_ref());
-        schedule::run(job, &self.site, statuses, pool, clustering, stop).await;
+        schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
         Ok(())
     }
 }

@@ -31,7 +31,7 @@ use crate::{
         Signal, Staged,
     },
     delivery::{Family, QueueName, QueueSettings, Sender, Settings, admit},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 
 /// Requests of a tenant that may be under way to an endpoint, while it answers as fast as usual. Each is one profile, so
@@ -64,7 +64,7 @@ impl Arguments {
 
 /// A writer to all of its endpoints.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     external_labels: Labels,
     senders: Vec<Sender>,
 }
@@ -73,15 +73,13 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let endpoints = &arguments.endpoints;
-        let queues = push_endpoint::endpoints(site.id(), endpoints.iter().map(|one| (one, "")))?;
+        let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
         let pauses = Arc::default();
         let sender = |(number, endpoint): (usize, &PushEndpoint)| {
-            let metrics = WriteMetrics::new(
-                &site,
-                &crate::telemetry::redact::text(&endpoint.shown_url()),
-            );
+            let metrics =
+                WriteMetrics::new(&ctx, &crate::telemetry::redact::text(&endpoint.shown_url()));
             let queue = QueueName::Endpoint(queues.clone(), number);
             let settings = Settings {
                 queue: Some(QueueSettings {
@@ -93,8 +91,8 @@ impl graph::Component for Component {
                 context_keys: Vec::new(),
             };
             let backend = Arc::new(Backend::new(endpoint, metrics)?);
-            admit(&site, &*backend)?;
-            let sender = Sender::of(Family::Pyroscope, queue, site.clone(), settings, backend);
+            admit(&ctx, &*backend)?;
+            let sender = Sender::of(Family::Pyroscope, queue, ctx.clone(), settings, backend);
             Ok(sender.sharing(&pauses))
         };
         let senders: Result<Vec<Sender>, String> =
@@ -102,13 +100,13 @@ impl graph::Component for Component {
         Ok(Self {
             senders: senders?,
             external_labels: arguments.external_labels.into_iter().collect(),
-            site,
+            ctx,
         })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: ProfilesReceiver(self.site.input()),
+            receiver: ProfilesReceiver(self.ctx.input()),
         }
     }
 

@@ -14,7 +14,7 @@ use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
 use super::Kept;
-use crate::graph::{self, Site};
+use crate::graph::{self, ComponentContext};
 
 /// Bytes of an answer: secrets, lists of targets and configurations are far below, and each change is
 /// evaluated in memory.
@@ -50,11 +50,11 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
-            content: Kept::new(site),
+            content: Kept::new(ctx),
         })
     }
 

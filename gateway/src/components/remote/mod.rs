@@ -14,7 +14,7 @@ use std::{
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
-use crate::graph::{Health, Site};
+use crate::graph::{ComponentContext, Health};
 
 /// How long to wait at most until something is asked for again that could not be fetched.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -22,14 +22,14 @@ const AGAIN: Duration = Duration::from_secs(30);
 /// What was fetched last.
 #[derive(Debug)]
 struct Kept<T> {
-    site: Site,
+    ctx: ComponentContext,
     value: Mutex<T>,
 }
 
 impl<T: Clone + Default + PartialEq> Kept<T> {
-    fn new(site: Site) -> Self {
+    fn new(ctx: ComponentContext) -> Self {
         let value = Mutex::default();
-        Self { site, value }
+        Self { ctx, value }
     }
 
     fn get(&self) -> T {
@@ -61,15 +61,15 @@ impl<T: Clone + Default + PartialEq> Kept<T> {
             };
             match fetched {
                 Ok(value) => {
-                    self.site.report(Health::healthy("fetched"));
+                    self.ctx.report(Health::healthy("fetched"));
                     if self.get() != value {
                         self.set(value);
-                        self.site.publish(&exports());
+                        self.ctx.publish(&exports());
                     }
                 }
                 Err(why) => {
-                    tracing::error!(component = %self.site.id(), "cannot fetch: {why}; what was there stays");
-                    self.site.report(Health::unhealthy(why));
+                    tracing::error!(component = %self.ctx.id(), "cannot fetch: {why}; what was there stays");
+                    self.ctx.report(Health::unhealthy(why));
                     polls.reset_after(polls.period().min(AGAIN));
                 }
             }

@@ -36,7 +36,7 @@ use syntax::{OptionalSecret, Secret};
 use tokio_util::sync::CancellationToken;
 
 use super::Kept;
-use crate::graph::{self, Site};
+use crate::graph::{self, ComponentContext};
 
 /// Bytes of a file: secrets, lists of targets and configurations are far below, and each change is evaluated in memory.
 const CONTENT_BYTES_MAX: usize = 8 << 20;
@@ -203,7 +203,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let signer = arguments.signer()?;
         let is_any = arguments.client.as_ref();
         let tls_config = TlsConfig {
@@ -221,7 +221,7 @@ impl graph::Component for Component {
             signer,
             client: client?,
             arguments,
-            content: Kept::new(site),
+            content: Kept::new(ctx),
             is_there: AtomicBool::new(false),
         })
     }

@@ -31,7 +31,7 @@ use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::Kept;
-use crate::graph::{self, Site};
+use crate::graph::{self, ComponentContext};
 
 /// Bytes of an answer: a secret has at most 1 MiB in Vault.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -138,7 +138,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let authorities = std::env::var("VAULT_CACERT").unwrap_or_default();
         let tls = TlsConfig {
             ca_file: authorities,
@@ -151,7 +151,7 @@ impl graph::Component for Component {
         Ok(Self {
             client: HttpClient::new(&client)?,
             arguments,
-            data: Kept::new(site),
+            data: Kept::new(ctx),
         })
     }
 

@@ -11,7 +11,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
-    graph::Site,
+    graph::ComponentContext,
     net::{
         Address, Server,
         server::{Limits, Versions},
@@ -107,7 +107,7 @@ impl HttpServer {
     /// If it cannot listen.
     pub async fn serve<B>(
         &self,
-        site: &Site,
+        ctx: &ComponentContext,
         receiver: impl Receiver<B>,
         stop: CancellationToken,
     ) -> Result<(), String>
@@ -116,9 +116,9 @@ impl HttpServer {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (address, server) = (self.address()?, self.server()?);
-        let listener = site.services().listeners().open(&address).await?;
+        let listener = ctx.services().listeners().open(&address).await?;
         if let Some(address) = listener.local_address() {
-            tracing::info!(component = %site.id(), %address, "listens");
+            tracing::info!(component = %ctx.id(), %address, "listens");
         }
         let receiver = Arc::new(receiver);
         let service = tower::service_fn(move |request: Request<Incoming>| {

@@ -15,7 +15,7 @@ use std::{
 
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::Names,
 };
 use hickory_resolver::proto::rr::{RData, RecordType};
@@ -112,15 +112,15 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let count = |name, help| counter(&site, name, help);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let count = |name, help| counter(&ctx, name, help);
         let meters = Meters {
             lookups: count("prometheus_sd_dns_lookups", "Names that were looked up"),
             failures: count("prometheus_sd_dns_lookup_failures", "Lookups that failed"),
         };
         Ok(Self {
             search: Search::new(arguments, meters),
-            finder: Finder::new(site),
+            finder: Finder::new(ctx),
         })
     }
 

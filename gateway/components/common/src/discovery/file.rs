@@ -21,7 +21,7 @@ use std::{
 
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json, parse_yaml},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
@@ -147,15 +147,15 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let errors = counter(
-            &site,
+            &ctx,
             "prometheus_sd_file_read_errors",
             "Files with targets that could not be read",
         );
         Ok(Self {
-            search: Arc::new(Search::new(arguments, site.id().clone(), errors)?),
-            finder: Finder::new(site),
+            search: Arc::new(Search::new(arguments, ctx.id().clone(), errors)?),
+            finder: Finder::new(ctx),
         })
     }
 

@@ -8,7 +8,7 @@ use std::{
 
 use engine::{
     discovery::{Refresh, TARGETS_MAX, Target},
-    graph::{Health, Site},
+    graph::{ComponentContext, Health},
 };
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -31,16 +31,16 @@ pub(super) struct Finder {
     refresh: Arc<Refresh>,
     /// What was said last of what cannot be found out: it is the same at each look, and said once.
     said: Mutex<Option<String>>,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl Finder {
     /// The finder of a component.
-    pub(super) fn new(site: Site) -> Self {
+    pub(super) fn new(ctx: ComponentContext) -> Self {
         Self {
-            refresh: site.keepsake(),
+            refresh: ctx.reload_state(),
             said: Mutex::default(),
-            site,
+            ctx,
         }
     }
 
@@ -61,13 +61,13 @@ impl Taker for Finder {
             ));
         }
         if self.refresh.take(targets) {
-            self.site.publish(&self.exports());
+            self.ctx.publish(&self.exports());
         }
         match problem {
             None => {
                 *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 let found = format!("found {count} targets");
-                self.site.report(Health::healthy(found));
+                self.ctx.report(Health::healthy(found));
             }
             Some(message) => self.failed(message),
         }
@@ -76,11 +76,11 @@ impl Taker for Finder {
     fn failed(&self, message: String) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         if said.as_ref() != Some(&message) {
-            tracing::warn!(component = %self.site.id(), "{message}; the last targets stay");
+            tracing::warn!(component = %self.ctx.id(), "{message}; the last targets stay");
             *said = Some(message.clone());
         }
         drop(said);
-        self.site.report(Health::unhealthy(message));
+        self.ctx.report(Health::unhealthy(message));
     }
 }
 

@@ -19,7 +19,7 @@ mod world;
 
 use std::sync::Arc;
 
-use engine::graph::{self, Site};
+use engine::graph::{self, ComponentContext};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -167,23 +167,23 @@ pub struct Component {
     search: Search,
     finder: Finder,
     failures: Counter,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             search: Search::new(arguments)?,
             failures: counter(
-                &site,
+                &ctx,
                 "prometheus_sd_kubernetes_failures",
                 "Lists and watches of objects that failed",
             ),
-            finder: Finder::new(site.clone()),
-            site,
+            finder: Finder::new(ctx.clone()),
+            ctx,
         })
     }
 
@@ -207,13 +207,13 @@ impl graph::Component for Component {
 impl Component {
     /// The counters of a kind of objects.
     fn events(&self, kind: Role) -> Events {
-        let family: Family<EventLabels, Counter> = self.site.services().metrics().family(
+        let family: Family<EventLabels, Counter> = self.ctx.services().metrics().family(
             "prometheus_sd_kubernetes_events",
             "Objects that came, changed and went",
         );
         let counter = |event| {
             let labels = EventLabels {
-                component_id: self.site.id().to_string(),
+                component_id: self.ctx.id().to_string(),
                 role: kind.as_str(),
                 event,
             };

@@ -18,7 +18,7 @@ use std::{
 
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::{Rules, Scratch},
 };
 use protos::prometheus::LabelSet;
@@ -58,9 +58,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let rules = rule::compile(&arguments.rules)?;
-        let memory = site.keepsake::<Mutex<Memory>>();
+        let memory = ctx.reload_state::<Mutex<Memory>>();
         let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
         if memory.rules != arguments.rules {
             *memory = Memory {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::timeout;
@@ -68,11 +68,11 @@ impl<S: TargetSource> graph::Component for Looking<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: S::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             source: S::new(arguments)?,
-            failures: counter(&site, S::FAILURES, "Refreshes of targets that failed"),
-            finder: Finder::new(site),
+            failures: counter(&ctx, S::FAILURES, "Refreshes of targets that failed"),
+            finder: Finder::new(ctx),
         })
     }
 

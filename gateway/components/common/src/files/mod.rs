@@ -82,10 +82,10 @@ pub trait Lines: Send + 'static {
     }
 
     /// Hands lines on where there are enough of them. Whether some were taken.
-    fn hand_on_full(&mut self) -> impl Future<Output = bool> + Send;
+    fn forward_full(&mut self) -> impl Future<Output = bool> + Send;
 
     /// Hands on what there is, for nothing more comes at the moment, or ever.
-    fn hand_on(&mut self, is_over: bool) -> impl Future<Output = ()> + Send;
+    fn forward(&mut self, is_over: bool) -> impl Future<Output = ()> + Send;
 
     /// The file that is being read has so many bytes.
     fn grown(&mut self, _bytes: u64) {}

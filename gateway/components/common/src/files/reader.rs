@@ -62,7 +62,7 @@ impl<L: Lines> Tail<L> {
     /// Reads and hands on what there is.
     pub(super) async fn work(&mut self, work: &Work) {
         self.read_all(work).await;
-        self.lines.hand_on(false).await;
+        self.lines.forward(false).await;
         self.keep_place(&work.places);
         let log = self.log.as_ref().filter(|_| self.lines.is_empty());
         if let Some((place, bytes)) = log.and_then(|log| Some((log.place()?, log.size()))) {
@@ -78,7 +78,7 @@ impl<L: Lines> Tail<L> {
         self.read_all(work).await;
         let rest = self.log.as_mut().map(|log| log.leave(is_over));
         self.lines.add(rest.unwrap_or_default());
-        self.lines.hand_on(is_over).await;
+        self.lines.forward(is_over).await;
         self.keep_place(&work.places);
     }
 
@@ -90,7 +90,7 @@ impl<L: Lines> Tail<L> {
             }
             self.lines.add(lines);
             // A log that has much to catch up with goes through many files before it is done.
-            if self.lines.hand_on_full().await {
+            if self.lines.forward_full().await {
                 self.keep_place(&work.places);
             }
         }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    graph::{Health, Site},
+    graph::{ComponentContext, Health},
     net::{dial, listener::has_port, tls::ClientTls},
     relabel::search,
 };
@@ -32,7 +32,7 @@ const STEADY: Duration = Duration::from_secs(35);
 
 /// Reads until it is told to stop, and begins anew after each failure. A cluster that is away makes the component
 /// unhealthy; everything else of the gateway is ready all the same.
-pub async fn keep_reading<R>(site: &Site, stop: &CancellationToken, read: impl Fn() -> R)
+pub async fn keep_reading<R>(ctx: &ComponentContext, stop: &CancellationToken, read: impl Fn() -> R)
 where
     R: Future<Output = Result<(), String>>,
 {
@@ -43,7 +43,7 @@ where
             tokio::select! {
                 ended = &mut reading => ended,
                 () = sleep(STEADY) => {
-                    site.report(Health::healthy("reads"));
+                    ctx.report(Health::healthy("reads"));
                     pause = PAUSES.0;
                     reading.await
                 }
@@ -52,8 +52,8 @@ where
         let Err(why) = ended else {
             return;
         };
-        tracing::warn!(component = %site.id(), retry_in = ?pause, "cannot read from Kafka: {why}");
-        site.report(Health::unhealthy(why));
+        tracing::warn!(component = %ctx.id(), retry_in = ?pause, "cannot read from Kafka: {why}");
+        ctx.report(Health::unhealthy(why));
         if stop.run_until_cancelled(sleep(pause)).await.is_none() {
             return;
         }

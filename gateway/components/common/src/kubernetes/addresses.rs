@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::{
     client::{Access, own_namespace},
     connection::Connection,
-    watch::{Board, Events, Selector, Watches},
+    watch::{Events, Selector, WatchStatus, Watches},
 };
 
 /// The namespace of a service where nothing says which.
@@ -49,7 +49,7 @@ impl Service {
         names: bool,
         found: &mut (dyn FnMut(Result<BTreeSet<String>, String>) + Send),
     ) -> Result<(), String> {
-        let board = Arc::new(Board::default());
+        let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(&Access::Pod).await?;
         let mut watches = Watches {

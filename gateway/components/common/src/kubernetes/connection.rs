@@ -13,7 +13,7 @@ use prometheus_client::metrics::counter::Counter;
 use super::{
     client::{Access, Opened, Origin},
     feed::Feed,
-    watch::{Board, Events, Hears, Selector, Watch, Watched},
+    watch::{Events, Selector, StatusListener, Watch, WatchStatus, Watched},
 };
 
 /// The connections that somebody has.
@@ -33,7 +33,7 @@ struct Places(Mutex<Vec<Place>>);
 struct Place {
     path: String,
     selector: Selector,
-    hears: Weak<dyn Hears>,
+    hears: Weak<dyn StatusListener>,
     /// A [`Feed`] of some kind of objects.
     feed: Weak<dyn Any + Send + Sync>,
 }
@@ -50,7 +50,7 @@ struct Known {
 }
 
 pub(super) struct Listener {
-    board: Arc<Board>,
+    board: Arc<WatchStatus>,
     events: Events,
 }
 
@@ -100,7 +100,7 @@ impl Connection {
         self: &Arc<Self>,
         path: String,
         selector: &Selector,
-        watch: impl FnOnce(Arc<dyn Hears>) -> Watch<O>,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
     ) -> Arc<Feed<O>> {
         let mut places = lock(&self.places.0);
         places.retain(|place| place.feed.strong_count() > 0);
@@ -134,7 +134,7 @@ impl Opened for Places {
 }
 
 impl Listener {
-    pub(super) fn new(board: &Arc<Board>, events: &Events) -> Self {
+    pub(super) fn new(board: &Arc<WatchStatus>, events: &Events) -> Self {
         Self {
             board: board.clone(),
             events: events.clone(),
@@ -180,7 +180,7 @@ impl Audience {
     }
 }
 
-impl Hears for Audience {
+impl StatusListener for Audience {
     fn failed(&self, path: &str, message: String) {
         lock(&self.0).problem = Some(message.clone());
         self.tell(|listener| listener.board.failed(path, message.clone()));

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     connection::{Audience, Connection, Listener, lock},
     store::{Keeper, Kept, Store},
-    watch::{Hears, Taker, Watch, Watched},
+    watch::{StatusListener, Taker, Watch, Watched},
 };
 
 /// A watch, which ends with the last one who has it.
@@ -75,7 +75,7 @@ impl<O: Watched> Feed<O> {
     pub(super) fn new(
         path: String,
         connection: &Arc<Connection>,
-        watch: impl FnOnce(Arc<dyn Hears>) -> Watch<O>,
+        watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
     ) -> Self {
         let seats: Arc<Seats<O>> = Arc::default();
         let (watch, mut told) = (watch(seats.clone()), seats.clone());
@@ -102,7 +102,7 @@ impl<O: Watched> Feed<O> {
     }
 
     /// Who hears how the watch is.
-    pub(super) fn hears(&self) -> Weak<dyn Hears> {
+    pub(super) fn hears(&self) -> Weak<dyn StatusListener> {
         let seats: Weak<Seats<O>> = Arc::downgrade(&self.seats);
         seats
     }
@@ -225,7 +225,7 @@ impl<O: Watched> Seat<O> {
     }
 }
 
-impl<O: Watched> Hears for Seats<O> {
+impl<O: Watched> StatusListener for Seats<O> {
     fn failed(&self, path: &str, message: String) {
         let mut known = lock(&self.known);
         known.problem = Some(message.clone());

@@ -19,7 +19,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use syntax::Secret;
 use tokio::{task::JoinSet, time::timeout};
 
-use super::{client::explain, watch::Board};
+use super::{client::explain, watch::WatchStatus};
 
 /// How long the API server may take to give an object out.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -150,7 +150,7 @@ fn without_end_of_line(text: &Secret) -> Secret {
 /// The objects that are followed.
 pub struct References {
     client: Client,
-    board: Arc<Board>,
+    board: Arc<WatchStatus>,
     followed: Mutex<HashMap<Reference, Followed>>,
 }
 
@@ -169,7 +169,7 @@ struct Followed {
 }
 
 impl References {
-    pub fn new(client: Client, board: Arc<Board>) -> Self {
+    pub fn new(client: Client, board: Arc<WatchStatus>) -> Self {
         Self {
             client,
             board,
@@ -253,7 +253,7 @@ impl HasData for SecretObject {
 /// Reads an object again and again: after each change, and now and then where it may not be watched.
 async fn follow<K: HasData>(
     client: Client,
-    board: Arc<Board>,
+    board: Arc<WatchStatus>,
     reference: Reference,
     last: Arc<Mutex<Last>>,
 ) {

@@ -50,7 +50,7 @@ pub fn join(namespace: &str, name: &str) -> String {
 
 /// What all watches of a component have in common.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct WatchStatus {
     /// Something has changed.
     changed: Notify,
     /// What is wrong with each watch, by its path.
@@ -66,7 +66,7 @@ pub struct Events {
     pub deleted: Counter,
 }
 
-impl Board {
+impl WatchStatus {
     pub fn new(failures: Counter) -> Self {
         Self {
             failures,
@@ -95,7 +95,7 @@ impl Board {
 }
 
 /// Who wants to know how watches are.
-pub trait Hears: Send + Sync {
+pub trait StatusListener: Send + Sync {
     /// What is at this path cannot be watched now.
     fn failed(&self, path: &str, message: String);
 
@@ -103,7 +103,7 @@ pub trait Hears: Send + Sync {
     fn is_well(&self, path: &str);
 }
 
-impl Hears for Board {
+impl StatusListener for WatchStatus {
     fn failed(&self, path: &str, message: String) {
         self.failures.inc();
         tracing::debug!(path, "{message}");
@@ -118,7 +118,7 @@ impl Hears for Board {
     }
 }
 
-impl Opened for Board {
+impl Opened for WatchStatus {
     fn opened(&self, path: &str) {
         self.is_well(path);
     }
@@ -146,7 +146,7 @@ impl Selector {
 /// Starts watches.
 pub struct Watches<'a> {
     pub connection: &'a Arc<Connection>,
-    pub board: &'a Arc<Board>,
+    pub board: &'a Arc<WatchStatus>,
     pub tasks: &'a mut JoinSet<()>,
 }
 
@@ -295,12 +295,17 @@ pub(super) struct Watch<K> {
     api: Api<K>,
     path: String,
     config: Config,
-    hears: Arc<dyn Hears>,
+    hears: Arc<dyn StatusListener>,
 }
 
 impl<K: Watched> Watch<K> {
     /// Those of one namespace.
-    fn within(client: &Client, namespace: &str, selector: &Selector, hears: Arc<dyn Hears>) -> Self
+    fn within(
+        client: &Client,
+        namespace: &str,
+        selector: &Selector,
+        hears: Arc<dyn StatusListener>,
+    ) -> Self
     where
         K: Resource<Scope = NamespaceResourceScope>,
     {
@@ -309,7 +314,7 @@ impl<K: Watched> Watch<K> {
     }
 
     /// Those of the whole cluster.
-    fn everywhere(client: &Client, selector: &Selector, hears: Arc<dyn Hears>) -> Self {
+    fn everywhere(client: &Client, selector: &Selector, hears: Arc<dyn StatusListener>) -> Self {
         Self::new(Api::all(client.clone()), None, selector, hears)
     }
 
@@ -317,7 +322,7 @@ impl<K: Watched> Watch<K> {
         api: Api<K>,
         namespace: Option<&str>,
         selector: &Selector,
-        hears: Arc<dyn Hears>,
+        hears: Arc<dyn StatusListener>,
     ) -> Self {
         Self {
             api,

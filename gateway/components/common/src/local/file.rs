@@ -14,7 +14,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use engine::graph::{self, Health, Site};
+use engine::graph::{self, ComponentContext, Health};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
@@ -68,7 +68,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
     content: Mutex<String>,
     accessed: Gauge,
 }
@@ -82,19 +82,19 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let content = Mutex::new(read(Path::new(&arguments.filename))?);
-        let family: Family<Labels, Gauge> = site.services().metrics().family(
+        let family: Family<Labels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
             "When the file was last read with success",
         );
         let labels = Labels {
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
         };
         let accessed = family.get_or_create(&labels).clone();
         Ok(Self {
             arguments,
-            site,
+            ctx,
             content,
             accessed,
         })
@@ -124,7 +124,7 @@ impl graph::Component for Component {
             ..
         } = self.arguments;
         let path = Path::new(&self.arguments.filename);
-        let mut watch = Watch::new(self.site.id(), path, detector, poll_frequency);
+        let mut watch = Watch::new(self.ctx.id(), path, detector, poll_frequency);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
@@ -145,14 +145,14 @@ impl Component {
                     .unwrap_or_default();
                 self.accessed
                     .set(i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
-                self.site.report(Health::healthy("file was read"));
+                self.ctx.report(Health::healthy("file was read"));
                 if self.replace(text) {
-                    self.site.publish(&graph::Component::exports(self));
+                    self.ctx.publish(&graph::Component::exports(self));
                 }
             }
             Err(message) => {
-                tracing::error!(component = %self.site.id(), "{message}");
-                self.site.report(Health::unhealthy(message));
+                tracing::error!(component = %self.ctx.id(), "{message}");
+                self.ctx.report(Health::unhealthy(message));
             }
         }
     }

@@ -14,7 +14,7 @@ use std::{
 
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -150,7 +150,7 @@ fn age(path: &Path) -> Option<Duration> {
 pub struct Component {
     arguments: Arguments,
     patterns: Arc<[Pattern]>,
-    site: Site,
+    ctx: ComponentContext,
     targets: Mutex<Vec<Target>>,
 }
 
@@ -158,13 +158,13 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let patterns = Pattern::all(&arguments.path_targets)?;
         let targets = Pattern::find(&patterns, arguments.ignore_older_than);
         Ok(Self {
             arguments,
             patterns,
-            site,
+            ctx,
             targets: Mutex::new(targets),
         })
     }
@@ -193,7 +193,7 @@ impl graph::Component for Component {
                 changed
             };
             if changed {
-                self.site.publish(&graph::Component::exports(&*self));
+                self.ctx.publish(&graph::Component::exports(&*self));
             }
         }
     }

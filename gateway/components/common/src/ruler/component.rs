@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use engine::graph::{self, Health, Site};
+use engine::graph::{self, ComponentContext, Health};
 use http::HeaderValue;
 use k8s_openapi::api::core::v1::Namespace;
 use prometheus_client::metrics::counter::Counter;
@@ -24,7 +24,7 @@ use crate::{
     blocks::http_client::HttpClient,
     kubernetes::{
         Access, Connection, Refusal, Refusals,
-        watch::{Board, Events, Objects, Seen, Selector, Watches},
+        watch::{Events, Objects, Seen, Selector, WatchStatus, Watches},
     },
     meters::counter,
     share::Share,
@@ -76,7 +76,7 @@ pub struct Ruler<D: Database> {
     last: Mutex<Wanted>,
     updates: Counter,
     failures: Counter,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// The objects that are watched.
@@ -90,7 +90,7 @@ impl<D: Database> graph::Component for Ruler<D> {
     type Arguments = D::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: D::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: D::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let common = D::common(&arguments);
         let (url, client) = common.at(&D::path(&arguments))?;
         let tenant = Some(&common.tenant_id).filter(|tenant| !tenant.is_empty());
@@ -105,9 +105,9 @@ impl<D: Database> graph::Component for Ruler<D> {
             arguments,
             written: tokio::sync::Mutex::default(),
             last: Mutex::default(),
-            updates: counter(&site, D::COUNTERS[0], "Updates of the ruler"),
-            failures: counter(&site, D::COUNTERS[1], "Updates of the ruler that failed"),
-            site,
+            updates: counter(&ctx, D::COUNTERS[0], "Updates of the ruler"),
+            failures: counter(&ctx, D::COUNTERS[1], "Updates of the ruler that failed"),
+            ctx,
         })
     }
 
@@ -124,17 +124,17 @@ impl<D: Database> graph::Component for Ruler<D> {
         let access = Access::usual();
         // Two that write would undo each other's changes.
         let elsewhere = "another node of the cluster writes the rules";
-        Share::alone(&self.site, elsewhere, &stop, || self.follow(&access)).await
+        Share::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
 impl<D: Database> Ruler<D> {
     /// Follows the cluster, until a watch fails.
     async fn follow(&self, access: &Access) -> Result<(), String> {
-        let board = Arc::new(Board::default());
+        let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
-        let refusals = Refusals::new(connection.client(), self.site.id());
+        let refusals = Refusals::new(connection.client(), self.ctx.id());
         let common = D::common(&self.arguments);
         let mut watches = Watches {
             connection: &connection,
@@ -161,7 +161,7 @@ impl<D: Database> Ruler<D> {
                 all = watched.all() => all,
                 () = board.changed() => {
                     if let Some(problem) = board.problem() {
-                        self.site.report(Health::unhealthy(problem));
+                        self.ctx.report(Health::unhealthy(problem));
                     }
                     continue;
                 }
@@ -200,7 +200,7 @@ impl<D: Database> Ruler<D> {
                     D::sync_interval(&self.arguments)
                 }
                 Err(why) => {
-                    tracing::warn!(component = %self.site.id(), "{why}; it is tried again in {retry:?}");
+                    tracing::warn!(component = %self.ctx.id(), "{why}; it is tried again in {retry:?}");
                     let pause = retry;
                     retry = (retry * 2).min(RETRIES.1);
                     pause
@@ -246,12 +246,12 @@ impl<D: Database> Ruler<D> {
         let mut last = last.unwrap_or_else(PoisonError::into_inner);
         for (resource, why) in &wanted.problems {
             if last.problems.get(resource) != Some(why) {
-                tracing::warn!(component = %self.site.id(), "PrometheusRule {resource}: {why}");
+                tracing::warn!(component = %self.ctx.id(), "PrometheusRule {resource}: {why}");
             }
         }
         let broken = wanted.problems.iter().next();
         let broken = broken.map(|(resource, why)| format!("PrometheusRule {resource}: {why}"));
-        self.site.report(match problem.or(broken) {
+        self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
             None => Health::healthy(format!("{} resources are written", wanted.groups.len())),
         });

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use engine::{
     batch::{Batch, Context, MemoryBudget, Refusal},
     delivery::Intake,
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,11 +23,11 @@ pub struct Outlet {
 
 impl Outlet {
     /// The way on from the component that stands here.
-    pub fn new(site: &Site, fanout: Fanout) -> Self {
+    pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         Self {
-            intake: Intake::new(site),
+            intake: Intake::new(ctx),
             fanout,
-            memory: site.services().memory().clone(),
+            memory: ctx.services().memory().clone(),
         }
     }
 
@@ -36,7 +36,7 @@ impl Outlet {
     ///
     /// # Errors
     /// If nobody took it.
-    pub async fn hand_on(
+    pub async fn forward(
         &self,
         batch: &Batch,
         bytes: u64,

@@ -8,8 +8,8 @@ use std::{
 };
 
 use engine::{
-    cluster::{Parcel, RingKey, Toll, Workload},
-    graph::{Health, Site},
+    cluster::{LoadMeter, PeerRequest, RingKey, Workload},
+    graph::{ComponentContext, Health},
 };
 use tokio::{
     sync::watch,
@@ -62,7 +62,7 @@ pub trait Work: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Hands on what came of it; returns how many bytes that was.
-    fn hand_on(
+    fn forward(
         &self,
         target: &Resolved,
         memory: &mut Self::Memory,
@@ -75,11 +75,11 @@ pub trait Work: Send + Sync + 'static {
     }
 
     /// What the node gets that asks the target from now on.
-    fn bequeath(
+    fn hand_off(
         &self,
         _target: u64,
         _memory: Self::Memory,
-    ) -> impl Future<Output = Option<Parcel>> + Send {
+    ) -> impl Future<Output = Option<PeerRequest>> + Send {
         std::future::ready(None)
     }
 
@@ -119,12 +119,12 @@ impl<M> Pool<M> {
 }
 
 /// Says what is wrong with targets that are left out.
-pub fn report(site: &Site, faults: &[String]) {
+pub fn report(ctx: &ComponentContext, faults: &[String]) {
     for fault in faults {
-        tracing::error!(component = %site.id(), "a target is left out: {fault}");
+        tracing::error!(component = %ctx.id(), "a target is left out: {fault}");
     }
     if let Some(fault) = faults.first() {
-        site.report(Health::unhealthy(fault.clone()));
+        ctx.report(Health::unhealthy(fault.clone()));
     }
 }
 
@@ -134,7 +134,7 @@ pub type Plan<W> = Vec<(Resolved, Arc<W>)>;
 /// Asks the targets until told to stop.
 pub async fn run<W: Work>(
     work: Arc<W>,
-    site: &Site,
+    ctx: &ComponentContext,
     statuses: Arc<Statuses>,
     pool: Arc<Pool<W::Memory>>,
     clustering: Option<&Clustering>,
@@ -143,7 +143,7 @@ pub async fn run<W: Work>(
     let targets = statuses.targets();
     let plan = targets.iter().map(|target| (target.clone(), work.clone()));
     let (_unchanged, plans) = watch::channel(plan.collect());
-    follow(work, plans, site, statuses, pool, clustering, stop).await;
+    follow(work, plans, ctx, statuses, pool, clustering, stop).await;
 }
 
 /// Asks the targets of a plan until told to stop. When it changes, the loops of targets that are as before go
@@ -151,15 +151,15 @@ pub async fn run<W: Work>(
 pub async fn follow<W: Work>(
     common: Arc<W>,
     mut plans: watch::Receiver<Plan<W>>,
-    site: &Site,
+    ctx: &ComponentContext,
     statuses: Arc<Statuses>,
     pool: Arc<Pool<W::Memory>>,
     clustering: Option<&Clustering>,
     stop: CancellationToken,
 ) {
-    let share = Share::new(site, clustering);
+    let share = Share::new(ctx, clustering);
     let mut loops = Loops {
-        site: site.clone(),
+        ctx: ctx.clone(),
         seed: xxh64(&share.seed(), 0),
         common,
         workload: share.workload(),
@@ -201,7 +201,7 @@ pub async fn follow<W: Work>(
 
 /// The loops of those targets that this node asks.
 struct Loops<W: Work> {
-    site: Site,
+    ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
     share: Share,
@@ -245,7 +245,7 @@ impl<W: Work> Loops<W> {
         self.statuses.set(targets.collect());
         let wanted = plan.into_iter().map(|(target, work)| {
             let wanted = Wanted {
-                key: target.key(self.site.id()),
+                key: target.key(self.ctx.id()),
                 is_owned: false,
                 target,
                 work,
@@ -304,9 +304,9 @@ impl<W: Work> Loops<W> {
         let left = self.pool.with(|memories| memories.remove(&hash));
         let (memory, gone) = work.begin(target, left);
         let watched = Watched {
-            site: self.site.clone(),
+            ctx: self.ctx.clone(),
             work: work.clone(),
-            toll: self.workload.toll(target.key(self.site.id())),
+            toll: self.workload.toll(target.key(self.ctx.id())),
             target: target.clone(),
             statuses: self.statuses.clone(),
             hash,
@@ -344,7 +344,7 @@ impl<W: Work> Loops<W> {
         let (hash, memory) = match ended {
             Ok(ended) => ended,
             Err(error) => {
-                let id = self.site.id();
+                let id = self.ctx.id();
                 tracing::error!(component = %id, "the loop of a target failed: {error}");
                 return None;
             }
@@ -355,9 +355,9 @@ impl<W: Work> Loops<W> {
             return Some((hash, memory));
         };
         let work = wanted.work.clone();
-        let legacy = async move { work.bequeath(hash, memory).await };
+        let legacy = async move { work.hand_off(hash, memory).await };
         let left = self.share.leave(wanted.key, legacy);
-        let id = self.site.id().clone();
+        let id = self.ctx.id().clone();
         self.leaving.spawn(async move {
             if left.await == Left::Lost {
                 tracing::warn!(
@@ -372,10 +372,10 @@ impl<W: Work> Loops<W> {
 
 /// A target in its loop.
 struct Watched<W> {
-    site: Site,
+    ctx: ComponentContext,
     work: Arc<W>,
     /// Counts what it costs.
-    toll: Toll,
+    toll: LoadMeter,
     statuses: Arc<Statuses>,
     target: Resolved,
     hash: u64,
@@ -418,7 +418,7 @@ impl<W: Work> Watched<W> {
                 () = stop.cancelled() => return memory,
                 result = work => result,
             };
-            let id = self.site.id();
+            let id = self.ctx.id();
             match &result {
                 Ok(()) if !was_up => {
                     tracing::info!(component = %id, "{} answers again", self.target.url);
@@ -437,7 +437,7 @@ impl<W: Work> Watched<W> {
                     () = sleep(end_of_slice()) => {}
                 }
             }
-            let bytes = self.work.hand_on(&self.target, &mut memory, stop).await;
+            let bytes = self.work.forward(&self.target, &mut memory, stop).await;
             self.toll.add(bytes);
         }
     }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Reader, Service,
     available::{self, read_more},
-    hand_on,
+    forward,
 };
 
 /// Bytes that are read before lines are handed on, if they are there: one commit for many messages.
@@ -89,7 +89,7 @@ async fn receive<S: Service>(
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }
         reader.read(has_more && !ends, ends);
-        if hand_on(service, reader.take(), reservation, stop).await {
+        if forward(service, reader.take(), reservation, stop).await {
             let answer = reader.answer();
             let heard = timeout(ANSWER_TIMEOUT, stream.write_all(&answer)).await;
             ends |= !matches!(heard, Ok(Ok(())));

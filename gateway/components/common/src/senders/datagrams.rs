@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Datagrams, Service, hand_on};
+use super::{Datagrams, Service, forward};
 use crate::outlet::Outlet;
 
 /// Lines that are handed on together.
@@ -48,7 +48,7 @@ pub(super) async fn listen<S: Service>(
             take(&mut datagrams, Ok(received), &buffer).await;
         }
         let taken = datagrams.take();
-        let mut written = pin!(hand_on(service, taken, None, stop));
+        let mut written = pin!(forward(service, taken, None, stop));
         loop {
             let has_room = datagrams.len() < datagrams.waiting_max() && !is_last;
             tokio::select! {

@@ -115,7 +115,7 @@ pub async fn receive<S: Service>(
 }
 
 /// Hands lines on until they are on disk, or the listener has stopped a while ago. Whether they are on disk.
-async fn hand_on<S: Service>(
+async fn forward<S: Service>(
     service: &S,
     (payload, drops): (Payload, Drops),
     reservation: Option<Reservation>,
@@ -135,7 +135,7 @@ async fn hand_on<S: Service>(
         sleep(STOP_GRACE).await;
     };
     tokio::select! {
-        () = outlet.hand_on(payload, attached) => {
+        () = outlet.forward(payload, attached) => {
             service.taken(lines);
             true
         }

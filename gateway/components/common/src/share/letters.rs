@@ -10,7 +10,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{
     batch::{Metadata, Refusal, Reservation, Tenant},
-    cluster::{Door, Parcel, TakeFuture, Taken},
+    cluster::{PeerHandler, PeerRequest, TakeFuture, Taken},
 };
 use protos::Signal;
 use tokio::{
@@ -22,11 +22,11 @@ use tokio::{
 const KEPT_FOR: Duration = Duration::from_secs(300);
 
 /// A letter for the component of this name on another node.
-pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> Parcel {
+pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> PeerRequest {
     let mut body = BytesMut::with_capacity(size_of::<u64>() + text.len());
     body.put_u64(about);
     body.put_slice(text);
-    Parcel {
+    PeerRequest {
         component: component.to_owned(),
         signal,
         tenant: Tenant::default(),
@@ -38,7 +38,7 @@ pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> Parce
 
 /// Letters that wait, by the numbers of what they are about.
 #[derive(Debug, Default)]
-pub struct Letters {
+pub struct Handoffs {
     waiting: Mutex<HashMap<u64, Letter>>,
     arrived: Notify,
 }
@@ -52,7 +52,7 @@ pub struct Letter {
     _reservation: Option<Arc<Reservation>>,
 }
 
-impl Letters {
+impl Handoffs {
     /// The letter about something, once.
     pub fn take(&self, about: u64) -> Option<Letter> {
         self.lock().remove(&about)
@@ -94,10 +94,10 @@ impl Letters {
 /// Where other nodes leave them. Each instance of a component has one of its own, and all have the same
 /// letters behind it.
 #[derive(Debug)]
-pub struct Letterbox(pub Arc<Letters>);
+pub struct HandoffInbox(pub Arc<Handoffs>);
 
-impl Door for Letterbox {
-    fn take(&self, parcel: Parcel, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+impl PeerHandler for HandoffInbox {
+    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
         let kept = self.0.keep(parcel.body, reservation);
         Box::pin(async move { kept.map(|()| Taken::default()) })
     }
@@ -109,8 +109,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_letter_waits_for_what_it_is_about_and_is_taken_once() {
-        let letters = Arc::new(Letters::default());
-        let letterbox = Letterbox(letters.clone());
+        let letters = Arc::new(Handoffs::default());
+        let letterbox = HandoffInbox(letters.clone());
         let send = async |about| {
             let parcel = parcel("a.b", Signal::Logs, about, b"text");
             letterbox.take(parcel, None).await.unwrap();
@@ -129,7 +129,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_letter_is_waited_for_until_it_is_late() {
-        let letters = Letters::default();
+        let letters = Handoffs::default();
         let deadline = Instant::now() + Duration::from_secs(1);
         assert!(letters.wait_for(7, deadline).await.is_none());
         let deadline = Instant::now() + Duration::from_secs(1);

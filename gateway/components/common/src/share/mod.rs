@@ -6,10 +6,10 @@ mod letters;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    cluster::{Claim, Owners, Parcel, RingKey, Tier, Workload},
-    graph::{Health, Site},
+    cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
+    graph::{ComponentContext, Health},
 };
-pub use letters::{Letter, Letterbox, Letters, parcel};
+pub use letters::{HandoffInbox, Handoffs, Letter, parcel};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -34,7 +34,7 @@ pub struct Clustering {
 /// A component's share of its work. Without clustering it is all of it, and never changes.
 pub struct Share {
     component: Arc<str>,
-    clustered: Option<(Tier, watch::Receiver<Arc<Owners>>)>,
+    clustered: Option<(ClusterNode, watch::Receiver<Arc<Owners>>)>,
 }
 
 /// What became of a legacy.
@@ -49,8 +49,8 @@ pub enum Left {
 }
 
 impl Share {
-    pub fn new(site: &Site, clustering: Option<&Clustering>) -> Self {
-        let (tier, component) = (site.services().tier(), site.id().clone());
+    pub fn new(ctx: &ComponentContext, clustering: Option<&Clustering>) -> Self {
+        let (tier, component) = (ctx.services().tier(), ctx.id().clone());
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
         Self {
             component,
@@ -67,7 +67,7 @@ impl Share {
     /// Leaves what is known of a part to the node whose it is now.
     pub fn leave<L>(&self, key: RingKey, legacy: L) -> impl Future<Output = Left> + use<L>
     where
-        L: Future<Output = Option<Parcel>>,
+        L: Future<Output = Option<PeerRequest>>,
     {
         let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
         let heir = tier.zip(self.other(key));
@@ -155,7 +155,7 @@ impl Share {
     /// # Errors
     /// If the work ends with one.
     pub async fn alone<W>(
-        site: &Site,
+        ctx: &ComponentContext,
         elsewhere: &str,
         stop: &CancellationToken,
         work: impl Fn() -> W,
@@ -163,11 +163,11 @@ impl Share {
     where
         W: Future<Output = Result<(), String>>,
     {
-        let mut share = Self::new(site, Some(&Clustering { enabled: true }));
-        let key = RingKey::of(site.id().as_bytes());
+        let mut share = Self::new(ctx, Some(&Clustering { enabled: true }));
+        let key = RingKey::of(ctx.id().as_bytes());
         let result = loop {
             if !share.take(&[key]).await.contains(&true) {
-                site.report(Health::healthy(elsewhere));
+                ctx.report(Health::healthy(elsewhere));
                 tokio::select! {
                     () = stop.cancelled() => break Ok(()),
                     () = share.changed() => continue,

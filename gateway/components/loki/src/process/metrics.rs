@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use engine::{batch::Labels, graph::Site};
+use engine::{batch::Labels, graph::ComponentContext};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -259,11 +259,11 @@ struct Series {
 
 impl Custom {
     /// The metrics of the component that stands here.
-    pub(super) fn of(site: &Site) -> Arc<Self> {
-        let custom: Arc<Self> = site.keepsake();
+    pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
+        let custom: Arc<Self> = ctx.reload_state();
         custom.is_shown.get_or_init(|| {
-            site.services().metrics().collect(Box::new(Shown {
-                component_id: site.id().to_string(),
+            ctx.services().metrics().collect(Box::new(Shown {
+                component_id: ctx.id().to_string(),
                 metrics: Arc::downgrade(&custom.metrics),
             }));
         });

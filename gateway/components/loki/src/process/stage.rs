@@ -7,7 +7,7 @@ use std::{
 };
 
 use common::meters::counter;
-use engine::{batch::Effects, graph::Site};
+use engine::{batch::Effects, graph::ComponentContext};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -153,14 +153,14 @@ pub(super) struct DropCount {
 
 impl DropCount {
     /// The counts of the component that stands here.
-    pub(super) fn new(site: &Site) -> Self {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
-            component_id: site.id().to_string(),
-            family: site
+            component_id: ctx.id().to_string(),
+            family: ctx
                 .services()
                 .metrics()
                 .family("loki_process_dropped_lines", "Lines that a stage dropped"),
-            by_label: site.services().metrics().family(
+            by_label: ctx.services().metrics().family(
                 "loki_process_dropped_lines_by_label",
                 "Lines that a stage dropped, by the value of a label",
             ),
@@ -214,34 +214,34 @@ pub(super) struct Builder {
     pub(super) gates: Vec<Arc<Gate>>,
     /// Stages so far that put lines together.
     joining: usize,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl Builder {
     /// What a component builds its stages with.
-    pub(super) fn new(site: &Site) -> Self {
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
-            drops: DropCount::new(site),
-            custom: Custom::of(site),
+            drops: DropCount::new(ctx),
+            custom: Custom::of(ctx),
             metrics: BTreeSet::new(),
             gates: Vec::new(),
             joining: 0,
-            site: site.clone(),
+            ctx: ctx.clone(),
         }
     }
 
     /// A counter of the component.
     pub(super) fn counter(&self, name: &'static str, help: &'static str) -> Counter {
-        counter(&self.site, name, help)
+        counter(&self.ctx, name, help)
     }
 
     /// The counter of texts of a kind that were cut off.
     pub(super) fn truncated(&self, field: &'static str) -> Counter {
-        let family: Family<Truncated, Counter> = self.site.services().metrics().family(
+        let family: Family<Truncated, Counter> = self.ctx.services().metrics().family(
             "loki_process_truncated_fields",
             "Lines, labels and values that were cut off",
         );
-        let component_id = self.site.id().to_string();
+        let component_id = self.ctx.id().to_string();
         let labels = Truncated {
             component_id,
             field,

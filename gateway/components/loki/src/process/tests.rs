@@ -15,8 +15,8 @@ use super::*;
 fn pipeline(stages: &str) -> Result<Pipeline, String> {
     let arguments: Arguments = decode(&format!("forward_to = []\n{stages}"))?;
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("loki.process.test", services);
-    Pipeline::new(&arguments.stages, &mut Builder::new(&site))
+    let ctx = ComponentContext::alone("loki.process.test", services);
+    Pipeline::new(&arguments.stages, &mut Builder::new(&ctx))
 }
 
 /// What becomes of lines that nothing follows.
@@ -612,8 +612,8 @@ fn messages_of_windows_are_read() {
 #[test]
 fn lines_become_metrics() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("loki.process.metrics", services.clone());
-    let mut builder = Builder::new(&site);
+    let ctx = ComponentContext::alone("loki.process.metrics", services.clone());
+    let mut builder = Builder::new(&ctx);
     let stages = r#"forward_to = []
         stage.logfmt { mapping = { took = "", level = "" } }
         stage.metrics {
@@ -718,8 +718,8 @@ fn what_a_stage_cannot_do_is_refused_by_name() {
 fn a_stage_forgets_only_its_own_counts_of_dropped_lines() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let [one, other] = ["one", "other"].map(|name| {
-        let site = Site::alone(&format!("loki.process.{name}"), services.clone());
-        stage::DropCount::new(&site).by_label("app")
+        let ctx = ComponentContext::alone(&format!("loki.process.{name}"), services.clone());
+        stage::DropCount::new(&ctx).by_label("app")
     });
     for drops in [&one, &other] {
         drops.count("shop", 1);

@@ -77,7 +77,7 @@ struct Outcome {
 impl Worker {
     pub(super) fn new(component: Arc<Component>, key: QueueKey, queue: wal::Queue) -> Self {
         Self {
-            intake: Intake::behind_backlog(&component.site),
+            intake: Intake::behind_backlog(&component.ctx),
             component,
             key,
             queue,
@@ -119,7 +119,7 @@ impl Worker {
                 };
                 let context = round.context.clone();
                 let outcome = self.process(round, known);
-                if !self.hand_on(context, outcome, &stop).await {
+                if !self.forward(context, outcome, &stop).await {
                     return Ok(());
                 }
             }
@@ -268,7 +268,7 @@ impl Worker {
 
     /// Hands on what came out, again and again until it is durable, and settles what it was made of. False if it was
     /// told to stop before that.
-    async fn hand_on(
+    async fn forward(
         &mut self,
         context: Context,
         outcome: Outcome,
@@ -300,7 +300,7 @@ impl Worker {
                 Ok(_) => break,
                 Err(refusal) => refusal,
             };
-            let component = self.component.site.id();
+            let component = self.component.ctx.id();
             match refusal.kind {
                 RefusalKind::Unavailable { retry_after }
                 | RefusalKind::Throttled { retry_after } => {
@@ -315,9 +315,9 @@ impl Worker {
                 _ => {
                     let lines = payload.entries();
                     tracing::error!(%component, lines, "permanent error, dropped: {refusal}");
-                    let (site, reason) = (&self.component.site, refusal.reason);
+                    let (ctx, reason) = (&self.component.ctx, refusal.reason);
                     with.effects
-                        .dropped(site.id(), Signal::Logs, &context.tenant, reason, lines);
+                        .dropped(ctx.id(), Signal::Logs, &context.tenant, reason, lines);
                     if lines == 0 {
                         // What is in blocks is only in the records that it came with.
                         return true;

@@ -31,7 +31,7 @@ use common::{
 };
 use engine::{
     delivery::Intake,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::Rules,
 };
 use service::Service;
@@ -87,18 +87,18 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         arguments.http.server()?;
         arguments.http.address()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -108,9 +108,9 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let Arguments { http, .. } = &self.arguments;
         let service = Service {
-            intake: Intake::new(&self.site),
-            outputs: fanout(&self.arguments.forward_to).of(&self.site),
-            memory: self.site.services().memory().clone(),
+            intake: Intake::new(&self.ctx),
+            outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
+            memory: self.ctx.services().memory().clone(),
             labels: self.arguments.labels.clone().into_iter().collect(),
             rules: self.arguments.relabel_rules.clone(),
             keeps_time: self.arguments.use_incoming_timestamp,
@@ -118,11 +118,11 @@ impl graph::Component for Component {
             read_timeout: http.read_timeout(),
             write_timeout: http.write_timeout(),
             written: counter(
-                &self.site,
+                &self.ctx,
                 "loki_source_api_entries_written",
                 "Log entries that were taken and handed on",
             ),
         };
-        http.serve(&self.site, service, stop).await
+        http.serve(&self.ctx, service, stop).await
     }
 }

@@ -30,12 +30,12 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
     blocks::http_server::{GrpcServer, HttpServer, Receiver},
-    entrance::Entrance,
+    entrance::PushIngest,
     tenant::Tenant,
 };
 use engine::{
     batch::{Batch, Codec, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{
         answer::{Answer, delay, only_post, plain, refuse},
         credential::is_right,
@@ -93,18 +93,18 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         arguments.http.server()?;
         arguments.http.address()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -113,11 +113,11 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let http = &self.arguments.http;
-        let outputs = fanout(&self.arguments.forward_to).of(&self.site);
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let tenant = Tenant {
             header: "X-Scope-OrgID".to_owned(),
         };
-        let entrance = Entrance::new(&self.site, Signal::Logs, http, Some(&tenant), outputs)?;
+        let entrance = PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?;
         let rules = self.arguments.relabel_rules.clone();
         let service = Service {
             access_key: self.arguments.access_key.clone(),
@@ -125,7 +125,7 @@ impl graph::Component for Component {
             labeller: Mutex::new(Labeller::new(BTreeMap::new(), rules)),
             entrance,
         };
-        http.serve(&self.site, service, stop).await
+        http.serve(&self.ctx, service, stop).await
     }
 }
 
@@ -137,7 +137,7 @@ struct Service {
     access_key: Secret,
     keeps_time: bool,
     labeller: Mutex<Labeller>,
-    entrance: Entrance,
+    entrance: PushIngest,
 }
 
 /// A request of Firehose.

@@ -32,7 +32,7 @@ use common::{
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     relabel::Rules,
 };
 use futures::future::try_join_all;
@@ -188,14 +188,14 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let client = HttpClient::new(&HttpClientArguments {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
@@ -203,7 +203,7 @@ impl graph::Component for Component {
         Ok(Self {
             arguments,
             client,
-            site,
+            ctx,
         })
     }
 
@@ -215,23 +215,23 @@ impl graph::Component for Component {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;
-        let log = self.site.services().log();
-        let positions = Positions::open(log, self.site.id(), ["nanoseconds"]).await?;
+        let log = self.ctx.services().log();
+        let positions = Positions::open(log, self.ctx.id(), ["nanoseconds"]).await?;
         let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
-        let mut labeller = Labeller::with_job(&self.site, labels, Rules::default());
+        let mut labeller = Labeller::with_job(&self.ctx, labels, Rules::default());
         labeller.begin();
         let zone = Zone {
             api: env::var("ALLOY_CLOUDFLARE_API_URL").unwrap_or_else(|_| API.to_owned()),
             fields: self.arguments.fields()?,
             labels: labeller.finish().unwrap_or_default(),
-            outlet: Outlet::new(&self.site, &self.arguments.forward_to),
+            outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
             entries: counter(
-                &self.site,
+                &self.ctx,
                 "loki_source_cloudflare_target_entries",
                 "Lines that were fetched",
             ),
             last_end: gauge(
-                &self.site,
+                &self.ctx,
                 "loki_source_cloudflare_target_last_requested_end_timestamp",
                 "Up to when lines were fetched, in seconds since 1970",
             ),
@@ -240,7 +240,7 @@ impl graph::Component for Component {
         let range = self.arguments.pull_range;
         // The first time it begins with what is there now.
         let latest = || since_1970().saturating_sub(DELAY);
-        let left = positions_file::cursors_of_alloy(&self.site).await?;
+        let left = positions_file::cursors_of_alloy(&self.ctx).await?;
         let left = left.get(zone_id).and_then(|left| left.parse().ok());
         let known = position.get().map(|[at]| at).or(left);
         let known = known.map(Duration::from_nanos);
@@ -252,15 +252,15 @@ impl graph::Component for Component {
                 true => match zone.fetch(from, until).await {
                     Ok(lines) => {
                         let nanoseconds = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
-                        zone.hand_on(lines, position.to([nanoseconds])).await;
+                        zone.forward(lines, position.to([nanoseconds])).await;
                         zone.last_end.set(until.as_secs().cast_signed());
-                        self.site.report(Health::healthy("fetches lines"));
+                        self.ctx.report(Health::healthy("fetches lines"));
                         from = until;
                         Duration::ZERO
                     }
                     Err(why) => {
                         tracing::warn!("lines of Cloudflare are not fetched yet: {why}");
-                        self.site.report(Health::unhealthy(why));
+                        self.ctx.report(Health::unhealthy(why));
                         PAUSE
                     }
                 },
@@ -340,7 +340,7 @@ impl Zone<'_> {
     }
 
     /// Hands lines on, and notes with the last of them up to when they were fetched.
-    async fn hand_on(&self, lines: Vec<Entry>, mut notes: Vec<(wal::Tally, u64)>) {
+    async fn forward(&self, lines: Vec<Entry>, mut notes: Vec<(wal::Tally, u64)>) {
         let mut rest = lines.into_iter().peekable();
         loop {
             let batch = rest.by_ref().take(BATCH_LINES);
@@ -360,7 +360,7 @@ impl Zone<'_> {
                     notes,
                     ..Attached::default()
                 };
-                self.outlet.hand_on(loki, attached).await;
+                self.outlet.forward(loki, attached).await;
                 self.entries.inc_by(count);
             }
             if is_last {

@@ -38,7 +38,7 @@ use common::{
 use container::Container;
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::Rules,
 };
 use futures::future::join_all;
@@ -130,7 +130,7 @@ pub struct Component {
     arguments: Arguments,
     host: Host,
     client: HttpClient,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// What the readers of all containers have in common.
@@ -148,12 +148,12 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client())?,
             arguments,
-            site,
+            ctx,
         })
     }
 
@@ -172,12 +172,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let log = self.site.services().log().clone();
-        let metric = |name, help| counter(&self.site, name, help);
+        let log = self.ctx.services().log().clone();
+        let metric = |name, help| counter(&self.ctx, name, help);
         let work = Work {
-            positions: Positions::open(&log, self.site.id(), ["time", "lines"]).await?,
+            positions: Positions::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             left: self.left().await?,
-            outlet: Outlet::new(&self.site, &self.arguments.forward_to),
+            outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
             entries: metric("loki_source_docker_target_entries", "Lines that were taken"),
             errors: metric(
                 "loki_source_docker_target_parsing_errors",
@@ -203,12 +203,12 @@ impl graph::Component for Component {
 impl Component {
     /// Up to when containers were read by an Alloy that had the same folder, or by who has left the named file.
     async fn left(&self) -> Result<HashMap<String, String>, String> {
-        let left = positions_file::cursors_of_alloy(&self.site).await?;
+        let left = positions_file::cursors_of_alloy(&self.ctx).await?;
         if !left.is_empty() {
             return Ok(left);
         }
         let path = &self.arguments.legacy_positions_file;
-        let named = positions_file::named(&self.site, path).await?;
+        let named = positions_file::named(&self.ctx, path).await?;
         Ok(positions_file::cursors(named))
     }
 }
@@ -236,12 +236,12 @@ mod tests {
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-0b1c: \"1767312000\"\n";
         std::fs::write(&path, text).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("loki.source.docker.a", services);
+        let ctx = ComponentContext::alone("loki.source.docker.a", services);
         let text = format!(
             "forward_to = []\ntargets = []\nhost = \"unix:///x\"\nlegacy_positions_file = {path:?}"
         );
         let arguments = common::testing::decode(&text).unwrap();
-        let component = <Component as graph::Component>::build(arguments, site).unwrap();
+        let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
         let left = component.left().await.unwrap();
         assert_eq!(
             left,

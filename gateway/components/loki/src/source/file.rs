@@ -31,7 +31,7 @@ use encoding_rs::UTF_8;
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use lines::FileLines;
 use metrics::Metrics;
@@ -216,15 +216,15 @@ pub struct Exports {}
 /// A reader of files.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { arguments, site })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -232,7 +232,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let files = Files::new(&self.arguments, &self.site).await?;
+        let files = Files::new(&self.arguments, &self.ctx).await?;
         let mut logs = Logs::new(Arc::new(files));
         let found = self.arguments.file_match.as_ref();
         let mut patterns = match found.filter(|block| block.enabled) {
@@ -280,8 +280,8 @@ struct Files {
 }
 
 impl Files {
-    async fn new(arguments: &Arguments, site: &Site) -> Result<Self, String> {
-        let places = Places::open(site.services().log(), site.id()).await?;
+    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let places = Places::open(ctx.services().log(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);
         let first_run = places.first_run(clock::nanoseconds())?;
@@ -292,8 +292,8 @@ impl Files {
         let charset = arguments.charset()?;
         Ok(Self {
             work: Work::new(places, pauses),
-            outlet: Outlet::new(site, &arguments.forward_to),
-            metrics: Metrics::new(site),
+            outlet: Outlet::new(ctx, &arguments.forward_to),
+            metrics: Metrics::new(ctx),
             options: tail::Options {
                 encoding: charset.encoding,
                 format: archives.map(|block| block.format.into()),
@@ -302,7 +302,7 @@ impl Files {
                 line_bytes_max: tail::LINE_BYTES_MAX,
             },
             charset,
-            legacy: Legacy::find(&arguments.legacy_positions_file, site, first_run).await?,
+            legacy: Legacy::find(&arguments.legacy_positions_file, ctx, first_run).await?,
             on_legacy_error: arguments.on_positions_file_error,
             from_end_before: arguments.tail_from_end.then_some(first_run),
         })
@@ -362,12 +362,12 @@ struct Legacy {
 
 impl Legacy {
     /// Those of an Alloy that had the same folder, or in a file that the configuration names.
-    async fn find(path: &str, site: &Site, first_run: u64) -> Result<Self, String> {
-        let left = positions_file::of_alloy(site).await?;
+    async fn find(path: &str, ctx: &ComponentContext, first_run: u64) -> Result<Self, String> {
+        let left = positions_file::of_alloy(ctx).await?;
         if !left.is_empty() {
             return Ok(Self::new(left, first_run));
         }
-        let named = positions_file::named(site, path).await?;
+        let named = positions_file::named(ctx, path).await?;
         Ok(Self::new(named, clock::nanoseconds()))
     }
 

@@ -31,7 +31,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::blocks::http_server::{GrpcServer, HttpServer};
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::Rules,
 };
 use syntax::ByteSize;
@@ -143,20 +143,20 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         if let Some(push) = &arguments.push {
             // Certificates are tried here, so that a bad one changes nothing.
             push.http.server()?;
             push.http.address()?;
         }
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -171,10 +171,10 @@ impl graph::Component for Component {
             push,
         } = &self.arguments;
         if let Some(pull) = pull {
-            return pull::run(&self.site, pull, relabel_rules, forward_to, &stop).await;
+            return pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await;
         }
         match push {
-            Some(push) => push::run(&self.site, push, relabel_rules, forward_to, stop).await,
+            Some(push) => push::run(&self.ctx, push, relabel_rules, forward_to, stop).await,
             None => Ok(()),
         }
     }

@@ -25,7 +25,7 @@ use chunks::Chunks;
 use common::meters::counter;
 use engine::{
     batch::{Codec, Entry, Labels, Loki},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, listener::has_port},
     relabel::Rules,
 };
@@ -100,15 +100,15 @@ pub struct Exports {}
 /// A listener.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { arguments, site })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -117,11 +117,11 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let place = Address::Udp(self.arguments.listen_address.clone());
-        let socket = self.site.services().listeners().open(&place).await?;
+        let socket = self.ctx.services().listeners().open(&place).await?;
         let Some(socket) = socket.datagrams() else {
             return Err("it cannot be listened on for datagrams".to_owned());
         };
-        let outlet = Outlet::new(&self.site, &self.arguments.forward_to);
+        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
         let (mut reader, mut chunks) = (Reader::new(&self), Chunks::default());
         let mut buffer = vec![0; DATAGRAM_BYTES];
         while !stop.is_cancelled() {
@@ -143,7 +143,7 @@ impl graph::Component for Component {
                     drops,
                     ..Attached::default()
                 };
-                outlet.hand_on(lines, attached).await;
+                outlet.forward(lines, attached).await;
             }
         }
         Ok(())
@@ -163,8 +163,8 @@ struct Reader {
 
 impl Reader {
     fn new(component: &Component) -> Self {
-        let Component { arguments, site } = component;
-        let job = BTreeMap::from([("job".to_owned(), site.id().to_string())]);
+        let Component { arguments, ctx } = component;
+        let job = BTreeMap::from([("job".to_owned(), ctx.id().to_string())]);
         Self {
             labeller: Labeller::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
@@ -172,12 +172,12 @@ impl Reader {
             lines: Vec::new(),
             drops: Drops::new(),
             entries: counter(
-                site,
+                ctx,
                 "loki_source_gelf_target_entries",
                 "Messages that were taken",
             ),
             errors: counter(
-                site,
+                ctx,
                 "loki_source_gelf_target_parsing_errors",
                 "Messages that are no JSON, and were taken as text",
             ),
@@ -255,10 +255,10 @@ mod tests {
     #[test]
     fn messages_are_lines_with_what_is_known_of_them() {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("loki.source.gelf.x", services);
+        let ctx = ComponentContext::alone("loki.source.gelf.x", services);
         let text = "forward_to = []\nuse_incoming_timestamp = true";
         let arguments = common::testing::decode(text).unwrap();
-        let component = Component::build(arguments, site).unwrap();
+        let component = Component::build(arguments, ctx).unwrap();
         let mut reader = Reader::new(&component);
         let message =
             r#"{"version":"1.1","host":"web","short_message":"hi","timestamp":1.5,"level":3}"#;

@@ -29,13 +29,13 @@ use std::{
 use bytes::Bytes;
 use common::{
     blocks::http_server::{GrpcServer, HttpServer, Receiver},
-    entrance::Entrance,
+    entrance::PushIngest,
     meters::counter,
     tenant::Tenant,
 };
 use engine::{
     batch::{Batch, Context, Entry, Labels, Loki, Payload, Refusal, Signal},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::answer::{Answer, only_post, plain, refuse},
     relabel::Rules,
 };
@@ -87,18 +87,18 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         arguments.http.server()?;
         arguments.http.address()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -107,33 +107,33 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let Arguments { http, labels, .. } = &self.arguments;
-        let outputs = fanout(&self.arguments.forward_to).of(&self.site);
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let tenant = Tenant {
             header: "X-Scope-OrgID".to_owned(),
         };
         let rules = self.arguments.relabel_rules.clone();
         let service = Service {
-            entrance: Entrance::new(&self.site, Signal::Logs, http, Some(&tenant), outputs)?,
+            entrance: PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?,
             keeps_time: self.arguments.use_incoming_timestamp,
-            labeller: Mutex::new(Labeller::with_job(&self.site, labels, rules)),
+            labeller: Mutex::new(Labeller::with_job(&self.ctx, labels, rules)),
             entries: counter(
-                &self.site,
+                &self.ctx,
                 "loki_source_heroku_drain_entries",
                 "Messages that were taken",
             ),
             errors: counter(
-                &self.site,
+                &self.ctx,
                 "loki_source_heroku_drain_parsing_errors",
                 "Requests that are no messages of Heroku",
             ),
         };
-        http.serve(&self.site, service, stop).await
+        http.serve(&self.ctx, service, stop).await
     }
 }
 
 /// What takes requests.
 struct Service {
-    entrance: Entrance,
+    entrance: PushIngest,
     keeps_time: bool,
     labeller: Mutex<Labeller>,
     entries: Counter,

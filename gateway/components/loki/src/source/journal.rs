@@ -37,7 +37,7 @@ use common::{
 use cursor::Cursor;
 use engine::{
     batch::{self, Labels, Loki},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::Rules,
 };
 use export::{Entry, Export};
@@ -145,15 +145,15 @@ pub struct Exports {}
 /// A reader of a journal.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { arguments, site })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -161,17 +161,17 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let log = self.site.services().log().clone();
-        let positions = Positions::open(&log, self.site.id(), cursor::NAMES).await?;
+        let log = self.ctx.services().log().clone();
+        let positions = Positions::open(&log, self.ctx.id(), cursor::NAMES).await?;
         let position = positions.of(KEY)?;
         let known = position.get().map(Cursor);
         let start = match (known, &self.arguments.legacy_position) {
             (Some(known), _) => Some(known),
             (None, legacy) => {
-                let left = positions_file::cursors_of_alloy(&self.site).await?;
-                let left = left.get(&**self.site.id());
+                let left = positions_file::cursors_of_alloy(&self.ctx).await?;
+                let left = left.get(&**self.ctx.id());
                 match (left.and_then(|left| Cursor::parse(left)), legacy) {
-                    (None, Some(legacy)) => legacy.cursor(&self.site).await?,
+                    (None, Some(legacy)) => legacy.cursor(&self.ctx).await?,
                     (left, _) => left,
                 }
             }
@@ -180,7 +180,7 @@ impl graph::Component for Component {
         let (Some(entries), Some(words)) = (process.stdout.take(), process.stderr.take()) else {
             return Err("journalctl was started without its output".to_owned());
         };
-        let reader = Reader::new(&self.arguments, &self.site, position, start);
+        let reader = Reader::new(&self.arguments, &self.ctx, position, start);
         let reads = async { tokio::join!(reader.read(entries), said(words)) };
         let (ended, said) = tokio::select! {
             () = stop.cancelled() => return Ok(()),
@@ -243,8 +243,8 @@ impl Component {
 
 impl LegacyPosition {
     /// The place that was left; nothing if there is no such file, or it does not know the job.
-    async fn cursor(&self, site: &Site) -> Result<Option<Cursor>, String> {
-        Ok(self.find(positions_file::named(site, &self.file).await?))
+    async fn cursor(&self, ctx: &ComponentContext) -> Result<Option<Cursor>, String> {
+        Ok(self.find(positions_file::named(ctx, &self.file).await?))
     }
 
     fn find(&self, entries: Vec<positions_file::Entry>) -> Option<Cursor> {
@@ -290,19 +290,19 @@ struct Reader {
 impl Reader {
     fn new(
         arguments: &Arguments,
-        site: &Site,
+        ctx: &ComponentContext,
         position: Position<8>,
         taken: Option<Cursor>,
     ) -> Self {
         let mut labels = arguments.labels.clone();
-        let job = || site.id().to_string();
+        let job = || ctx.id().to_string();
         labels.entry("job".to_owned()).or_insert_with(job);
-        let errors: Family<ErrorLabels, Counter> = site.services().metrics().family(
+        let errors: Family<ErrorLabels, Counter> = ctx.services().metrics().family(
             "loki_source_journal_target_parsing_errors",
             "Entries that became no line",
         );
         let error = |error| {
-            let component_id = site.id().to_string();
+            let component_id = ctx.id().to_string();
             let labels = ErrorLabels {
                 component_id,
                 error,
@@ -312,12 +312,12 @@ impl Reader {
         Self {
             format_as_json: arguments.format_as_json,
             labeller: Labeller::new(labels, arguments.relabel_rules.clone()),
-            outlet: Outlet::new(site, &arguments.forward_to),
+            outlet: Outlet::new(ctx, &arguments.forward_to),
             position,
             taken,
             name: String::new(),
             lines: counter(
-                site,
+                ctx,
                 "loki_source_journal_target_lines",
                 "Entries that were taken",
             ),
@@ -344,11 +344,11 @@ impl Reader {
                 }
             }
             export.compact();
-            self.hand_on(Loki::gather(lines), last).await;
+            self.forward(Loki::gather(lines), last).await;
         }
     }
 
-    async fn hand_on(&mut self, loki: Loki, last: Option<Cursor>) {
+    async fn forward(&mut self, loki: Loki, last: Option<Cursor>) {
         let notes = last.map(|cursor| self.position.to(cursor.0));
         let notes = notes.unwrap_or_default();
         let (lines, drops) = (loki.entries(), std::mem::take(&mut self.drops));
@@ -363,7 +363,7 @@ impl Reader {
             drops,
             ..Attached::default()
         };
-        self.outlet.hand_on(loki, attached).await;
+        self.outlet.forward(loki, attached).await;
         self.lines.inc_by(lines);
     }
 

@@ -34,7 +34,7 @@ use common::{
 };
 use engine::{
     batch::{Entry, Labels, Loki},
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     relabel::Rules,
 };
 use kafka::{
@@ -274,17 +274,17 @@ pub struct Exports {}
 /// A member of a group.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are read here, so that a bad one changes nothing.
         arguments.access()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -296,7 +296,7 @@ impl graph::Component for Component {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }
         };
-        keep_reading(&self.site, &stop, read).await;
+        keep_reading(&self.ctx, &stop, read).await;
         Ok(())
     }
 }
@@ -314,7 +314,7 @@ impl Component {
 
 /// From records to lines.
 struct Lines {
-    site: Site,
+    ctx: ComponentContext,
     group: String,
     outlet: Outlet,
     keeps_time: bool,
@@ -333,24 +333,24 @@ struct State {
 
 impl Lines {
     async fn new(component: &Component, group: &str) -> Result<Self, String> {
-        let Component { arguments, site } = component;
+        let Component { arguments, ctx } = component;
         let (labels, rules) = (&arguments.labels, arguments.relabel_rules.clone());
         let names = ["committed", "taken"];
-        let positions = Positions::open(site.services().log(), site.id(), names).await?;
+        let positions = Positions::open(ctx.services().log(), ctx.id(), names).await?;
         Ok(Self {
-            site: site.clone(),
+            ctx: ctx.clone(),
             group: group.to_owned(),
-            outlet: Outlet::new(site, &arguments.forward_to),
+            outlet: Outlet::new(ctx, &arguments.forward_to),
             keeps_time: arguments.use_incoming_timestamp,
             positions,
             state: Mutex::new(State {
-                labeller: Labeller::with_job(site, labels, rules),
+                labeller: Labeller::with_job(ctx, labels, rules),
                 times: Times::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
             }),
             entries: counter(
-                site,
+                ctx,
                 "loki_source_kafka_entries",
                 "Records that became lines",
             ),
@@ -431,7 +431,7 @@ impl Reader for Lines {
         self.state().member = member.to_owned();
         let partitions = partitions.len();
         tracing::info!(partitions, member, "reading as a member of the group");
-        self.site.report(Health::healthy(format!(
+        self.ctx.report(Health::healthy(format!(
             "reads {partitions} partitions as {member}"
         )));
     }
@@ -470,7 +470,7 @@ impl Reader for Lines {
             drops,
             ..Attached::default()
         };
-        self.outlet.hand_on(loki, attached).await;
+        self.outlet.forward(loki, attached).await;
         self.entries.inc_by(lines);
     }
 

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use common::{kubernetes::ServerArguments, share::Clustering};
 use engine::{
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
@@ -67,19 +67,19 @@ pub struct Component {
     containers: Vec<Named>,
     /// What is wrong with targets that are left out.
     faults: Vec<String>,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Its files are read once more when it runs.
         arguments.client.access()?;
         let (mut containers, mut faults) = (Vec::new(), Vec::new());
         for target in &arguments.targets {
-            match Container::new(target, site.id(), false) {
+            match Container::new(target, ctx.id(), false) {
                 Ok(container) => containers.push((container, target.clone())),
                 Err(why) => faults.push(format!("a target is left out: {why}: {target:?}")),
             }
@@ -88,7 +88,7 @@ impl graph::Component for Component {
             containers: named(containers),
             arguments,
             faults,
-            site,
+            ctx,
         })
     }
 
@@ -97,14 +97,14 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        self.site.keepsake::<PodsKept>().show(&self.containers)
+        self.ctx.reload_state::<PodsKept>().show(&self.containers)
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         for fault in &self.faults {
-            tracing::error!(component = %self.site.id(), "{fault}");
+            tracing::error!(component = %self.ctx.id(), "{fault}");
         }
-        let problems = Arc::new(Problems::new(&self.site, "reads containers"));
+        let problems = Arc::new(Problems::new(&self.ctx, "reads containers"));
         if let Some(fault) = self.faults.first() {
             problems.add("", fault);
         }
@@ -115,8 +115,8 @@ impl graph::Component for Component {
             clustering: self.arguments.clustering.as_ref(),
             problems: &problems,
         };
-        let kept = self.site.keepsake::<PodsKept>();
-        let mut readers = kept.readers(&self.site, way).await?;
+        let kept = self.ctx.reload_state::<PodsKept>();
+        let mut readers = kept.readers(&self.ctx, way).await?;
         readers.set(things(&self.containers)).await;
         readers.run(&stop).await
     }

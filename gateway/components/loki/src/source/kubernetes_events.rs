@@ -27,8 +27,8 @@ use std::{
 
 use common::{kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
 use engine::{
-    cluster::Toll,
-    graph::{self, Site},
+    cluster::LoadMeter,
+    graph::{self, ComponentContext},
 };
 use kube::Client;
 use line::Format;
@@ -98,7 +98,7 @@ pub struct Exports {}
 pub struct Component {
     arguments: Arguments,
     times: Times,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// When the last event was, for each namespace that is read here; in nanoseconds since 1970.
@@ -137,7 +137,7 @@ impl Source<2> for Events {
         namespace: &String,
         position: Position<2>,
         _: Option<watch::Rest>,
-        toll: Toll,
+        toll: LoadMeter,
     ) -> Watch {
         Watch::new(self.clone(), namespace.clone(), position, toll)
     }
@@ -147,13 +147,13 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Its files are read once more when it runs.
         arguments.client.access()?;
         Ok(Self {
             arguments,
             times: Times::default(),
-            site,
+            ctx,
         })
     }
 
@@ -177,17 +177,17 @@ impl graph::Component for Component {
         let arguments = &self.arguments;
         let events = Events {
             client: arguments.client.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(&self.site, &arguments.forward_to),
-            wal: self.site.services().log().clone(),
-            instance: self.site.id().clone(),
+            outlet: Outlet::new(&self.ctx, &arguments.forward_to),
+            wal: self.ctx.services().log().clone(),
+            instance: self.ctx.id().clone(),
             times: self.times.clone(),
-            problems: Problems::new(&self.site, "reads events"),
-            left: positions_file::cursors_of_alloy(&self.site).await?,
+            problems: Problems::new(&self.ctx, "reads events"),
+            left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };
-        let kept = self.site.keepsake::<KeptEvents>().0.clone();
+        let kept = self.ctx.reload_state::<KeptEvents>().0.clone();
         let clustering = arguments.clustering.as_ref();
-        let readers = Readers::new(&self.site, Arc::new(events), kept, clustering);
+        let readers = Readers::new(&self.ctx, Arc::new(events), kept, clustering);
         let mut readers = readers.await?;
         let mut namespaces = arguments.namespaces.clone();
         if namespaces.is_empty() {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
     batch::Labels,
-    graph::Site,
+    graph::ComponentContext,
     relabel::{Rules, Scratch},
 };
 use protos::prometheus::LabelSet;
@@ -37,10 +37,14 @@ impl Labeller {
 
     /// The same, where a line without any label would go nowhere: if nothing is said, it has the component's name as
     /// `job`.
-    pub(super) fn with_job(site: &Site, fixed: &BTreeMap<String, String>, rules: Rules) -> Self {
+    pub(super) fn with_job(
+        ctx: &ComponentContext,
+        fixed: &BTreeMap<String, String>,
+        rules: Rules,
+    ) -> Self {
         let mut fixed = fixed.clone();
         if fixed.is_empty() && rules.is_empty() {
-            fixed.insert("job".to_owned(), site.id().to_string());
+            fixed.insert("job".to_owned(), ctx.id().to_string());
         }
         Self::new(fixed, rules)
     }

@@ -65,7 +65,7 @@ impl<const N: usize> Pending<N> {
     }
 
     /// Hands lines on where there are enough of them. How many were taken.
-    pub(super) async fn hand_on_full(&mut self) -> usize {
+    pub(super) async fn forward_full(&mut self) -> usize {
         match self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
             true => self.offer().await,
             false => 0,
@@ -88,7 +88,7 @@ impl<const N: usize> Pending<N> {
             entries: entries.collect(),
         };
         let loki = Loki::new(vec![stream]);
-        self.outlet.hand_on(loki, attached).await;
+        self.outlet.forward(loki, attached).await;
         let taken = self.lines.len();
         self.clear();
         taken

@@ -27,11 +27,11 @@ use common::{
     kubernetes::{
         Connection, SelectorBlock, ServerArguments,
         pod::Pod,
-        watch::{self, Board, Events, Seen, Watches},
+        watch::{self, Events, Seen, WatchStatus, Watches},
     },
     share::Clustering,
 };
-use engine::graph::{self, Site};
+use engine::graph::{self, ComponentContext};
 use find::{Report, World};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
@@ -123,7 +123,7 @@ pub struct Component {
     /// The namespaces whose resources count.
     namespaces: Selector,
     found: Mutex<(Vec<Named>, Vec<Report>)>,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// The objects that are watched.
@@ -148,14 +148,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Its files are read once more when it runs.
         arguments.client.access()?;
         Ok(Self {
             namespaces: arguments.namespace_selector.selector()?,
             arguments,
             found: Mutex::default(),
-            site,
+            ctx,
         })
     }
 
@@ -167,12 +167,12 @@ impl graph::Component for Component {
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         let (containers, reports) = &*found;
         let resources = reports.iter().map(|report| ("pod_logs", report.show()));
-        let targets = self.site.keepsake::<PodsKept>().show(containers);
+        let targets = self.ctx.reload_state::<PodsKept>().show(containers);
         resources.chain(targets).collect()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let problems = Arc::new(Problems::new(&self.site, "reads what resources select"));
+        let problems = Arc::new(Problems::new(&self.ctx, "reads what resources select"));
         let way = Way {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
@@ -180,9 +180,9 @@ impl graph::Component for Component {
             clustering: self.arguments.clustering.as_ref(),
             problems: &problems,
         };
-        let kept = self.site.keepsake::<PodsKept>();
-        let mut readers = kept.readers(&self.site, way).await?;
-        let board = Arc::new(Board::default());
+        let kept = self.ctx.reload_state::<PodsKept>();
+        let mut readers = kept.readers(&self.ctx, way).await?;
+        let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let cluster = self.watch(&board, &mut tasks).await?;
         tokio::select! {
@@ -197,7 +197,11 @@ impl graph::Component for Component {
 
 impl Component {
     /// Starts to watch what containers are found by.
-    async fn watch(&self, board: &Arc<Board>, tasks: &mut JoinSet<()>) -> Result<Cluster, String> {
+    async fn watch(
+        &self,
+        board: &Arc<WatchStatus>,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<Cluster, String> {
         let connection = &Connection::to(&self.arguments.client.access()?).await?;
         let mut watches = Watches {
             connection,
@@ -224,7 +228,7 @@ impl Component {
     async fn follow(
         &self,
         cluster: &Cluster,
-        (board, problems): (&Board, &Problems),
+        (board, problems): (&WatchStatus, &Problems),
         readers: &mut Readers<Pods, 3>,
     ) -> String {
         loop {

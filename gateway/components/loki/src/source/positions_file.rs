@@ -12,7 +12,7 @@
 
 use std::{collections::HashMap, io::ErrorKind, path::Path};
 
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 use saphyr_parser::{Event, Parser};
 
 /// What the name of a position begins with that is not one in a file.
@@ -32,14 +32,14 @@ pub(super) struct Entry {
 ///
 /// # Errors
 /// If they are there and cannot be read.
-pub(super) async fn of_alloy(site: &Site) -> Result<Vec<Entry>, String> {
-    let Some(storage) = site.services().storage() else {
+pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<Entry>, String> {
+    let Some(storage) = ctx.services().storage() else {
         return Ok(Vec::new());
     };
-    let path = storage.join(&**site.id()).join("positions.yml");
+    let path = storage.join(&**ctx.id()).join("positions.yml");
     let entries = read_file(&path).await?;
     if !entries.is_empty() {
-        let (component, path) = (site.id(), path.display());
+        let (component, path) = (ctx.id(), path.display());
         tracing::info!(%component, "what was not read here before goes on where Alloy ended, by {path}");
     }
     Ok(entries)
@@ -49,8 +49,10 @@ pub(super) async fn of_alloy(site: &Site) -> Result<Vec<Entry>, String> {
 ///
 /// # Errors
 /// If they are there and cannot be read.
-pub(super) async fn cursors_of_alloy(site: &Site) -> Result<HashMap<String, String>, String> {
-    Ok(cursors(of_alloy(site).await?))
+pub(super) async fn cursors_of_alloy(
+    ctx: &ComponentContext,
+) -> Result<HashMap<String, String>, String> {
+    Ok(cursors(of_alloy(ctx).await?))
 }
 
 /// Positions that are not in a file, by their names.
@@ -66,13 +68,13 @@ pub(super) fn cursors(entries: Vec<Entry>) -> HashMap<String, String> {
 ///
 /// # Errors
 /// If it is there and cannot be read.
-pub(super) async fn named(site: &Site, path: &str) -> Result<Vec<Entry>, String> {
+pub(super) async fn named(ctx: &ComponentContext, path: &str) -> Result<Vec<Entry>, String> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
     let entries = read_file(path.as_ref()).await?;
     if !entries.is_empty() {
-        let component = site.id();
+        let component = ctx.id();
         tracing::info!(%component, "what was not read here before goes on by the positions in {path}");
     }
     Ok(entries)

@@ -6,23 +6,23 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use engine::graph::{Health, Site};
+use engine::graph::{ComponentContext, Health};
 
 /// Problems that are named. Of others it is said how many there are.
 const NAMED_MAX: usize = 3;
 
 /// What is wrong, by its place.
 pub(super) struct Problems {
-    site: Site,
+    ctx: ComponentContext,
     /// What is said where nothing is wrong.
     fine: &'static str,
     known: Mutex<BTreeMap<String, String>>,
 }
 
 impl Problems {
-    pub(super) fn new(site: &Site, fine: &'static str) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, fine: &'static str) -> Self {
         Self {
-            site: site.clone(),
+            ctx: ctx.clone(),
             fine,
             known: Mutex::default(),
         }
@@ -54,7 +54,7 @@ impl Problems {
     }
 
     fn report(&self, known: &BTreeMap<String, String>) {
-        self.site.report(match known.is_empty() {
+        self.ctx.report(match known.is_empty() {
             true => Health::healthy(self.fine),
             false => Health::unhealthy(sum(known)),
         });

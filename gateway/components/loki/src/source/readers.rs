@@ -13,10 +13,10 @@ use std::{
 };
 
 use bytes::Buf;
-use common::share::{Clustering, Left, Letter, Letterbox, Letters, Share, parcel};
+use common::share::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
 use engine::{
-    cluster::{Open, RingKey, Toll},
-    graph::Site,
+    cluster::{LoadMeter, Open, RingKey},
+    graph::ComponentContext,
 };
 use protos::Signal;
 use tokio::{
@@ -60,7 +60,7 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
         thing: &Self::Thing,
         position: Position<N>,
         rest: Option<<Self::Reader as Reader>::Rest>,
-        toll: Toll,
+        toll: LoadMeter,
     ) -> Self::Reader;
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Kept<S: Source<N>, const N: usize> {
     seen: Mutex<HashMap<u64, Whose>>,
     /// Since when the things are shared out as they are.
     since: Mutex<Instant>,
-    letters: Arc<Letters>,
+    letters: Arc<Handoffs>,
 }
 
 /// Who reads a thing.
@@ -117,7 +117,7 @@ impl<S: Source<N>, const N: usize> Kept<S, N> {
 
 /// The readers of a component.
 pub(super) struct Readers<S: Source<N>, const N: usize> {
-    site: Site,
+    ctx: ComponentContext,
     source: Arc<S>,
     kept: Arc<Kept<S, N>>,
     positions: Arc<Positions<N>>,
@@ -138,29 +138,29 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     /// # Errors
     /// If the log cannot give out the positions.
     pub(super) async fn new(
-        site: &Site,
+        ctx: &ComponentContext,
         source: Arc<S>,
         kept: Arc<Kept<S, N>>,
         clustering: Option<&Clustering>,
     ) -> Result<Self, String> {
-        let services = site.services();
+        let services = ctx.services();
         let positions = match kept.positions.get() {
             Some(positions) => positions.clone(),
             None => {
-                let opened = Positions::open(services.log(), site.id(), S::NAMES).await?;
+                let opened = Positions::open(services.log(), ctx.id(), S::NAMES).await?;
                 kept.positions.get_or_init(|| Arc::new(opened)).clone()
             }
         };
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let letterbox = clustering.map(|_| {
-            let letterbox = Arc::new(Letterbox(kept.letters.clone()));
-            services.tier().open_door(site.id(), letterbox)
+            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
+            services.tier().open_door(ctx.id(), letterbox)
         });
         Ok(Self {
-            site: site.clone(),
+            ctx: ctx.clone(),
             source,
             positions,
-            share: Share::new(site, clustering),
+            share: Share::new(ctx, clustering),
             kept,
             things: HashMap::new(),
             mine: HashSet::new(),
@@ -175,7 +175,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     pub(super) async fn set(&mut self, things: Vec<(String, S::Thing)>) {
         if things.len() > THINGS_MAX {
             tracing::error!(
-                component = %self.site.id(),
+                component = %self.ctx.id(),
                 limit = THINGS_MAX,
                 "there is too much to read, the rest is left out"
             );
@@ -183,7 +183,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let things = things.into_iter().take(THINGS_MAX);
         let things = things.map(|(name, thing)| {
             let number = xxh64(name.as_bytes(), 0).max(1);
-            let key = RingKey::of(format!("{}\n{name}", self.site.id()).as_bytes());
+            let key = RingKey::of(format!("{}\n{name}", self.ctx.id()).as_bytes());
             (number, (key, thing))
         });
         self.things = things.collect();
@@ -277,7 +277,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let position = match self.positions.of(number) {
             Ok(position) => position,
             Err(error) => {
-                let id = self.site.id();
+                let id = self.ctx.id();
                 tracing::error!(component = %id, "not read, for its position is not known: {error}");
                 return;
             }
@@ -337,11 +337,8 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let Ok(position) = self.positions.of(number) else {
             return;
         };
-        let (letters, log) = (
-            self.kept.letters.clone(),
-            self.site.services().log().clone(),
-        );
-        let id = self.site.id().clone();
+        let (letters, log) = (self.kept.letters.clone(), self.ctx.services().log().clone());
+        let id = self.ctx.id().clone();
         let legacy = async move {
             // Lines may be under way. They are settled before the log answers; an error says so, too.
             let _ = log.commit(Vec::new()).await;
@@ -362,7 +359,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
             Ok((_, Left::Lost)) => {
                 tracing::warn!(
-                    component = %self.site.id(),
+                    component = %self.ctx.id(),
                     "another node did not take a position: it begins {BEHIND:?} back, or where it ended last"
                 );
             }
@@ -375,7 +372,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
 struct Inheritance<const N: usize> {
     number: u64,
     position: Position<N>,
-    letters: Arc<Letters>,
+    letters: Arc<Handoffs>,
     /// Since when things are shared out as they are.
     since: Instant,
     /// Whether this node has seen that another one had it.

@@ -35,7 +35,7 @@ use common::{
 };
 use engine::{
     batch::Payload,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, Listener, listener::has_port, tls::Encryption},
     relabel::Rules,
 };
@@ -298,7 +298,7 @@ pub struct Exports {}
 /// Listeners.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 /// What all connections of a listener have in common.
@@ -320,8 +320,8 @@ struct Counts {
 }
 
 impl Counts {
-    fn new(site: &Site) -> Self {
-        let metric = |name, help| counter(site, name, help);
+    fn new(ctx: &ComponentContext) -> Self {
+        let metric = |name, help| counter(ctx, name, help);
         Self {
             entries: metric("loki_source_syslog_entries", "Messages that were taken"),
             errors: metric(
@@ -340,16 +340,16 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         for block in &arguments.listeners {
             block.encryption()?;
             if block.tls_config.is_some() && block.protocol == Protocol::Udp {
-                let (component, address) = (site.id(), &block.address);
+                let (component, address) = (ctx.id(), &block.address);
                 tracing::warn!(%component, address, "datagrams are not encrypted: tls_config has no effect");
             }
         }
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -372,11 +372,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let outlet = Outlet::new(&self.site, &self.arguments.forward_to);
-        let counts = Counts::new(&self.site);
+        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
+        let counts = Counts::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);
         let places: Vec<Address> = places.collect();
-        let open = |place| self.site.services().listeners().open(place);
+        let open = |place| self.ctx.services().listeners().open(place);
         let sockets = try_join_all(places.iter().map(open)).await?;
         let mut listeners = Vec::new();
         for (block, socket) in self.arguments.listeners.iter().zip(sockets) {
@@ -385,11 +385,11 @@ impl graph::Component for Component {
                 rules: self.arguments.relabel_rules.clone(),
                 way: Way {
                     encryption: block.encryption()?,
-                    memory: self.site.services().memory().clone(),
+                    memory: self.ctx.services().memory().clone(),
                     outlet: outlet.clone(),
                 },
                 counts: counts.clone(),
-                component: self.site.id().clone(),
+                component: self.ctx.id().clone(),
                 failures: Failures::default(),
             };
             listeners.push(Arc::new(work).listen(socket, stop.clone()));

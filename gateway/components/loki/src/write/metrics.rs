@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::{batch::Tenant, graph::Site};
+use engine::{batch::Tenant, graph::ComponentContext};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -63,10 +63,10 @@ fn latencies() -> Histogram {
 
 impl WriteMetrics {
     /// The metrics of an endpoint of the component that stands here.
-    pub(super) fn new(site: &Site, host: &str) -> Self {
-        let metrics = site.services().metrics();
+    pub(super) fn new(ctx: &ComponentContext, host: &str) -> Self {
+        let metrics = ctx.services().metrics();
         Self {
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
             host: host.to_owned(),
             sent_bytes: metrics.family("loki_write_sent_bytes", "Bytes sent to Loki"),
             sent_entries: metrics.family("loki_write_sent_entries", "Log entries that Loki has"),

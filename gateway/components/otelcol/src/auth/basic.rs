@@ -24,7 +24,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
     batch::{Metadata, Refusal},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use syntax::Secret;
@@ -159,11 +159,11 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let server = Users::new(&arguments)?.map(|users| Arc::new(users) as Arc<dyn ServerAuth>);
         Ok(Self {
-            handler: Handler::auth(site.id(), client, server),
+            handler: Handler::auth(ctx.id(), client, server),
         })
     }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Metadata, Refusal},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use syntax::Secret;
@@ -54,9 +54,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let token = Arc::new(Token::new(&arguments)?);
-        let handler = Handler::auth(site.id(), Some(token.clone()), Some(token));
+        let handler = Handler::auth(ctx.id(), Some(token.clone()), Some(token));
         Ok(Self { handler })
     }
 

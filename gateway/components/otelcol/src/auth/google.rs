@@ -21,7 +21,7 @@ use std::{
 use common::google::{Bank, Wanted};
 use engine::{
     batch::Metadata,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::sleep;
@@ -114,10 +114,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let bank = Bank::new(|name| std::env::var(name).ok())?;
         let holder = Arc::new(Holder::new(arguments, bank));
-        let handler = Handler::auth(site.id(), Some(holder.clone()), None);
+        let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::Metadata,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use syntax::OptionalSecret;
@@ -134,10 +134,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let setter = Setter::new(&arguments)?;
         Ok(Self {
-            handler: Handler::auth(site.id(), Some(Arc::new(setter)), None),
+            handler: Handler::auth(ctx.id(), Some(Arc::new(setter)), None),
         })
     }
 

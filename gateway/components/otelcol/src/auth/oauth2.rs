@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig};
 use engine::{
     batch::Metadata,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use http::HeaderMap;
 use syntax::Secret;
@@ -195,9 +195,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let holder = Arc::new(Holder::new(&arguments)?);
-        let handler = Handler::auth(site.id(), Some(holder.clone()), None);
+        let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
 

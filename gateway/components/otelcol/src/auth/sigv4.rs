@@ -19,7 +19,7 @@ use std::{sync::Arc, time::SystemTime};
 use common::sigv4::{Scope, Signer, Sigv4};
 use engine::{
     batch::Metadata,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
@@ -69,13 +69,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let signing = Signing::new(&arguments, |name| std::env::var(name).ok())?;
-        Ok(Self(Handler::auth(
-            site.id(),
-            Some(Arc::new(signing)),
-            None,
-        )))
+        Ok(Self(Handler::auth(ctx.id(), Some(Arc::new(signing)), None)))
     }
 
     fn exports(&self) -> HandlerExports {

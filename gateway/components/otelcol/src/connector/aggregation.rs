@@ -27,7 +27,7 @@ use engine::{
         offload,
     },
     delivery::{Backlog, Intake, body_of},
-    graph::Site,
+    graph::ComponentContext,
 };
 
 /// Bytes of metrics in a request, which backends take by default.
@@ -50,7 +50,7 @@ pub(super) struct Aggregation<A: Aggregate> {
 
 /// What the workers of all tenants share.
 struct Outlet<A: Aggregate> {
-    site: Site,
+    ctx: ComponentContext,
     settings: Arc<A::Settings>,
     /// Zero if metrics are handed on whenever spans come.
     interval: Duration,
@@ -93,20 +93,20 @@ struct Counts<A: Aggregate> {
 
 impl<A: Aggregate> Aggregation<A> {
     pub(super) fn new(
-        site: &Site,
+        ctx: &ComponentContext,
         settings: A::Settings,
         interval: Duration,
         output: Arc<dyn Consumer>,
     ) -> Self {
         Self {
-            backlog: Backlog::new(site.clone()),
+            backlog: Backlog::new(ctx.clone()),
             outlet: Arc::new(Outlet {
-                site: site.clone(),
+                ctx: ctx.clone(),
                 settings: Arc::new(settings),
                 interval,
-                intake: Intake::new(site),
+                intake: Intake::new(ctx),
                 output,
-                kept: site.keepsake(),
+                kept: ctx.reload_state(),
             }),
         }
     }
@@ -114,7 +114,7 @@ impl<A: Aggregate> Aggregation<A> {
     /// Takes spans, which count as soon as they are durable.
     pub(super) async fn take(&self, batch: &Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let component = self.outlet.site.id();
+            let component = self.outlet.ctx.id();
             let message = format!("{component} takes traces, and no {}", batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
@@ -149,7 +149,7 @@ impl<A: Aggregate> Worker<A> {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), String> {
-        let log = outlet.site.services().log();
+        let log = outlet.ctx.services().log();
         let noted = log.tally(&format!("counted:{}", queue.name()));
         let noted = noted.map_err(|error| error.to_string())?;
         let (owed, room) = log.room();
@@ -176,12 +176,12 @@ impl<A: Aggregate> Worker<A> {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                _ = ticks.tick(), if !is_immediate => worker.hand_on().await?,
+                _ = ticks.tick(), if !is_immediate => worker.forward().await?,
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.count(entry, &mut reader).await?;
                     if is_immediate || worker.unsettled_bytes > bytes_max {
-                        worker.hand_on().await?;
+                        worker.forward().await?;
                     }
                 }
             }
@@ -189,7 +189,7 @@ impl<A: Aggregate> Worker<A> {
         while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
             worker.count(entry, &mut reader).await?;
         }
-        worker.hand_on().await?;
+        worker.forward().await?;
         // What nobody takes now is still in the log.
         let left = worker.counts.take();
         let mut kept = worker.outlet.kept.counts();
@@ -239,7 +239,7 @@ impl<A: Aggregate> Worker<A> {
     }
 
     /// Hands on the metrics of this moment, or what is left of earlier ones. What is not taken now waits.
-    async fn hand_on(&mut self) -> Result<(), String> {
+    async fn forward(&mut self) -> Result<(), String> {
         let flush = |counts: &mut Counts<A>| {
             if counts.unsent.is_empty() {
                 counts.unsent = requests(counts.aggregate.flush(clock::nanoseconds()));
@@ -257,7 +257,7 @@ impl<A: Aggregate> Worker<A> {
             ..Context::default()
         };
         let outlet = &self.outlet;
-        let (component, tenant) = (outlet.site.id(), &context.tenant);
+        let (component, tenant) = (outlet.ctx.id(), &context.tenant);
         while let Some(part) = counts.unsent.first() {
             let otlp = Otlp::plain(Signal::Metrics, part.items, part.body.clone());
             let batch = Batch {
@@ -343,7 +343,7 @@ impl<A: Aggregate> Counts<A> {
 
 impl<A: Aggregate> fmt::Debug for Aggregation<A> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Aggregation({})", self.outlet.site.id())
+        write!(formatter, "Aggregation({})", self.outlet.ctx.id())
     }
 }
 
@@ -355,8 +355,8 @@ impl<A: Aggregate> Kept<A> {
 }
 
 /// The name of who counts at this place, as long as the process runs.
-pub(super) fn instance<A: Aggregate>(site: &Site) -> String {
-    site.keepsake::<Kept<A>>().instance.clone()
+pub(super) fn instance<A: Aggregate>(ctx: &ComponentContext) -> String {
+    ctx.reload_state::<Kept<A>>().instance.clone()
 }
 
 /// Metrics in requests that backends take.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Otlp, Payload, Refusal, Staged},
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
 };
 use protos::Signal;
 
 /// Hands on an encoded request with so many items that was made of a batch.
-pub(super) async fn hand_on(
-    site: &Site,
+pub(super) async fn forward(
+    ctx: &ComponentContext,
     output: &Fanout,
     mut batch: Batch,
     (signal, items, body): (Signal, u64, Vec<u8>),
@@ -19,7 +19,7 @@ pub(super) async fn hand_on(
         return Ok(Staged::nothing());
     }
     // The source holds what it has reserved for its own.
-    let memory = site.services().memory();
+    let memory = ctx.services().memory();
     let reservation = memory.reserve(body.len() as u64);
     let reservation =
         reservation.map_err(|error| Refusal::unavailable("memory", error.to_string()))?;

@@ -21,7 +21,7 @@
 use std::time::Duration;
 
 use connectors::host_info::HostInfo;
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 
 use super::{
     super::{DebugMetrics, Output},
@@ -64,7 +64,7 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = HostInfo;
 
-    fn settings(&self, _site: &Site) -> Vec<String> {
+    fn settings(&self, _site: &ComponentContext) -> Vec<String> {
         self.host_identifiers.clone()
     }
 

@@ -6,7 +6,7 @@ use common::{clock, uuid::uuid};
 use connectors::measured::{self, Settings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
-    graph::{self, Fanout, Site},
+    graph::{self, ComponentContext, Fanout},
 };
 use ottl::{Level, Wrong};
 use protos::Signal;
@@ -18,7 +18,7 @@ use super::{
         failures::Failures,
         statements::{client, note, sentence},
     },
-    derived::hand_on,
+    derived::forward,
 };
 
 /// What items are, as a parameter of blocks, which so know what their expressions are about.
@@ -68,7 +68,7 @@ pub struct Exports {
 
 /// Makes metrics and hands them on.
 pub struct Component<A> {
-    site: Site,
+    ctx: ComponentContext,
     /// By signal, in the order of [`Signal::ALL`].
     settings: Arc<[Settings]>,
     output: Fanout,
@@ -80,27 +80,23 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, site: Site) -> Result<Self, String> {
-        let instance = site.keepsake::<Instance>();
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+        let instance = ctx.reload_state::<Instance>();
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));
         let settings: Result<_, Vec<Wrong>> = settings.collect();
         Ok(Self {
             settings: settings.map_err(|wrong| sentence(&wrong))?,
-            output: arguments
-                .output()
-                .outputs(&site)
-                .of(Signal::Metrics)
-                .clone(),
+            output: arguments.output().outputs(&ctx).of(Signal::Metrics).clone(),
             failures: Arc::default(),
-            site,
+            ctx,
             arguments: PhantomData,
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -126,7 +122,7 @@ impl<A: MeasuredArguments> Component<A> {
         let body = otlp.bytes();
         let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let (settings, failures) = (self.settings.clone(), self.failures.clone());
-        let (component, client) = (self.site.id().clone(), client(&batch.context));
+        let (component, client) = (self.ctx.id().clone(), client(&batch.context));
         let made = offload(body.len(), move || {
             let mut report = |text: &str, failure: &ottl::Failure| {
                 note(&failures, &component, text, failure);
@@ -138,8 +134,8 @@ impl<A: MeasuredArguments> Component<A> {
         let made = made.map_err(|error| Refusal::unavailable("stopped", error.to_string()))?;
         let (metrics, points) =
             made.map_err(|failure| Refusal::invalid("statement", failure.to_string()))?;
-        hand_on(
-            &self.site,
+        forward(
+            &self.ctx,
             &self.output,
             batch,
             (Signal::Metrics, points, metrics),

@@ -26,7 +26,7 @@ use connectors::{
     Buckets,
     servicegraph::{ServiceGraph, Settings},
 };
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 
 use super::{
     super::{DebugMetrics, Output},
@@ -140,7 +140,7 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = ServiceGraph;
 
-    fn settings(&self, site: &Site) -> Settings {
+    fn settings(&self, ctx: &ComponentContext) -> Settings {
         let mut bounds = self.latency_histogram_buckets.clone();
         bounds.sort_unstable();
         bounds.dedup();
@@ -155,7 +155,7 @@ impl AggregationArguments for Arguments {
             },
             waiting_max: usize::try_from(self.store.max_items).unwrap_or(usize::MAX),
             wait: self.store.ttl,
-            instance: site.services().tier().member(),
+            instance: ctx.services().tier().member(),
         }
     }
 

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Fanout, Site},
+    graph::{self, ComponentContext, Fanout},
 };
 use protos::{
     Signal,
@@ -39,7 +39,7 @@ use protos::{
 
 use super::{
     super::{ConsumerHandle, Output, exporter::debug::text::plain, logfmt},
-    derived::hand_on,
+    derived::forward,
 };
 
 const SERVICE_NAME: &str = "service.name";
@@ -127,7 +127,7 @@ pub struct Exports {
 /// Writes records and hands them on while the sender of the spans waits.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     lines: Lines,
     output: Fanout,
 }
@@ -136,10 +136,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let output = arguments.output.outputs(&site).of(Signal::Logs).clone();
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
         Ok(Self {
-            site,
+            ctx,
             lines: Lines(arguments),
             output,
         })
@@ -147,7 +147,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -165,7 +165,7 @@ impl Consumer for Component {
 impl Component {
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", self.site.id(), batch.signal());
+            let message = format!("{} takes traces, and no {}", self.ctx.id(), batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
         let malformed = |error: String| Refusal::invalid("malformed", error);
@@ -175,7 +175,7 @@ impl Component {
         let request = request.map_err(|error| malformed(error.to_string()))?;
         let (records, logs) = self.lines.of(&request, clock::nanoseconds());
         let made = (Signal::Logs, records, logs.encode_to_vec());
-        hand_on(&self.site, &self.output, batch, made).await
+        forward(&self.ctx, &self.output, batch, made).await
     }
 }
 

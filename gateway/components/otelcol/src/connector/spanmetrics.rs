@@ -33,7 +33,7 @@ use connectors::{
     Buckets,
     spanmetrics::{DEFAULT_DIMENSIONS, Settings, SpanMetrics, Unit},
 };
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 use protos::otlp::metrics::v1::AggregationTemporality;
 
 use super::{
@@ -330,7 +330,7 @@ impl Arguments {
 impl AggregationArguments for Arguments {
     type Aggregate = SpanMetrics;
 
-    fn settings(&self, site: &Site) -> Settings {
+    fn settings(&self, ctx: &ComponentContext) -> Settings {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let has_instance = self.include_collector_instance_id;
         let events = self.events.as_ref().filter(|events| events.enabled);
@@ -348,8 +348,8 @@ impl AggregationArguments for Arguments {
             exclude_dimensions: self.exclude_dimensions.clone(),
             scopes: self.include_instrumentation_scope.clone(),
             instance: has_instance
-                .then(|| aggregation::instance::<SpanMetrics>(site))
-                .or_else(|| site.services().tier().member()),
+                .then(|| aggregation::instance::<SpanMetrics>(ctx))
+                .or_else(|| ctx.services().tier().member()),
             resource_keys: self.resource_metrics_key_attributes.clone(),
             resources_max: size(self.resource_metrics_cache_size),
             series_max: size(self.aggregation_cardinality_limit),

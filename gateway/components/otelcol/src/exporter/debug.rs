@@ -26,7 +26,7 @@ use std::sync::{
 use bytes::Bytes;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp, Refusal, Staged},
-    graph::{self, ConsumerHandle, Health, Site},
+    graph::{self, ComponentContext, ConsumerHandle, Health},
     ledger::Outcome,
     telemetry::SHOWN,
 };
@@ -90,7 +90,7 @@ pub struct Exports {
 /// A writer of what arrives.
 pub struct Component {
     printer: Arc<Printer>,
-    site: Site,
+    ctx: ComponentContext,
     is_failing: AtomicBool,
 }
 
@@ -98,17 +98,17 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            printer: Arc::new(Printer::new(&arguments, site.id().clone())?),
-            site,
+            printer: Arc::new(Printer::new(&arguments, ctx.id().clone())?),
+            ctx,
             is_failing: AtomicBool::new(false),
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -134,18 +134,18 @@ impl Component {
         let outcome = match shown {
             Ok(()) => {
                 if has_failed {
-                    self.site.report(Health::healthy("writes"));
+                    self.ctx.report(Health::healthy("writes"));
                 }
                 Outcome::Delivered
             }
             Err(message) => {
-                self.site.report(Health::unhealthy(message));
+                self.ctx.report(Health::unhealthy(message));
                 Outcome::Dropped("not_written")
             }
         };
-        let (ledger, tenant) = (self.site.services().ledger(), &batch.context.tenant);
+        let (ledger, tenant) = (self.ctx.services().ledger(), &batch.context.tenant);
         for outcome in [Outcome::Accepted, outcome] {
-            ledger.count(self.site.id(), signal, tenant, outcome, items);
+            ledger.count(self.ctx.id(), signal, tenant, outcome, items);
         }
         Ok(Staged::nothing())
     }

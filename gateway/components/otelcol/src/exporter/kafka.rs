@@ -19,7 +19,7 @@ use common::kafka::{IDLE_TIMEOUT, check_brokers};
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit},
-    graph::{self, ConsumerHandle, Site},
+    graph::{self, ComponentContext, ConsumerHandle},
     net::tls::ClientTls,
 };
 use kafka::{
@@ -417,7 +417,7 @@ pub struct Exports {
 
 /// A sender to a cluster.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     sender: Arc<Sender>,
     /// Where a Collector may have left what it has not sent.
     left_in: Option<PathBuf>,
@@ -427,7 +427,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let signals = [Signal::Logs, Signal::Metrics, Signal::Traces];
         let mut routes = Vec::with_capacity(signals.len());
         for signal in signals {
@@ -449,16 +449,16 @@ impl graph::Component for Component {
             }),
             timeout: super::blocks::limit(arguments.timeout),
         };
-        admit(&site, &cluster)?;
+        admit(&ctx, &cluster)?;
         let settings = Settings {
             queue,
             retry: arguments.retry_on_failure.settings(),
             codec: Codec::Identity,
             context_keys,
         };
-        let sender = Arc::new(Sender::new(site.clone(), settings, Arc::new(cluster)));
+        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(cluster)));
         Ok(Self {
-            site,
+            ctx,
             sender,
             left_in: arguments.sending_queue.left_in(),
         })
@@ -466,7 +466,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -476,7 +476,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let unsent = Unsent {
-            site: &self.site,
+            ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["kafka"],

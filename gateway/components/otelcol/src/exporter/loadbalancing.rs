@@ -44,7 +44,7 @@ use engine::{
         Staged,
     },
     delivery::{Family, Intake, Pauses, Sender, batch_of},
-    graph::{self, ConsumerHandle, Health, Site},
+    graph::{self, ComponentContext, ConsumerHandle, Health},
     ledger::Outcome,
 };
 use futures::future::{join_all, try_join_all};
@@ -177,7 +177,7 @@ struct Running {
 
 /// Senders, and who gets what.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     arguments: Arguments,
     pool: ArcSwap<Pool>,
     pauses: Arc<Pauses>,
@@ -185,7 +185,7 @@ pub struct Component {
 
 impl fmt::Debug for Component {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Component({})", self.site.id())
+        write!(formatter, "Component({})", self.ctx.id())
     }
 }
 
@@ -193,9 +193,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self {
-            site,
+            ctx,
             arguments,
             pool: ArcSwap::default(),
             pauses: Arc::default(),
@@ -210,7 +210,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -224,8 +224,7 @@ impl graph::Component for Component {
         let found = |found: Result<BTreeSet<String>, String>| match found {
             Ok(found) => {
                 if std::mem::take(&mut has_failed) {
-                    self.site
-                        .report(Health::healthy("knows its backends again"));
+                    self.ctx.report(Health::healthy("knows its backends again"));
                 }
                 self.remember(&found);
                 sender.send_if_modified(|present| {
@@ -235,15 +234,15 @@ impl graph::Component for Component {
                 });
             }
             Err(why) => {
-                tracing::warn!(component = %self.site.id(), "{why}; the last backends stay");
-                self.site.report(Health::unhealthy(why));
+                tracing::warn!(component = %self.ctx.id(), "{why}; the last backends stay");
+                self.ctx.report(Health::unhealthy(why));
                 has_failed = true;
             }
         };
         let queue = self.arguments.sending_queue.as_ref();
         let left_in = queue.and_then(SendingQueue::left_in);
         let unsent = Unsent {
-            site: &self.site,
+            ctx: &self.ctx,
             to: &*self,
             folder: left_in.as_deref(),
             kinds: &["loadbalancing"],
@@ -264,27 +263,27 @@ impl Component {
         let over_grpc = &self.arguments.protocol.otlp;
         let exporter = over_grpc.to(backend, &self.arguments.debug_metrics);
         let (settings, destination) = exporter.delivery()?;
-        let (name, site) = (self.queue_name(backend), self.site.clone());
+        let (name, ctx) = (self.queue_name(backend), self.ctx.clone());
         let destination = Arc::new(destination);
-        let sender = Sender::of(Family::Otlp, name, site, settings, destination);
+        let sender = Sender::of(Family::Otlp, name, ctx, settings, destination);
         Ok(sender.sharing(&self.pauses))
     }
 
     fn known(&self) -> BTreeSet<String> {
-        let known = self.site.keepsake::<Known>();
+        let known = self.ctx.reload_state::<Known>();
         let known = known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone()
     }
 
     fn remember(&self, backends: &BTreeSet<String>) {
-        let known = self.site.keepsake::<Known>();
+        let known = self.ctx.reload_state::<Known>();
         let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone_from(backends);
     }
 
     /// By what the queues of a backend are known. An id has no #, and a slash has a meaning in such names.
     fn queue_name(&self, backend: &str) -> Arc<str> {
-        format!("{}#{}", self.site.id(), backend.replace('/', "|")).into()
+        format!("{}#{}", self.ctx.id(), backend.replace('/', "|")).into()
     }
 
     /// Keeps a sender for each backend that there is, until told to stop.
@@ -321,7 +320,7 @@ impl Component {
             let start = || Running::start(sender.clone());
             running.entry(backend.clone()).or_insert_with(start);
         }
-        tracing::info!(component = %self.site.id(), backends = ?present, "sends to these");
+        tracing::info!(component = %self.ctx.id(), backends = ?present, "sends to these");
         self.pool.store(pool.into());
         let gone = running.extract_if(.., |backend, _| !present.contains(backend));
         let gone: Vec<Running> = gone.map(|(_, running)| running).collect();
@@ -339,7 +338,7 @@ impl Component {
             match self.sender(backend) {
                 Ok(sender) => Some((backend.clone(), Arc::new(sender))),
                 Err(why) => {
-                    tracing::error!(component = %self.site.id(), backend, "left out: {why}");
+                    tracing::error!(component = %self.ctx.id(), backend, "left out: {why}");
                     None
                 }
             }
@@ -356,14 +355,14 @@ impl Component {
         loop {
             let queues = match present.is_empty() {
                 true => Vec::new(),
-                false => self.site.services().log().queues(),
+                false => self.ctx.services().log().queues(),
             };
             for stats in queues {
                 let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                     continue;
                 };
                 let is_ours = owner
-                    .strip_prefix(&**self.site.id())
+                    .strip_prefix(&**self.ctx.id())
                     .is_some_and(|rest| rest.starts_with('#'));
                 if is_ours && !present.iter().any(|name| **name == *owner) {
                     self.empty(&stats.name, &key, removal).await?;
@@ -375,7 +374,7 @@ impl Component {
 
     /// Sends what is in a queue to who has it now, and removes the queue unless more has come.
     async fn empty(&self, name: &str, key: &QueueKey, removal: &Removal) -> Result<(), String> {
-        let log = self.site.services().log().clone();
+        let log = self.ctx.services().log().clone();
         let Some(queue) = log.find_queue(name) else {
             return Ok(());
         };
@@ -399,21 +398,21 @@ impl Component {
         }
         drop(reader);
         let under_way = removal.clone().lock_owned().await;
-        let (site, name, key) = (self.site.clone(), name.to_owned(), key.clone());
+        let (ctx, name, key) = (self.ctx.clone(), name.to_owned(), key.clone());
         let remove = move || {
             let _under_way = under_way;
             let Some(account) = log.remove_unused_queue(&name)? else {
                 return Ok(());
             };
             // What the queue had counted goes on under the component's own name.
-            let ledger = site.services().ledger();
+            let ledger = ctx.services().ledger();
             let dropped = account.dropped.values().sum();
             for (outcome, items) in [
                 (Outcome::Accepted, account.accepted),
                 (Outcome::Delivered, account.delivered),
                 (Outcome::Dropped("backend_gone"), dropped),
             ] {
-                ledger.count(site.id(), key.signal, &key.tenant, outcome, items);
+                ledger.count(ctx.id(), key.signal, &key.tenant, outcome, items);
             }
             Ok(())
         };
@@ -428,7 +427,7 @@ impl Component {
         entry: &wal::Entry,
     ) -> Result<wal::Outcome<'static>, String> {
         let batch = batch_of(key, &entry.record)?;
-        let intake = Intake::behind_backlog(&self.site);
+        let intake = Intake::behind_backlog(&self.ctx);
         loop {
             match intake.submit(self, batch.clone()).await {
                 Ok(_) => return Ok(wal::Outcome::Delivered),
@@ -447,20 +446,20 @@ impl Component {
         let otlp = batch.payload.otlp()?;
         let (signal, key) = (otlp.signal(), self.arguments.routing_key);
         if !key.is_of(signal) {
-            let (id, key) = (self.site.id(), key.as_str());
+            let (id, key) = (self.ctx.id(), key.as_str());
             let message = format!("{id} takes no {signal}: they have no {key}, its routing_key");
             return Err(Refusal::invalid("unsupported", message));
         }
         let pool = self.pool.load_full();
         if pool.senders.is_empty() {
-            let message = format!("{} knows no backend yet", self.site.id());
+            let message = format!("{} knows no backend yet", self.ctx.id());
             return Err(Refusal::unavailable("no_backend", message));
         }
         let body = otlp
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let parts = key.split(signal, &body, &pool.placement);
-        let role = QueueRole::Share(self.site.id().clone());
+        let role = QueueRole::Share(self.ctx.id().clone());
         if let [part] = &parts[..] {
             // In the very frame in which it came.
             let sender = &pool.senders[part.bucket as usize].1;

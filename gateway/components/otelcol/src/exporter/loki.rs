@@ -28,7 +28,7 @@ use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Payload, Refusal, Signal, Staged,
     },
-    graph::{self, ConsumerHandle, Fanout, Site},
+    graph::{self, ComponentContext, ConsumerHandle, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::otlp::{
@@ -65,7 +65,7 @@ pub struct Exports {
 
 /// A translator.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     outputs: Fanout,
     total: Counter,
     failed: Counter,
@@ -76,10 +76,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let metric = |name, help| counter(&site, name, help);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let metric = |name, help| counter(&ctx, name, help);
         Ok(Self {
-            outputs: fanout(&arguments.forward_to).of(&site),
+            outputs: fanout(&arguments.forward_to).of(&ctx),
             total: metric("loki_exporter_entries", "Log records that came in"),
             failed: metric(
                 "loki_exporter_entries_failed",
@@ -89,13 +89,13 @@ impl graph::Component for Component {
                 "loki_exporter_entries_processed",
                 "Log records that became lines",
             ),
-            site,
+            ctx,
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -113,7 +113,7 @@ impl Consumer for Component {
                 let tenant = &batch.context.tenant;
                 staged
                     .effects
-                    .dropped(self.site.id(), signal, tenant, "not_logs", items);
+                    .dropped(self.ctx.id(), signal, tenant, "not_logs", items);
                 return Ok(staged);
             }
             let body = batch.payload.otlp()?.bytes();

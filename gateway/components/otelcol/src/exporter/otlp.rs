@@ -20,7 +20,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Consumer, Metadata},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
-    graph::{self, ConsumerHandle, Site},
+    graph::{self, ComponentContext, ConsumerHandle},
     net::{
         dial,
         grpc_client::{Call, Channel, Fault},
@@ -163,7 +163,7 @@ pub struct Exports {
 
 /// A sender with a gRPC backend.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     sender: Arc<Sender>,
     /// Where a Collector may have left what it has not sent.
     left_in: Option<PathBuf>,
@@ -173,13 +173,13 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let left_in = arguments.sending_queue.left_in();
         let (settings, backend) = arguments.delivery()?;
-        admit(&site, &backend)?;
-        let sender = Arc::new(Sender::new(site.clone(), settings, Arc::new(backend)));
+        admit(&ctx, &backend)?;
+        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {
-            site,
+            ctx,
             sender,
             left_in,
         })
@@ -187,7 +187,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -197,7 +197,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let unsent = Unsent {
-            site: &self.site,
+            ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlp", "otlp_grpc"],

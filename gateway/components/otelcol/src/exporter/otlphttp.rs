@@ -17,7 +17,7 @@ use common::blocks::user;
 use engine::{
     batch::{Codec, Consumer, Frame, offload},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit, classify},
-    graph::{self, ConsumerHandle, Site},
+    graph::{self, ComponentContext, ConsumerHandle},
     net::{
         client::{self, USER_AGENT},
         dial,
@@ -175,7 +175,7 @@ pub struct Exports {
 
 /// A sender with an HTTP backend.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     sender: Arc<Sender>,
     /// Where a Collector may have left what it has not sent.
     left_in: Option<PathBuf>,
@@ -185,10 +185,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let left_in = arguments.sending_queue.left_in();
         let backend = Backend::new(&arguments)?;
-        admit(&site, &backend)?;
+        admit(&ctx, &backend)?;
         let settings = Settings {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
@@ -198,9 +198,9 @@ impl graph::Component for Component {
                 .as_ref()
                 .map_or_else(Vec::new, |auth| auth.context_keys()),
         };
-        let sender = Arc::new(Sender::new(site.clone(), settings, Arc::new(backend)));
+        let sender = Arc::new(Sender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {
-            site,
+            ctx,
             sender,
             left_in,
         })
@@ -208,7 +208,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -218,7 +218,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let unsent = Unsent {
-            site: &self.site,
+            ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlphttp", "otlp_http"],

@@ -31,7 +31,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, Otlp, Payload, Prometheus, Refusal, RefusalKind, Signal,
         Staged,
     },
-    graph::{self, Fanout, Site},
+    graph::{self, ComponentContext, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::from_otlp::{Converted, Converter, Dropped, Options};
@@ -125,31 +125,31 @@ pub struct Component {
     cache: SeriesCache,
     gc_frequency: Duration,
     forwarded: Counter,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             options: arguments.options(),
-            outputs: fanout(&arguments.forward_to).of(&site),
+            outputs: fanout(&arguments.forward_to).of(&ctx),
             converters: Mutex::default(),
             cache: SeriesCache::new(
                 arguments.start_timestamp_zero_ingestion,
                 clock::milliseconds(),
             ),
             gc_frequency: arguments.gc_frequency,
-            forwarded: meters::forwarded(&site),
-            site,
+            forwarded: meters::forwarded(&ctx),
+            ctx,
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -182,7 +182,7 @@ impl Component {
             let mut staged = Staged::nothing();
             staged
                 .effects
-                .dropped(self.site.id(), signal, &tenant, "not_metrics", items);
+                .dropped(self.ctx.id(), signal, &tenant, "not_metrics", items);
             return Ok(staged);
         }
         let mut transaction = self.cache.begin();
@@ -196,7 +196,7 @@ impl Component {
             true => Staged::nothing(),
             false => {
                 // The source holds what it has reserved for the request as it came.
-                let memory = self.site.services().memory();
+                let memory = self.ctx.services().memory();
                 let reservation = memory
                     .reserve(body.len() as u64)
                     .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
@@ -227,7 +227,7 @@ impl Component {
         ] {
             staged
                 .effects
-                .dropped(self.site.id(), signal, &tenant, reason, items);
+                .dropped(self.ctx.id(), signal, &tenant, reason, items);
             staged.reject(items, words);
         }
         Ok(staged)

@@ -25,7 +25,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use engine::{
     batch::{MemoryBudget, Refusal},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{
         Address,
         answer::{Answer, plain, refuse},
@@ -139,14 +139,14 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates and handlers are tried here, so that a bad one changes nothing.
         arguments.source.remote()?;
         if let Some(http) = &arguments.http {
@@ -157,7 +157,7 @@ impl graph::Component for Component {
             let tried = grpc.settings.server().and_then(|_| grpc.identification());
             tried.map_err(|error| format!("grpc: {error}"))?;
         }
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -217,7 +217,7 @@ impl Component {
             async move { Ok::<_, Infallible>(door.answer(&head, &teller).await) }
         });
         let address = Address::new("tcp", &http.endpoint)?;
-        let listener = self.site.services().listeners().open(&address).await?;
+        let listener = self.ctx.services().listeners().open(&address).await?;
         server.serve(listener, service, stop).await;
         Ok(())
     }
@@ -230,20 +230,20 @@ impl Component {
         let service = GrpcService {
             identification: grpc.identification()?,
             message_max: grpc.settings.message_max(),
-            memory: self.site.services().memory().clone(),
+            memory: self.ctx.services().memory().clone(),
             teller,
         };
         let address = grpc.settings.address(&grpc.endpoint)?;
-        let listener = self.site.services().listeners().open(&address).await?;
+        let listener = self.ctx.services().listeners().open(&address).await?;
         server.serve_grpc(listener, service, stop).await;
         Ok(())
     }
 }
 
 impl Http {
-    fn door(&self) -> Result<Door, String> {
+    fn door(&self) -> Result<PeerHandler, String> {
         let cors = self.settings.cors.as_ref().map(|cors| cors.rules());
-        Ok(Door {
+        Ok(PeerHandler {
             identification: Identification::new(self.settings.auth.as_ref(), false, None)?,
             cors: cors.transpose()?.unwrap_or_default(),
         })
@@ -257,12 +257,12 @@ impl Grpc {
 }
 
 /// The entrance of the HTTP server.
-struct Door {
+struct PeerHandler {
     identification: Identification,
     cors: Cors,
 }
 
-impl Door {
+impl PeerHandler {
     async fn answer(&self, head: &Parts, teller: &Teller) -> Answer {
         let headers = &head.headers;
         if let Some((status, headers)) = self.cors.preflight(&head.method, headers) {

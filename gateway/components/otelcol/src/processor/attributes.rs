@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Context, Effects, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use protos::{
     Resource, Scope, Signal,
@@ -108,11 +108,11 @@ impl Processor for Editor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Self::compile(&arguments)
     }
 
@@ -125,11 +125,11 @@ impl Processor for Editor {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let (items, context) = (batch.items(), batch.context.clone());
-        rewrite(batch, site, |signal, body| {
+        rewrite(batch, ctx, |signal, body| {
             let body = self.edit(signal, body, &context)?;
             Some(Edited { body, items })
         })

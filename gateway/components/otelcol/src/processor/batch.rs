@@ -31,7 +31,7 @@ use std::{
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Merging, Metadata, Refusal, RefusalKind},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
@@ -107,7 +107,7 @@ pub struct Exports {
 /// Marks batches and hands them on.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     merging: Merging,
     metadata_keys: Vec<String>,
     combinations: Combinations,
@@ -118,15 +118,15 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let merging = Merging {
             items: arguments.send_batch_size.into(),
             items_max: arguments.max_size().into(),
             wait_milliseconds: u64::try_from(arguments.timeout.as_millis()).unwrap_or(u64::MAX),
         };
-        let outputs = arguments.output.outputs(&site);
+        let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
-            site,
+            ctx,
             merging,
             combinations: Combinations::new(arguments.metadata_cardinality_limit),
             metadata_keys: arguments.metadata_keys,
@@ -136,7 +136,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 

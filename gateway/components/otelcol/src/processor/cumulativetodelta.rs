@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::{Deltas, First, Metric, MetricKind, totals};
 use tokio_util::sync::CancellationToken;
@@ -36,7 +36,7 @@ use self::journal::Journals;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
     matching::{MatchType, Texts},
-    series::{Sending, Tenants, convert, hand_on, lock},
+    series::{Sending, Tenants, convert, forward, lock},
 };
 
 /// Which totals are converted, and how. Only those that never fall can be: cumulative sums that are monotonic, and
@@ -171,7 +171,7 @@ pub struct Exports {
 
 /// Converts totals and hands them on.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     max_staleness: Duration,
     initial_value: InitialValue,
     /// Included and excluded metrics.
@@ -191,14 +191,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs: Outputs = arguments.output.outputs(&site);
-        Self::new(&arguments, site, Arc::new(outputs))
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs: Outputs = arguments.output.outputs(&ctx);
+        Self::new(&arguments, ctx, Arc::new(outputs))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -208,7 +208,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let age = Some(self.max_staleness).filter(|age| !age.is_zero());
-        let journals = self.kept.journals.merge(&self.site, age, stop.clone());
+        let journals = self.kept.journals.merge(&self.ctx, age, stop.clone());
         let sweep = async {
             match age {
                 Some(age) => self.kept.tenants.sweep(age, stop).await,
@@ -227,30 +227,34 @@ impl Consumer for Component {
 }
 
 impl Component {
-    fn new(arguments: &Arguments, site: Site, output: Arc<dyn Consumer>) -> Result<Self, String> {
+    fn new(
+        arguments: &Arguments,
+        ctx: ComponentContext,
+        output: Arc<dyn Consumer>,
+    ) -> Result<Self, String> {
         let include = Chosen::new(arguments.include.as_ref())?;
         let exclude = Chosen::new(arguments.exclude.as_ref())?;
         Ok(Self {
             max_staleness: arguments.max_staleness,
             initial_value: arguments.initial_value,
             chosen: Arc::new((include, exclude)),
-            kept: site.keepsake(),
+            kept: ctx.reload_state(),
             output,
-            site,
+            ctx,
         })
     }
 
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
         let deltas = self.kept.tenants.of(&tenant);
-        let journal = self.kept.journals.of(&self.site, &tenant, &deltas).await?;
+        let journal = self.kept.journals.of(&self.ctx, &tenant, &deltas).await?;
         let first = match self.initial_value {
             InitialValue::Auto => First::Since(journal.begun()),
             InitialValue::Keep => First::Kept,
             InitialValue::Drop => First::Dropped,
         };
         let chosen = self.chosen.clone();
-        let converted = convert(&self.site, &batch, move |body| {
+        let converted = convert(&self.ctx, &batch, move |body| {
             let is_chosen = |metric: Metric<'_>| is_chosen(&chosen, metric);
             let totals = totals(&body, is_chosen).map_or(body.clone(), Bytes::from);
             let (converted, parts) = lock(&deltas).convert(&body, first, is_chosen);
@@ -258,7 +262,7 @@ impl Component {
             (totals, converted, Sending::new(deltas, parts))
         });
         let (totals, converted, sending) = converted.await?;
-        let mut staged = hand_on(&self.site, &*self.output, batch, converted).await?;
+        let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.merge(journal.note(&tenant, totals));
         staged.effects.then(move || sending.arrive());
         Ok(staged)

@@ -24,14 +24,14 @@ use std::{sync::Arc, time::Duration};
 use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::Totals;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    series::{Sending, Tenants, convert, hand_on, lock},
+    series::{Sending, Tenants, convert, forward, lock},
 };
 
 /// Which series are added up, and for how long. Metrics that are totals already go on as they are.
@@ -71,7 +71,7 @@ pub struct Exports {
 
 /// Adds up and hands on.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
     tenants: Arc<Tenants<Totals>>,
@@ -82,14 +82,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs: Outputs = arguments.output.outputs(&site);
-        Ok(Self::new(&arguments, site, Arc::new(outputs)))
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs: Outputs = arguments.output.outputs(&ctx);
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -110,7 +110,7 @@ impl Consumer for Component {
 }
 
 impl Component {
-    fn new(arguments: &Arguments, site: Site, output: Arc<dyn Consumer>) -> Self {
+    fn new(arguments: &Arguments, ctx: ComponentContext, output: Arc<dyn Consumer>) -> Self {
         let series_max = match arguments.max_streams {
             0 => usize::MAX,
             most => usize::try_from(most).unwrap_or(usize::MAX),
@@ -118,22 +118,22 @@ impl Component {
         Self {
             max_stale: arguments.max_stale,
             series_max,
-            tenants: site.keepsake(),
+            tenants: ctx.reload_state(),
             output,
-            site,
+            ctx,
         }
     }
 
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
-        let converted = convert(&self.site, &batch, move |body| {
+        let converted = convert(&self.ctx, &batch, move |body| {
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());
             // Nobody may be there any more to take this.
             (converted, Sending::new(totals, brought))
         });
         let (converted, sending) = converted.await?;
-        let mut staged = hand_on(&self.site, &*self.output, batch, converted).await?;
+        let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
         staged.effects.then(move || sending.arrive());
         Ok(staged)
     }

@@ -21,7 +21,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     discovery::Target,
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use protos::{
     AttributeValue, Signal, count_items,
@@ -101,12 +101,12 @@ impl Processor for Labels {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
-        Ok(Self::of(&arguments, site.id()))
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        Ok(Self::of(&arguments, ctx.id()))
     }
 
     fn exports(&self, input: Arc<Port>) -> Exports {
@@ -118,15 +118,15 @@ impl Processor for Labels {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", site.id(), batch.signal());
+            let message = format!("{} takes traces, and no {}", ctx.id(), batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
         let client = batch.context.client;
-        rewrite(batch, site, |signal, body| {
+        rewrite(batch, ctx, |signal, body| {
             let body = self.add(body, client)?;
             let items = count_items(signal, &body);
             Some(Edited { body, items })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{
     batch::{Batch, Otlp, Payload, Refusal},
-    graph::Site,
+    graph::ComponentContext,
 };
 use protos::Signal;
 
@@ -23,12 +23,12 @@ pub(super) struct Edited {
 /// If there is no memory for it now.
 pub(super) fn rewrite(
     batch: &mut Batch,
-    site: &Site,
+    ctx: &ComponentContext,
     edit: impl FnOnce(Signal, &[u8]) -> Option<Edited>,
 ) -> Result<(), Refusal> {
     let (signal, body) = request(batch)?;
     match edit(signal, &body) {
-        Some(edited) => replace(batch, site, edited),
+        Some(edited) => replace(batch, ctx, edited),
         None => Ok(()),
     }
 }
@@ -48,11 +48,15 @@ pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
 ///
 /// # Errors
 /// If there is no memory for it now.
-pub(super) fn replace(batch: &mut Batch, site: &Site, edited: Edited) -> Result<(), Refusal> {
+pub(super) fn replace(
+    batch: &mut Batch,
+    ctx: &ComponentContext,
+    edited: Edited,
+) -> Result<(), Refusal> {
     let signal = batch.payload.otlp()?.signal();
     let Edited { body, items } = edited;
     // The source holds what it has reserved for the request as it came.
-    let memory = site.services().memory();
+    let memory = ctx.services().memory();
     let reservation = memory
         .reserve(body.len() as u64)
         .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;

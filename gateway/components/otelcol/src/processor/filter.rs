@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use ottl::{Client, Conditions, Failure, Filter, Level, Wrong};
 use protos::{Signal, count_items};
@@ -271,12 +271,12 @@ impl Processor for Filterer {
 
     const DROP_REASON: &'static str = "filtered";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
-        let rules = Rules::new(&arguments, site.id()).map_err(|wrong| sentence(&wrong))?;
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let rules = Rules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             rules: Arc::new(rules),
         })
@@ -291,7 +291,7 @@ impl Processor for Filterer {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
@@ -309,7 +309,7 @@ impl Processor for Filterer {
             worked.map_err(|failure| Refusal::invalid("condition_failed", failure.to_string()))?;
         if let Some(body) = left {
             let items = count_items(signal, &body);
-            replace(batch, site, Edited { body, items })?;
+            replace(batch, ctx, Edited { body, items })?;
         }
         Ok(())
     }

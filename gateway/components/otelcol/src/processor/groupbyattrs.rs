@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use protos::count_items;
 
@@ -70,11 +70,11 @@ impl Processor for Grouper {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
             keys: arguments.keys,
         })
@@ -89,10 +89,10 @@ impl Processor for Grouper {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
-        rewrite(batch, site, |signal, body| {
+        rewrite(batch, ctx, |signal, body| {
             let body = regroup(signal, body, &self.keys)?;
             let items = count_items(signal, &body);
             Some(Edited { body, items })

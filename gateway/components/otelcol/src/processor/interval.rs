@@ -29,7 +29,7 @@ use engine::{
         Staged,
     },
     delivery::{Backlog, Intake, body_of},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::{Latest, Metric, MetricKind, Signal, count_items, edit::edit, split_bytes};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
@@ -127,7 +127,7 @@ pub struct Exports {
 
 /// Keeps metrics in the log, with a worker for each tenant that hands on the latest ones.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     passthrough: Passthrough,
     backlog: Backlog,
     outlet: Arc<Outlet>,
@@ -135,7 +135,7 @@ pub struct Component {
 
 /// Where the latest values go, and when.
 struct Outlet {
-    site: Site,
+    ctx: ComponentContext,
     interval: Duration,
     intake: Intake,
     output: Arc<dyn Consumer>,
@@ -145,14 +145,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs: Outputs = arguments.output.outputs(&site);
-        Ok(Self::new(&arguments, site, Arc::new(outputs)))
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs: Outputs = arguments.output.outputs(&ctx);
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -167,24 +167,24 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn new(arguments: &Arguments, site: Site, output: Arc<dyn Consumer>) -> Self {
+    fn new(arguments: &Arguments, ctx: ComponentContext, output: Arc<dyn Consumer>) -> Self {
         Self {
             passthrough: arguments.passthrough,
-            backlog: Backlog::new(site.clone()),
+            backlog: Backlog::new(ctx.clone()),
             outlet: Arc::new(Outlet {
                 interval: arguments.interval,
-                intake: Intake::behind_backlog(&site),
+                intake: Intake::behind_backlog(&ctx),
                 output,
-                site: site.clone(),
+                ctx: ctx.clone(),
             }),
-            site,
+            ctx,
         }
     }
 
     async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let (signal, body) = request(&batch)?;
         if signal != Signal::Metrics {
-            let message = format!("{} takes metrics, and no {signal}", self.site.id());
+            let message = format!("{} takes metrics, and no {signal}", self.ctx.id());
             return Err(Refusal::invalid("unsupported", message));
         }
         let part = |waiting| match self.passthrough.part(&body, waiting) {
@@ -251,7 +251,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                _ = ticks.tick() => worker.hand_on(&stop).await,
+                _ = ticks.tick() => worker.forward(&stop).await,
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.take(&key, &entry)?;
@@ -262,7 +262,7 @@ impl Worker {
             worker.take(&key, &entry)?;
         }
         // What nobody takes now stays in the log.
-        worker.hand_on(&stop).await;
+        worker.forward(&stop).await;
         Ok(())
     }
 
@@ -282,7 +282,7 @@ impl Worker {
     }
 
     /// Hands on what there is, and begins anew. Tries until it is taken, or it is told to stop.
-    async fn hand_on(&mut self, stop: &CancellationToken) {
+    async fn forward(&mut self, stop: &CancellationToken) {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
         for part in split_bytes(Signal::Metrics, &body, REQUEST_BYTES_MAX) {
@@ -293,7 +293,7 @@ impl Worker {
             };
             let outlet = &self.outlet;
             while let Err(refusal) = outlet.intake.submit(&*outlet.output, batch.clone()).await {
-                let component = outlet.site.id();
+                let component = outlet.ctx.id();
                 if !refusal.is_retryable() {
                     tracing::error!(%component, "metrics are refused: {refusal}");
                     refused = Some(refusal.reason);

@@ -48,7 +48,7 @@ use std::{
 use common::meters;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{Health, Port, Processing, Processor, Site},
+    graph::{ComponentContext, Health, Port, Processing, Processor},
 };
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{sync::watch, time::timeout};
@@ -150,7 +150,7 @@ pub type Component = Processing<Pods>;
 
 /// What is known of pods.
 pub struct Pods {
-    site: Site,
+    ctx: ComponentContext,
     arguments: Arguments,
     enricher: Enricher,
     state: watch::Sender<State>,
@@ -161,13 +161,13 @@ impl Processor for Pods {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let misses = meters::counter(
-            site,
+            ctx,
             "otelcol_otelsvc_k8s_ip_lookup_miss",
             "Resources whose pod is not known",
         );
@@ -175,9 +175,9 @@ impl Processor for Pods {
         Ok(Self {
             enricher: Enricher::new(&arguments, misses)?,
             state: watch::Sender::default(),
-            ways: meters::gauge(site, "otelcol_otelsvc_k8s_pod_table_size", ways),
+            ways: meters::gauge(ctx, "otelcol_otelsvc_k8s_pod_table_size", ways),
             arguments,
-            site: site.clone(),
+            ctx: ctx.clone(),
         })
     }
 
@@ -190,19 +190,19 @@ impl Processor for Pods {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         self.ready().await?;
         let (items, client) = (batch.items(), batch.context.client);
         let (signal, body) = request(batch)?;
         match self.enricher.enrich(signal, &body, client).await {
-            Some(body) => replace(batch, site, Edited { body, items }),
+            Some(body) => replace(batch, ctx, Edited { body, items }),
             None => Ok(()),
         }
     }
 
-    async fn run(&self, _: &Site, stop: CancellationToken) -> Result<(), String> {
+    async fn run(&self, _: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
         let ended = match self.arguments.passthrough {
             true => {
                 self.keep(None);
@@ -241,7 +241,7 @@ type Kept = Mutex<Option<Arc<Cluster>>>;
 
 impl Pods {
     fn keep(&self, cluster: Option<Arc<Cluster>>) {
-        let kept = self.site.keepsake::<Kept>();
+        let kept = self.ctx.reload_state::<Kept>();
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
 
@@ -258,7 +258,7 @@ impl Pods {
         self.state.send_replace(State::Ready);
         loop {
             let problem = status.borrow_and_update().problem.clone();
-            self.site.report(match problem {
+            self.ctx.report(match problem {
                 Some(problem) => Health::unhealthy(problem),
                 None => Health::healthy(""),
             });
@@ -277,7 +277,7 @@ impl Pods {
         while self.arguments.wait_for_metadata && !status.borrow().has_pods {
             let why = status.borrow_and_update().problem.clone();
             let why = why.unwrap_or_else(|| "the API server does not answer".to_owned());
-            self.site.report(Health::unhealthy(format!(
+            self.ctx.report(Health::unhealthy(format!(
                 "the pods are not known yet: {why}"
             )));
             if status.changed().await.is_err() {

@@ -26,7 +26,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use syntax::ByteSize;
 
@@ -175,7 +175,7 @@ pub struct Exports {
 /// Compares and hands on.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     arguments: Arguments,
     outputs: Outputs,
 }
@@ -184,10 +184,10 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs = arguments.output.outputs(&site);
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs = arguments.output.outputs(&ctx);
         Ok(Self {
-            site,
+            ctx,
             arguments,
             outputs,
         })
@@ -195,7 +195,7 @@ impl graph::Component for Component {
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -208,7 +208,7 @@ impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         let reservation = batch.context.reservation.as_ref();
         let own = reservation.map_or(0, |reservation| reservation.bytes());
-        match admit(&self.arguments, self.site.services().memory(), own) {
+        match admit(&self.arguments, self.ctx.services().memory(), own) {
             Ok(()) => self.outputs.consume(batch),
             Err(refusal) => Box::pin(async { Err(refusal) }),
         }

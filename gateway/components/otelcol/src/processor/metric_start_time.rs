@@ -27,7 +27,7 @@ use std::{
 use common::clock;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::search,
 };
 use protos::{Begin, Metric, Resource, Scope, Starts, resources};
@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    series::{Tenants, convert, hand_on, lock},
+    series::{Tenants, convert, forward, lock},
 };
 
 /// How it is found out when series have begun. Points that say it themselves stay as they are, and so do metrics that
@@ -102,7 +102,7 @@ pub struct Exports {
 
 /// Completes metrics and hands them on.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     gc_interval: Duration,
     strategy: Strategy,
     /// The name of the metric that says when its sender has begun.
@@ -118,14 +118,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs: Outputs = arguments.output.outputs(&site);
-        Self::new(&arguments, site, Arc::new(outputs))
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs: Outputs = arguments.output.outputs(&ctx);
+        Self::new(&arguments, ctx, Arc::new(outputs))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -146,7 +146,11 @@ impl Consumer for Component {
 }
 
 impl Component {
-    fn new(arguments: &Arguments, site: Site, output: Arc<dyn Consumer>) -> Result<Self, String> {
+    fn new(
+        arguments: &Arguments,
+        ctx: ComponentContext,
+        output: Arc<dyn Consumer>,
+    ) -> Result<Self, String> {
         LazyLock::force(&BEGUN);
         let name = match &*arguments.start_time_metric_regex {
             "" => "^process_start_time_seconds$",
@@ -156,9 +160,9 @@ impl Component {
             gc_interval: arguments.gc_interval,
             strategy: arguments.strategy,
             name: Arc::new(search(name).map_err(|error| error.to_string())?),
-            tenants: site.keepsake(),
+            tenants: ctx.reload_state(),
             output,
-            site,
+            ctx,
         })
     }
 
@@ -166,7 +170,7 @@ impl Component {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
         // What was remembered stays so if the request is refused: when it comes again, it is recognised.
-        let converted = convert(&self.site, &batch, move |body| {
+        let converted = convert(&self.ctx, &batch, move |body| {
             let begin = match strategy {
                 Strategy::TrueResetPoint => Begin::AtFirst,
                 Strategy::SubtractInitialPoint => Begin::BehindFirst,
@@ -175,7 +179,7 @@ impl Component {
             lock(&starts).convert(&body, begin, clock::nanoseconds())
         });
         let converted = converted.await?;
-        hand_on(&self.site, &*self.output, batch, converted).await
+        forward(&self.ctx, &*self.output, batch, converted).await
     }
 }
 

@@ -28,7 +28,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use protos::{
     AttributeValue, LogRecord, Signal, Span,
@@ -156,11 +156,11 @@ impl Processor for Sampler {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self::of(&arguments))
     }
 
@@ -173,7 +173,7 @@ impl Processor for Sampler {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
@@ -182,14 +182,14 @@ impl Processor for Sampler {
             return Err(Refusal::invalid("not_sampled", message));
         }
         let mut dropped = Dropped::default();
-        rewrite(batch, site, |signal, body| {
+        rewrite(batch, ctx, |signal, body| {
             let body = self.edit(signal, body, &mut dropped)?;
             let items = items.saturating_sub(dropped.iter().sum());
             Some(Edited { body, items })
         })?;
         let tenant = &batch.context.tenant;
         for (reason, name) in Reason::ALL {
-            effects.dropped(site.id(), signal, tenant, name, dropped[reason as usize]);
+            effects.dropped(ctx.id(), signal, tenant, name, dropped[reason as usize]);
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use syntax::Secret;
 
@@ -137,11 +137,11 @@ impl Processor for Redactor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let rules = Rules::new(&arguments);
         let rules = rules.map_err(|(argument, reason)| format!("{argument} {reason}"))?;
         Ok(Self {
@@ -158,7 +158,7 @@ impl Processor for Redactor {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let (signal, body) = request(batch)?;
@@ -170,7 +170,7 @@ impl Processor for Redactor {
         })?;
         if let Some(body) = edited {
             let items = batch.items();
-            replace(batch, site, Edited { body, items })?;
+            replace(batch, ctx, Edited { body, items })?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{Health, Port, Processing, Processor, Site},
+    graph::{ComponentContext, Health, Port, Processing, Processor},
 };
 use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
@@ -182,11 +182,11 @@ impl Processor for Detection {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
             around: Around::new(arguments.timeout)?,
             arguments,
@@ -203,7 +203,7 @@ impl Processor for Detection {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let Some(found) = self.found.wait().await else {
@@ -211,21 +211,21 @@ impl Processor for Detection {
             return Err(Refusal::unavailable("detecting", message));
         };
         let items = batch.items();
-        rewrite(batch, site, |signal, body| {
+        rewrite(batch, ctx, |signal, body| {
             let body = found.add_to(signal, body, self.arguments.r#override)?;
             Some(Edited { body, items })
         })
     }
 
-    async fn run(&self, site: &Site, stop: CancellationToken) -> Result<(), String> {
+    async fn run(&self, ctx: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
         let looked = stop
             .run_until_cancelled(self.arguments.look(&self.around))
             .await;
         let found = looked.map(|(found, failures)| {
             if !failures.is_empty() {
                 let failures = failures.join("; ");
-                tracing::warn!(component = &**site.id(), "detectors failed: {failures}");
-                site.report(Health::unhealthy(failures));
+                tracing::warn!(component = &**ctx.id(), "detectors failed: {failures}");
+                ctx.report(Health::unhealthy(failures));
             }
             found
         });

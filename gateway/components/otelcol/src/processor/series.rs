@@ -14,7 +14,7 @@ use bytes::Bytes;
 use common::clock;
 use engine::{
     batch::{Batch, Consumer, Refusal, Staged, Tenant, offload},
-    graph::Site,
+    graph::ComponentContext,
 };
 use protos::{Converted, Remembered, Revocable, Signal, count_items};
 use tokio::time::sleep;
@@ -102,13 +102,13 @@ impl<S: Revocable> Drop for Sending<S> {
 /// # Errors
 /// If it has none, or the work fails.
 pub(super) async fn convert<T: Send + 'static>(
-    site: &Site,
+    ctx: &ComponentContext,
     batch: &Batch,
     work: impl FnOnce(Bytes) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let (signal, body) = request(batch)?;
     if signal != Signal::Metrics {
-        let message = format!("{} takes metrics, and no {signal}", site.id());
+        let message = format!("{} takes metrics, and no {signal}", ctx.id());
         return Err(Refusal::invalid("unsupported", message));
     }
     let converted = offload(body.len(), move || work(body)).await;
@@ -119,15 +119,15 @@ pub(super) async fn convert<T: Send + 'static>(
 }
 
 /// Hands on what a batch of metrics was converted to, and says what is left out.
-pub(super) async fn hand_on(
-    site: &Site,
+pub(super) async fn forward(
+    ctx: &ComponentContext,
     output: &dyn Consumer,
     mut batch: Batch,
     converted: Converted,
 ) -> Result<Staged, Refusal> {
     if let Some(body) = converted.body {
         let items = count_items(Signal::Metrics, &body);
-        replace(&mut batch, site, Edited { body, items })?;
+        replace(&mut batch, ctx, Edited { body, items })?;
     }
     let tenant = batch.context.tenant.clone();
     let mut staged = match batch.items() {
@@ -136,7 +136,7 @@ pub(super) async fn hand_on(
     };
     for (reason, items) in converted.dropped {
         let effects = &mut staged.effects;
-        effects.dropped(site.id(), Signal::Metrics, &tenant, reason, items);
+        effects.dropped(ctx.id(), Signal::Metrics, &tenant, reason, items);
     }
     Ok(staged)
 }

@@ -23,7 +23,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
     relabel::search,
 };
 use protos::{
@@ -195,11 +195,11 @@ impl Processor for Editor {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Self::compile(arguments)
     }
 
@@ -212,7 +212,7 @@ impl Processor for Editor {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         if batch.payload.otlp()?.signal() != Signal::Traces {
@@ -220,7 +220,7 @@ impl Processor for Editor {
             return Err(Refusal::invalid("no_spans", message));
         }
         let items = batch.items();
-        rewrite(batch, site, |_, body| {
+        rewrite(batch, ctx, |_, body| {
             let body = self.edit(body)?;
             Some(Edited { body, items })
         })

@@ -50,7 +50,7 @@ use std::{
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     delivery::{Backlog, Intake},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
@@ -199,14 +199,14 @@ pub struct Exports {
 
 /// Keeps spans in the log, with a worker for each tenant that decides about them.
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     backlog: Arc<Backlog>,
     common: Arc<Common>,
 }
 
 impl fmt::Debug for Component {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Component({})", self.site.id())
+        write!(formatter, "Component({})", self.ctx.id())
     }
 }
 
@@ -214,14 +214,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs = arguments.output.outputs(&site);
-        Self::new(&arguments, site, Arc::new(outputs))
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs = arguments.output.outputs(&ctx);
+        Self::new(&arguments, ctx, Arc::new(outputs))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 
@@ -233,8 +233,8 @@ impl graph::Component for Component {
         // A run that failed may have left its count.
         self.common.open.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
-        let tier = self.site.services().tier();
-        let _open = door.map(|door| tier.open_door(self.site.id(), door));
+        let tier = self.ctx.services().tier();
+        let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
         let work = |key, queue| {
             let (common, stop) = (self.common.clone(), stop.clone());
             async move { Worker::new(common, key, queue, stop).await?.run().await }
@@ -245,10 +245,14 @@ impl graph::Component for Component {
 
 impl Component {
     /// A component that hands the spans of sampled traces to `output`.
-    fn new(arguments: &Arguments, site: Site, output: Arc<dyn Consumer>) -> Result<Self, String> {
+    fn new(
+        arguments: &Arguments,
+        ctx: ComponentContext,
+        output: Arc<dyn Consumer>,
+    ) -> Result<Self, String> {
         let (conditions, policies) = arguments.policies()?;
-        let backlog = Arc::new(Backlog::new(site.clone()));
-        let intake = Intake::behind_backlog(&site);
+        let backlog = Arc::new(Backlog::new(ctx.clone()));
+        let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
         let sharing = clustering
             .filter(|clustering| clustering.enabled)
@@ -260,7 +264,7 @@ impl Component {
                 };
                 Sharing::new(
                     keys,
-                    &site,
+                    &ctx,
                     intake.clone(),
                     backlog.clone(),
                     [Signal::Traces],
@@ -271,17 +275,17 @@ impl Component {
             output,
             rules: arguments.rules(conditions),
             drop_reasons: policies.names().map(drop_reason).collect(),
-            meters: Meters::new(&site, policies.names()),
+            meters: Meters::new(&ctx, policies.names()),
             policies: Mutex::new(policies),
             open: AtomicUsize::new(0),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
-            site: site.clone(),
+            ctx: ctx.clone(),
             intake,
             sharing,
         };
         Ok(Self {
-            site,
+            ctx,
             backlog,
             common: Arc::new(common),
         })
@@ -289,7 +293,7 @@ impl Component {
 
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", self.site.id(), batch.signal());
+            let message = format!("{} takes traces, and no {}", self.ctx.id(), batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
         let Some(sharing) = &self.common.sharing else {

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{Port, Processing, Processor, Site},
+    graph::{ComponentContext, Port, Processing, Processor},
 };
 use ottl::{Client, Failure, Level, Statements, Wrong};
 use protos::{Signal, count_items};
@@ -183,12 +183,12 @@ impl Processor for Transformer {
 
     const DROP_REASON: &'static str = "transformed";
 
-    fn outputs(arguments: &Arguments, site: &Site) -> Box<dyn Consumer> {
-        Box::new(arguments.output.outputs(site))
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
-        let program = Program::new(&arguments, site.id()).map_err(|wrong| sentence(&wrong))?;
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let program = Program::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             program: Arc::new(program),
         })
@@ -203,7 +203,7 @@ impl Processor for Transformer {
     async fn process(
         &self,
         batch: &mut Batch,
-        site: &Site,
+        ctx: &ComponentContext,
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let signal = batch.payload.otlp()?.signal();
@@ -221,7 +221,7 @@ impl Processor for Transformer {
             worked.map_err(|failure| Refusal::invalid("statement_failed", failure.to_string()))?;
         if let Some(body) = changed {
             let items = count_items(signal, &body);
-            replace(batch, site, Edited { body, items })?;
+            replace(batch, ctx, Edited { body, items })?;
         }
         Ok(())
     }

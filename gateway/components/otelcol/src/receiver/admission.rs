@@ -8,7 +8,7 @@ use engine::{
         Batch, Codec, CodecError, Context, Frame, MemoryBudget, Otlp, Payload, Refusal, Tenant,
     },
     delivery::{Accepted, Intake, in_own_buffer},
-    graph::Site,
+    graph::ComponentContext,
     net::share::Share,
 };
 use protos::{Budget, FormatError, Invalid, Signal, json};
@@ -64,12 +64,12 @@ pub(super) struct Arrival {
 
 impl Admission {
     /// The entrance of the component that stands here, whose data stays on this node.
-    pub(super) fn new(site: &Site, output: &Output) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, output: &Output) -> Self {
         Self {
-            intake: Intake::new(site),
+            intake: Intake::new(ctx),
             sharing: None,
-            outputs: output.outputs(site),
-            memory: site.services().memory().clone(),
+            outputs: output.outputs(ctx),
+            memory: ctx.services().memory().clone(),
         }
     }
 

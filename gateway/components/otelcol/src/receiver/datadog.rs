@@ -48,7 +48,7 @@ use self::intake::{Forwarding, Intake};
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpDoor, Room, content_type},
+    http::{HttpIngest, Room, content_type},
     served::{HttpReceiver, Served, check},
     settings::HttpSettings,
 };
@@ -104,7 +104,7 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpDoor) -> impl Room {
+    fn room(self, door: HttpIngest) -> impl Room {
         Agent {
             door,
             trace_ids: Arc::new(TraceIds::new(self.trace_id_cache_size)),
@@ -116,7 +116,7 @@ impl HttpReceiver for Arguments {
 
 /// What senders take for an agent, and agents for Datadog.
 struct Agent {
-    door: HttpDoor,
+    door: HttpIngest,
     trace_ids: Arc<TraceIds>,
     decode_json_message: bool,
     forwarding: Option<Forwarding>,
@@ -208,7 +208,7 @@ impl Kind {
 }
 
 impl Room for Agent {
-    fn door(&self) -> &HttpDoor {
+    fn door(&self) -> &HttpIngest {
         &self.door
     }
 

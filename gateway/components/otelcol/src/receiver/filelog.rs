@@ -40,7 +40,7 @@ use common::{
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     relabel::search,
 };
 use order::OrderingCriteria;
@@ -315,20 +315,20 @@ pub struct Exports {}
 /// A reader of files.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         if let Some(storage) = &arguments.storage {
             let storage = storage.storage();
             storage.map_err(|why| format!("storage cannot be used: {why}"))?;
         }
         Files::found(&arguments)?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -339,7 +339,7 @@ impl graph::Component for Component {
         let (mut search, exclude) = Files::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;
-        let files = Files::new(&self.arguments, &self.site).await?;
+        let files = Files::new(&self.arguments, &self.ctx).await?;
         let mut logs = Logs::new(Arc::new(files));
         let mut known = None;
         loop {
@@ -399,10 +399,10 @@ impl Files {
         Ok((search?, exclude.collect::<Result<_, _>>()?))
     }
 
-    async fn new(arguments: &Arguments, site: &Site) -> Result<Self, String> {
-        let places = Places::open(site.services().log(), site.id()).await?;
+    async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let places = Places::open(ctx.services().log(), ctx.id()).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
-        let outputs = arguments.output.outputs(site);
+        let outputs = arguments.output.outputs(ctx);
         let pauses = [
             arguments.poll_interval,
             arguments.poll_interval.max(QUIET_PAUSE),
@@ -412,17 +412,17 @@ impl Files {
             settings: Arc::new(
                 Settings::new(arguments).map_err(|(name, why)| format!("{name} {why}"))?,
             ),
-            outlet: Outlet::to(site, outputs.of(Signal::Logs).clone()),
+            outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(
                 arguments
                     .storage
                     .as_ref()
                     .and_then(|storage| storage.storage().ok()?),
-                site.id(),
+                ctx.id(),
             ),
             from_end_before: (arguments.start_at == StartAt::End).then_some(first_run),
-            component: site.id().clone(),
+            component: ctx.id().clone(),
             failures: Arc::default(),
         })
     }

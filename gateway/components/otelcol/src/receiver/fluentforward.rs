@@ -29,7 +29,7 @@ use common::{
 };
 use engine::{
     batch::{Codec, Otlp, Payload, Reservation},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, listener::has_port, tls::Encryption},
 };
 use protos::{
@@ -101,15 +101,15 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { arguments, site })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -117,7 +117,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let (site, address) = (&self.site, self.arguments.address());
+        let (ctx, address) = (&self.ctx, self.arguments.address());
         let output = Output {
             logs: self.arguments.output.logs.clone(),
             ..Output::default()
@@ -125,13 +125,13 @@ impl graph::Component for Component {
         let listener = Arc::new(Listener {
             way: Way {
                 encryption: Encryption::from(None),
-                memory: site.services().memory().clone(),
-                outlet: Outlet::to(site, output.outputs(site).of(Signal::Logs).clone()),
+                memory: ctx.services().memory().clone(),
+                outlet: Outlet::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
             },
-            component: site.id().clone(),
+            component: ctx.id().clone(),
             failures: Failures::default(),
         });
-        let listeners = site.services().listeners();
+        let listeners = ctx.services().listeners();
         let socket = listeners.open(&address).await?;
         let heartbeats = match &address {
             Address::Tcp(address) => Some(listeners.open(&Address::Udp(address.clone())).await?),

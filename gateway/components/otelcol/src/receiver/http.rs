@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, Tenant},
     delivery::Accepted,
-    graph::Site,
+    graph::ComponentContext,
     net::{
         answer::{Answer, plain},
         body::{self, Pace},
@@ -35,7 +35,7 @@ use super::{
 
 /// A server behind a door.
 pub(super) trait Room: Send + Sync + 'static {
-    fn door(&self) -> &HttpDoor;
+    fn door(&self) -> &HttpIngest;
 
     /// Answers a request, in either case.
     fn answer(
@@ -82,7 +82,7 @@ impl Received {
 
 /// The entrance of a server.
 #[derive(Debug)]
-pub(super) struct HttpDoor {
+pub(super) struct HttpIngest {
     pub(super) admission: Admission,
     pub(super) identification: Identification,
     codecs: Vec<Codec>,
@@ -95,16 +95,16 @@ pub(super) struct HttpDoor {
     write_timeout: Option<Duration>,
 }
 
-impl HttpDoor {
+impl HttpIngest {
     /// The entrance for data that stays on this node, with the tenant in the usual header.
     pub(super) fn of(
         settings: &HttpSettings,
-        site: &Site,
+        ctx: &ComponentContext,
         output: &Output,
     ) -> Result<Self, String> {
         let auth = settings.auth.as_ref();
         let identification = Identification::new(auth, settings.include_metadata, None)?;
-        Self::new(settings, Admission::new(site, output), identification)
+        Self::new(settings, Admission::new(ctx, output), identification)
     }
 
     pub(super) fn new(

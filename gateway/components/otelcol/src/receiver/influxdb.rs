@@ -37,7 +37,7 @@ use serde_json::json;
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpDoor, Room},
+    http::{HttpIngest, Room},
     served::{HttpReceiver, Served, check},
     settings::HttpSettings,
 };
@@ -78,16 +78,16 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpDoor) -> impl Room {
+    fn room(self, door: HttpIngest) -> impl Room {
         Database(door)
     }
 }
 
 /// What clients take for a database.
-struct Database(HttpDoor);
+struct Database(HttpIngest);
 
 impl Room for Database {
-    fn door(&self) -> &HttpDoor {
+    fn door(&self) -> &HttpIngest {
         &self.0
     }
 

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use agent::Agent;
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{
         Address,
         answer::{Answer, plain},
@@ -47,7 +47,7 @@ use super::{
     super::{DebugMetrics, Handler, Output},
     admission::{Admission, Form},
     grpc::{self, GrpcService},
-    http::{HttpDoor, content_type, service},
+    http::{HttpIngest, content_type, service},
     identity::Identification,
     settings::{GrpcSettings, HttpSettings, Keepalive},
     spans::Spans,
@@ -190,15 +190,15 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let component = Self { arguments, site };
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let component = Self { arguments, ctx };
         // Certificates and handlers are tried here, so that a bad one changes nothing.
         let protocols = &component.arguments.protocols;
         if let Some(grpc) = &protocols.grpc {
@@ -235,7 +235,7 @@ impl graph::Component for Component {
             .map(|port| (Protocol::Compact, &port.endpoint, &port.settings));
         let agents = binary.chain(compact).map(|(protocol, endpoint, settings)| {
             let agent = Agent::new(protocol, self.admission(), settings);
-            agent.run(&self.site, endpoint, stop.clone())
+            agent.run(&self.ctx, endpoint, stop.clone())
         });
         tokio::try_join!(
             try_join_all(agents),
@@ -248,7 +248,7 @@ impl graph::Component for Component {
 
 impl Component {
     fn admission(&self) -> Admission {
-        Admission::new(&self.site, &self.arguments.output)
+        Admission::new(&self.ctx, &self.arguments.output)
     }
 
     fn identification(auth: Option<&Handler>, include: bool) -> Result<Identification, String> {
@@ -272,15 +272,15 @@ impl Component {
         ))
     }
 
-    fn door(&self, settings: &HttpSettings) -> Result<HttpDoor, String> {
-        HttpDoor::of(settings, &self.site, &self.arguments.output)
+    fn door(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
+        HttpIngest::of(settings, &self.ctx, &self.arguments.output)
     }
 
     async fn serve_grpc(&self, grpc: Option<&Grpc>, stop: CancellationToken) -> Result<(), String> {
         let Some(Grpc { endpoint, settings }) = grpc else {
             return Ok(());
         };
-        let listeners = self.site.services().listeners();
+        let listeners = self.ctx.services().listeners();
         let (server, service) = (settings.server()?, self.grpc(settings)?);
         let listener = listeners.open(&settings.address(endpoint)?).await?;
         server.serve_grpc(listener, service, stop).await;
@@ -298,7 +298,7 @@ impl Component {
         else {
             return Ok(());
         };
-        let listeners = self.site.services().listeners();
+        let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
         let service = service(Spans {
             door: self.door(settings)?,

@@ -37,7 +37,7 @@ use common::kafka::{Access, IDLE_TIMEOUT, check_brokers, keep_reading, wanted};
 use encoding::Encoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
 };
 use futures::future::try_join_all;
 use kafka::{
@@ -409,17 +409,17 @@ pub struct Exports {}
 /// A member of a group, for each signal that somebody takes.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are read here, so that a bad one changes nothing.
         arguments.access()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -431,7 +431,7 @@ impl graph::Component for Component {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }
         };
-        keep_reading(&self.site, &stop, read).await;
+        keep_reading(&self.ctx, &stop, read).await;
         Ok(())
     }
 }
@@ -440,7 +440,7 @@ impl Component {
     /// Reads all signals until one of them fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
         let cluster = self.arguments.access()?.cluster();
-        let admission = Arc::new(Admission::new(&self.site, &self.arguments.output));
+        let admission = Arc::new(Admission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
         let members = members.filter(|(signal, ..)| !admission.outputs.of(*signal).is_empty());
@@ -469,7 +469,7 @@ struct Records {
     /// Headers that become attributes.
     headers: Vec<String>,
     admission: Arc<Admission>,
-    site: Site,
+    ctx: ComponentContext,
     stop: CancellationToken,
     /// Whether it was said that records cannot be read.
     was_said: AtomicBool,
@@ -490,7 +490,7 @@ impl Records {
             encoding: Encoding::named(signal, &arguments.block(signal).encoding)?,
             headers: headers.map_or_else(Vec::new, |extraction| extraction.headers.clone()),
             admission,
-            site: component.site.clone(),
+            ctx: component.ctx.clone(),
             stop,
             was_said: AtomicBool::new(false),
         })
@@ -507,7 +507,7 @@ impl Records {
                 let refusal = batch::Refusal::invalid("malformed", why);
                 if !self.was_said.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
-                        component = %self.site.id(),
+                        component = %self.ctx.id(),
                         topic = &*partition.topic,
                         partition = partition.number,
                         offset = record.offset,
@@ -540,7 +540,7 @@ impl Records {
     }
 
     /// Offers a request until it is taken, or refused for good.
-    async fn hand_on(&self, metadata: &batch::Metadata, body: Vec<u8>) {
+    async fn forward(&self, metadata: &batch::Metadata, body: Vec<u8>) {
         let body = bytes::Bytes::from(body);
         while !self.stop.is_cancelled() {
             let arrival = Arrival {
@@ -579,7 +579,7 @@ impl Reader for Records {
         let (signal, partitions) = (self.signal, partitions.len());
         tracing::info!(%signal, partitions, member, "reading as a member of the group");
         let health = Health::healthy("reads as a member of the group");
-        self.site.report(health);
+        self.ctx.report(health);
     }
 
     async fn take(&self, read: Vec<(Partition, Read)>) {
@@ -596,14 +596,14 @@ impl Reader for Records {
                 });
                 let own = batch::Metadata::new(headers);
                 if !body.is_empty() && (own != metadata || body.len() >= BATCH_BYTES) {
-                    self.hand_on(&metadata, std::mem::take(&mut body)).await;
+                    self.forward(&metadata, std::mem::take(&mut body)).await;
                 }
                 metadata = own;
                 body.extend(request);
             }
         }
         if !body.is_empty() {
-            self.hand_on(&metadata, body).await;
+            self.forward(&metadata, body).await;
         }
     }
 }

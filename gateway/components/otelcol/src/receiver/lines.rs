@@ -14,7 +14,7 @@ use common::{
 use encoding_rs::Decoder;
 use engine::{
     batch::Payload,
-    graph::Site,
+    graph::ComponentContext,
     net::{names_of, tls::Encryption},
 };
 use protos::Signal;
@@ -66,21 +66,21 @@ pub(super) struct Listener {
 
 impl Listener {
     pub(super) fn new(
-        site: &Site,
+        ctx: &ComponentContext,
         output: &Output,
         encryption: Encryption,
         settings: Settings,
         transport: &'static str,
     ) -> Self {
-        let outputs = output.outputs(site);
+        let outputs = output.outputs(ctx);
         Self {
             settings,
             way: Way {
                 encryption,
-                memory: site.services().memory().clone(),
-                outlet: Outlet::to(site, outputs.of(Signal::Logs).clone()),
+                memory: ctx.services().memory().clone(),
+                outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
             },
-            component: site.id().clone(),
+            component: ctx.id().clone(),
             failures: Failures::default(),
             transport,
         }

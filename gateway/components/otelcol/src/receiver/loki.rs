@@ -26,7 +26,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::{
     Signal,
@@ -56,7 +56,7 @@ pub struct Arguments {
 /// A translator.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     outputs: Outputs,
 }
 
@@ -64,14 +64,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs = arguments.output.outputs(&site);
-        Ok(Self { site, outputs })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs = arguments.output.outputs(&ctx);
+        Ok(Self { ctx, outputs })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: LogsReceiver(self.site.input()),
+            receiver: LogsReceiver(self.ctx.input()),
         }
     }
 

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use engine::{
     delivery::Intake,
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, Listener, Listeners, Server},
 };
 use protos::Signal;
@@ -38,7 +38,7 @@ use super::{
     super::{Handler, output::Outputs, sharing::Sharing},
     admission::{Admission, Form},
     grpc::{GrpcService, Method},
-    http::HttpDoor,
+    http::HttpIngest,
     identity::Identification,
 };
 
@@ -69,15 +69,15 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let component = Self { arguments, site };
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let component = Self { arguments, ctx };
         // Certificates, handlers and names are tried here, so that a bad one changes nothing.
         component.grpc()?;
         component.http()?;
@@ -89,10 +89,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let listeners = self.site.services().listeners();
+        let listeners = self.ctx.services().listeners();
         let door = self.sharing(&self.outputs()).map(Arc::new);
-        let tier = self.site.services().tier();
-        let _open = door.map(|door| tier.open_door(self.site.id(), door));
+        let tier = self.ctx.services().tier();
+        let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;
         let serve_grpc = async {
@@ -154,7 +154,7 @@ impl Component {
         let server = settings.server().map_err(wrong)?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let door = HttpDoor::new(settings, self.admission(), identification).map_err(wrong)?;
+        let door = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
         Ok(Some((
             http.address()?,
             server,
@@ -165,23 +165,23 @@ impl Component {
     fn admission(&self) -> Admission {
         let outputs = self.outputs();
         Admission {
-            intake: Intake::with_own_buffers(&self.site),
+            intake: Intake::with_own_buffers(&self.ctx),
             sharing: self.sharing(&outputs),
             outputs,
-            memory: self.site.services().memory().clone(),
+            memory: self.ctx.services().memory().clone(),
         }
     }
 
     fn outputs(&self) -> Outputs {
-        self.arguments.output.outputs(&self.site)
+        self.arguments.output.outputs(&self.ctx)
     }
 
     fn sharing(&self, outputs: &Outputs) -> Option<Sharing> {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.of(*signal).is_empty());
-        let (intake, to) = (Intake::new(&self.site), Arc::new(outputs.clone()));
-        Sharing::new(keys, &self.site, intake, to, signals)
+        let (intake, to) = (Intake::new(&self.ctx), Arc::new(outputs.clone()));
+        Sharing::new(keys, &self.ctx, intake, to, signals)
     }
 
     fn identification(

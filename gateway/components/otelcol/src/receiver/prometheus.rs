@@ -22,7 +22,7 @@ use std::sync::Arc;
 use common::receivers::prometheus::{MetricsReceiver, ReceiverExports};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp, Payload, Refusal, Staged},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::{
     Signal,
@@ -45,7 +45,7 @@ pub struct Arguments {
 /// A translator.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
     outputs: Outputs,
 }
 
@@ -53,14 +53,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        let outputs = arguments.output.outputs(&site);
-        Ok(Self { site, outputs })
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let outputs = arguments.output.outputs(&ctx);
+        Ok(Self { ctx, outputs })
     }
 
     fn exports(&self) -> ReceiverExports {
         ReceiverExports {
-            receiver: MetricsReceiver(self.site.input()),
+            receiver: MetricsReceiver(self.ctx.input()),
         }
     }
 
@@ -107,7 +107,7 @@ impl Component {
         ] {
             staged
                 .effects
-                .dropped(self.site.id(), Signal::Metrics, &tenant, reason, items);
+                .dropped(self.ctx.id(), Signal::Metrics, &tenant, reason, items);
             staged.reject(items, words);
         }
         Ok(staged)

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::Address,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     super::Output,
-    http::{HttpDoor, Room, service},
+    http::{HttpIngest, Room, service},
     settings::HttpSettings,
 };
 
@@ -28,7 +28,7 @@ pub(super) trait HttpReceiver:
     fn output(&self) -> Output;
 
     /// What answers the requests that come through `door`.
-    fn room(self, door: HttpDoor) -> impl Room;
+    fn room(self, door: HttpIngest) -> impl Room;
 }
 
 /// What is wrong with the address, for the check of all arguments.
@@ -45,18 +45,18 @@ pub struct Exports {}
 #[derive(Debug)]
 pub struct Served<A> {
     arguments: A,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl<A: HttpReceiver> graph::Component for Served<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, site: Site) -> Result<Self, String> {
-        let component = Self { arguments, site };
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+        let component = Self { arguments, ctx };
         // Certificates and handlers are tried here, so that a bad one changes nothing.
         component.arguments.settings().server()?;
-        door(&component.arguments, &component.site)?;
+        door(&component.arguments, &component.ctx)?;
         Ok(component)
     }
 
@@ -65,10 +65,10 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let listeners = self.site.services().listeners();
+        let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
-        let door = door(arguments, &self.site)?;
+        let door = door(arguments, &self.ctx)?;
         let service = service(arguments.clone().room(door));
         let address = Address::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
@@ -77,6 +77,6 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
     }
 }
 
-fn door(arguments: &impl HttpReceiver, site: &Site) -> Result<HttpDoor, String> {
-    HttpDoor::of(arguments.settings(), site, &arguments.output())
+fn door(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+    HttpIngest::of(arguments.settings(), ctx, &arguments.output())
 }

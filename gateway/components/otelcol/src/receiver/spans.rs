@@ -7,19 +7,19 @@ use protos::Signal;
 
 use super::{
     admission::Form,
-    http::{HttpDoor, Room},
+    http::{HttpIngest, Room},
 };
 
 /// A server for a path, or for all. Its `form` says of each request how its body is written, or what its sender
 /// is to hear.
 pub(super) struct Spans<F> {
-    pub(super) door: HttpDoor,
+    pub(super) door: HttpIngest,
     pub(super) path: Option<&'static str>,
     pub(super) form: F,
 }
 
 impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> Room for Spans<F> {
-    fn door(&self) -> &HttpDoor {
+    fn door(&self) -> &HttpIngest {
         &self.door
     }
 

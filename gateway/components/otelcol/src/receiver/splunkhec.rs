@@ -41,7 +41,7 @@ use serde_json::json;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output},
     admission::Form,
-    http::{HttpDoor, Received, Room},
+    http::{HttpIngest, Received, Room},
     served::{HttpReceiver, Served, check},
     settings::HttpSettings,
 };
@@ -152,7 +152,7 @@ impl HttpReceiver for Arguments {
         }
     }
 
-    fn room(self, door: HttpDoor) -> impl Room {
+    fn room(self, door: HttpIngest) -> impl Room {
         Collector {
             door,
             arguments: self,
@@ -162,7 +162,7 @@ impl HttpReceiver for Arguments {
 
 /// What senders talk to.
 struct Collector {
-    door: HttpDoor,
+    door: HttpIngest,
     arguments: Arguments,
 }
 
@@ -170,7 +170,7 @@ struct Collector {
 type Wrong = Arc<OnceLock<Failure>>;
 
 impl Room for Collector {
-    fn door(&self) -> &HttpDoor {
+    fn door(&self) -> &HttpIngest {
         &self.door
     }
 

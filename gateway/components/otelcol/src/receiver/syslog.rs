@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use common::senders;
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, tls::Encryption},
 };
 use futures::future::join;
@@ -289,18 +289,18 @@ pub struct Exports {}
 /// Listeners.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
         encryption(tls)?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -308,8 +308,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let (arguments, site) = (&self.arguments, &self.site);
-        let open = async |address| site.services().listeners().open(&address).await;
+        let (arguments, ctx) = (&self.arguments, &self.ctx);
+        let open = async |address| ctx.services().listeners().open(&address).await;
         let tcp = match &arguments.tcp {
             None => None,
             Some(tcp) => {
@@ -317,7 +317,7 @@ impl graph::Component for Component {
                 let settings = arguments.settings(&tcp.lines, bytes_max, false)?;
                 let encryption = encryption(tcp.tls.as_ref())?;
                 let listener =
-                    Listener::new(site, &arguments.output, encryption, settings, "IP.TCP");
+                    Listener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
                 let socket = open(Address::Tcp(tcp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }
@@ -328,7 +328,7 @@ impl graph::Component for Component {
                 let settings = arguments.settings(&udp.lines, usize::MAX, true)?;
                 let encryption = Encryption::from(None);
                 let listener =
-                    Listener::new(site, &arguments.output, encryption, settings, "IP.UDP");
+                    Listener::new(ctx, &arguments.output, encryption, settings, "IP.UDP");
                 let socket = open(Address::Udp(udp.listen_address.clone())).await?;
                 Some((Arc::new(listener), socket))
             }

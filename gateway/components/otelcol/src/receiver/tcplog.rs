@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use common::senders;
 use engine::{
-    graph::{self, Site},
+    graph::{self, ComponentContext},
     net::{Address, listener::has_port, tls::Encryption},
 };
 use syntax::ByteSize;
@@ -128,18 +128,18 @@ pub struct Exports {}
 /// A listener.
 pub struct Component {
     arguments: Arguments,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         // Certificates are tried here, so that a bad one changes nothing.
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
-        Ok(Self { arguments, site })
+        Ok(Self { arguments, ctx })
     }
 
     fn exports(&self) -> Exports {
@@ -147,11 +147,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let (arguments, site) = (&self.arguments, &self.site);
+        let (arguments, ctx) = (&self.arguments, &self.ctx);
         let address = Address::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);
-        let listener = Listener::new(site, &arguments.output, encryption, settings, "IP.TCP");
-        let socket = site.services().listeners().open(&address).await?;
+        let listener = Listener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
+        let socket = ctx.services().listeners().open(&address).await?;
         senders::serve(Arc::new(listener), socket, stop).await;
         Ok(())
     }

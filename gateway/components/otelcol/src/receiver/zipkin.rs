@@ -30,7 +30,7 @@ use protos::{
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpDoor, Room, content_type},
+    http::{HttpIngest, Room, content_type},
     served::{HttpReceiver, Served, check},
     settings::HttpSettings,
     spans::Spans,
@@ -72,7 +72,7 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpDoor) -> impl Room {
+    fn room(self, door: HttpIngest) -> impl Room {
         let parse_string_tags = self.parse_string_tags;
         Spans {
             door,

@@ -20,7 +20,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use engine::graph::{self, Site};
+use engine::graph::{self, ComponentContext};
 
 use super::super::{
     DebugMetrics,
@@ -126,14 +126,14 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let directory = arguments
             .directory
             .filter(|directory| !directory.is_empty());
-        let usual = || Some(site.services().storage()?.join(&**site.id()));
+        let usual = || Some(ctx.services().storage()?.join(&**ctx.id()));
         let folder = directory.map(PathBuf::from).or_else(usual);
         Ok(Self {
-            handler: Handler::of_storage(site.id(), folder),
+            handler: Handler::of_storage(ctx.id(), folder),
         })
     }
 

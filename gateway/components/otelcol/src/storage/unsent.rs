@@ -16,7 +16,7 @@ use common::positions::Positions;
 use engine::{
     batch::{Batch, Consumer, Context, Otlp, Payload, RefusalKind},
     delivery::Intake,
-    graph::Site,
+    graph::ComponentContext,
 };
 use prost::Message;
 use protos::{Budget, Signal};
@@ -34,7 +34,7 @@ const WITH_CONTEXT: u8 = 0x0D;
 
 /// Queues of an exporter that may have been left.
 pub(crate) struct Unsent<'a> {
-    pub(crate) site: &'a Site,
+    pub(crate) ctx: &'a ComponentContext,
     /// Who delivers.
     pub(crate) to: &'a dyn Consumer,
     /// The folder of the storage's files, if there is a storage.
@@ -82,7 +82,7 @@ impl Unsent<'_> {
         if let Some(folder) = self.folder {
             for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
                 let ending = format!("_{signal}");
-                match left_by(folder, "exporter", self.kinds, self.site.id(), &ending) {
+                match left_by(folder, "exporter", self.kinds, self.ctx.id(), &ending) {
                     Ok(paths) => self.queues(signal, &paths).await,
                     Err(error) => self.fails(folder, &error.to_string()),
                 }
@@ -100,7 +100,7 @@ impl Unsent<'_> {
     }
 
     fn fails(&self, path: &Path, why: &str) {
-        let (component, path) = (self.site.id(), path.display());
+        let (component, path) = (self.ctx.id(), path.display());
         tracing::error!(%component, "cannot take over what waits in {path}: {why}");
     }
 
@@ -108,8 +108,8 @@ impl Unsent<'_> {
         let Some(queue) = self.open(path).await.map_err(|error| error.to_string())? else {
             return Ok(());
         };
-        let log = self.site.services().log();
-        let positions = Positions::open(log, self.site.id(), ["unsent"]).await?;
+        let log = self.ctx.services().log();
+        let positions = Positions::open(log, self.ctx.id(), ["unsent"]).await?;
         let key = xxh64(path.as_os_str().as_encoded_bytes(), 0).max(1);
         let position = positions.of(key)?;
         let taken = position.get().map_or(0, |[taken]| taken);
@@ -134,7 +134,7 @@ impl Unsent<'_> {
             }
         }
         if items > 0 {
-            let (component, path) = (self.site.id(), path.display());
+            let (component, path) = (self.ctx.id(), path.display());
             tracing::info!(%component, %signal, items, "took over what was not sent, from {path}");
         }
         Ok(())
@@ -150,7 +150,7 @@ impl Unsent<'_> {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if !has_complained {
-                        let (component, path) = (self.site.id(), path.display());
+                        let (component, path) = (self.ctx.id(), path.display());
                         tracing::warn!(%component, "{path} is taken over when the program has ended that uses it");
                     }
                     has_complained = true;
@@ -163,7 +163,7 @@ impl Unsent<'_> {
 
     /// Hands a request on, again and again until it is in the log.
     async fn submit(&self, batch: Batch, notes: Vec<(wal::Tally, u64)>) {
-        let intake = Intake::behind_backlog(self.site);
+        let intake = Intake::behind_backlog(self.ctx);
         loop {
             let taken = intake.submit_noting(self.to, batch.clone(), notes.clone());
             let refusal = match taken.await {
@@ -176,7 +176,7 @@ impl Unsent<'_> {
                     sleep(retry_after).await;
                 }
                 _ => {
-                    let (component, items) = (self.site.id(), batch.items());
+                    let (component, items) = (self.ctx.id(), batch.items());
                     tracing::error!(%component, items, "a request that was not sent is dropped: {refusal}");
                     notes.iter().for_each(|(tally, change)| tally.add(*change));
                     return;

@@ -27,7 +27,7 @@ use std::{
 
 use collectors::apache;
 use common::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
@@ -96,7 +96,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "apache";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client().at(&arguments.scrape_uri)?;
         let mut headers = HeaderMap::new();
         if !arguments.host_override.is_empty() {

@@ -37,7 +37,7 @@ use std::{
 };
 
 use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
-use engine::{discovery::Target, graph::Site, telemetry::Query};
+use engine::{discovery::Target, graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::OptionalSecret;
 
@@ -236,7 +236,7 @@ impl MetricsSource for Blackbox {
 
     const JOB: &'static str = "blackbox";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let loaded = match &*arguments.config_file {
             "" => {
                 let modules = arguments.inline();
@@ -248,14 +248,14 @@ impl MetricsSource for Blackbox {
             file => {
                 let loaded = load(file)?;
                 for (argument, doubt) in arguments.doubts(&loaded.modules) {
-                    tracing::warn!(component = %site.id(), "{argument}: {doubt}");
+                    tracing::warn!(component = %ctx.id(), "{argument}: {doubt}");
                 }
                 loaded
             }
         };
         Ok(Self {
             arguments,
-            id: site.id().clone(),
+            id: ctx.id().clone(),
             loaded: Mutex::new(loaded),
             failing: Mutex::default(),
         })
@@ -466,8 +466,8 @@ mod tests {
         write(module("old"), 1);
         let text = format!("config_file = {:?}", file.path());
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("prometheus.exporter.blackbox.x", services);
-        let blackbox = Blackbox::new(decode(&text).unwrap(), &site).unwrap();
+        let ctx = ComponentContext::alone("prometheus.exporter.blackbox.x", services);
+        let blackbox = Blackbox::new(decode(&text).unwrap(), &ctx).unwrap();
         // It takes connections without anybody who accepts them.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap();

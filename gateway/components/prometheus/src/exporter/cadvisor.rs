@@ -39,7 +39,7 @@ use collectors::{
     unix::Paths,
 };
 use common::{blocks::http_client::HttpClient, docker::Host};
-use engine::{graph::Site, net::dial::sentence, telemetry::Query};
+use engine::{graph::ComponentContext, net::dial::sentence, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
@@ -210,7 +210,7 @@ impl MetricsSource for Cadvisor {
 
     const JOB: &'static str = "cadvisor";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let given = |texts: &[String]| {
             texts
                 .iter()

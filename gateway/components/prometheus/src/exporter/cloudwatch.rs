@@ -45,7 +45,7 @@ use std::{
 };
 
 use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 
@@ -402,7 +402,7 @@ impl MetricsSource for Metrics {
 
     const JOB: &'static str = "cloudwatch";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let jobs = arguments
             .jobs()
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -412,7 +412,7 @@ impl MetricsSource for Metrics {
             is_fips: !arguments.fips_disabled,
         };
         Ok(Self {
-            instance: site.id().to_string(),
+            instance: ctx.id().to_string(),
             cloudwatch: CloudWatch::new(endpoints.aws(&roles)?, jobs, arguments.labels_snake_case),
             decoupled: arguments.decoupled_scraping,
             found: Mutex::default(),
@@ -423,7 +423,7 @@ impl MetricsSource for Metrics {
         self.instance.clone()
     }
 
-    async fn run(&self, _: &Site) -> Result<(), String> {
+    async fn run(&self, _: &ComponentContext) -> Result<(), String> {
         if !self.decoupled.enabled {
             return std::future::pending().await;
         }

@@ -25,7 +25,7 @@ use std::{env, time::Duration};
 
 use collectors::consul::{Consul, Options};
 use common::blocks::http_client::{HttpClientArguments, TlsConfig};
-use engine::{graph::Site, relabel::search, telemetry::Query};
+use engine::{graph::ComponentContext, relabel::search, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -133,7 +133,7 @@ impl MetricsSource for Cluster {
 
     const JOB: &'static str = "consul";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
         let mut client = arguments.client();
         match variable("CONSUL_HTTP_TOKEN") {

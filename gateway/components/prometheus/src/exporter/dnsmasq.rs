@@ -20,7 +20,7 @@
 //! `dnsmasq_up`, which the original lacks, is 0 while the server does not answer.
 
 use collectors::dnsmasq::Dnsmasq;
-use engine::{graph::Site, net::listener::has_port, telemetry::Query};
+use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
@@ -64,7 +64,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "dnsmasq";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (address, leases) = (arguments.address, arguments.leases_file.into());
         let dnsmasq = Dnsmasq::new(address.clone(), leases, arguments.expose_leases);
         Ok(Self { address, dnsmasq })

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use collectors::elasticsearch::{Elasticsearch, Options};
 use common::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
@@ -146,7 +146,7 @@ impl MetricsSource for Cluster {
 
     const JOB: &'static str = "elasticsearch";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client().at(&arguments.address)?;
         let web = web(&url, &client, arguments.timeout, ANSWER_BYTES)?;
         let options = Options {

@@ -28,7 +28,7 @@ use std::{fs, time::Duration};
 
 use collectors::github::{App, GitHub, Options};
 use common::blocks::http_client::{Authorization, HttpClientArguments};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -167,7 +167,7 @@ impl MetricsSource for Repositories {
 
     const JOB: &'static str = "github";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
         let web = web(&url, &client, TIMEOUT, ANSWER_BYTES)?;
         let options = Options {

@@ -28,7 +28,7 @@ use common::{
     blocks::http_client::TlsConfig,
     kafka::{Access, check_brokers, with_password},
 };
-use engine::{graph::Site, relabel::search, telemetry::Query};
+use engine::{graph::ComponentContext, relabel::search, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::Secret;
@@ -259,7 +259,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "kafka";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let options = Options {
             topics: matches(
                 &arguments.topics_filter_regex,

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use collectors::memcached::Memcached;
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, net::listener::has_port, telemetry::Query};
+use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 
 use super::{MetricsSource, dial::dialer};
@@ -68,7 +68,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "memcached";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let dialer = dialer(arguments.tls_config.as_ref())?;
         let address = arguments.address;
         let memcached = Memcached::new(dialer, address.clone(), arguments.timeout);

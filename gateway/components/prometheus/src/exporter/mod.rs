@@ -35,8 +35,8 @@ pub use source::{Exporter, MetricsSource};
 
 use engine::{
     discovery::Target,
-    graph::Site,
-    telemetry::{Exhibits, IN_PROCESS_ADDRESS},
+    graph::ComponentContext,
+    telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoints},
 };
 
 /// What every exporter exports.
@@ -50,9 +50,9 @@ pub struct Exports {
 impl Exports {
     /// The one target of the exporter that stands here. `kind` is the last part of its component's
     /// name.
-    fn of(site: &Site, kind: &str, instance: &str) -> Self {
+    fn of(ctx: &ComponentContext, kind: &str, instance: &str) -> Self {
         Self {
-            targets: vec![target(site.id(), kind, instance)],
+            targets: vec![target(ctx.id(), kind, instance)],
         }
     }
 }
@@ -63,7 +63,7 @@ fn target(id: &str, kind: &str, instance: &str) -> Target {
     Target::new([
         ("__address__", IN_PROCESS_ADDRESS),
         ("__scheme__", "http"),
-        ("__metrics_path__", &*Exhibits::path_of(id)),
+        ("__metrics_path__", &*MetricsEndpoints::path_of(id)),
         ("__meta_component_name", name),
         ("__meta_component_id", id),
         ("instance", instance),

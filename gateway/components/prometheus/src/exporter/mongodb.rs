@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use collectors::mongodb::{Address, MongoDb, Options};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -164,7 +164,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mongodb";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let text = arguments.mongodb_uri.expose();
         let address = Address::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {

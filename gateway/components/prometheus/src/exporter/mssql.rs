@@ -44,7 +44,7 @@ use std::time::Duration;
 
 use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::{OptionalSecret, Secret};
 
@@ -122,7 +122,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mssql";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let said = |(name, why): Wrong| format!("{name} {why}");
         let text = arguments.connection_string.expose();
         let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;

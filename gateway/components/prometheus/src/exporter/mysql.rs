@@ -32,7 +32,7 @@
 use std::{collections::BTreeSet, env};
 
 use collectors::mysql::{Mysql, Options, Source, collectors, default_collectors};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -282,7 +282,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mysql";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let said = |(name, why): Wrong| format!("{name} {why}");
         let mut source = arguments.source().map_err(said)?;
         // As in Alloy, the environment has nothing to say here.

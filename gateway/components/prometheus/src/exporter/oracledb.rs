@@ -58,7 +58,7 @@ use std::{
 };
 
 use collectors::oracledb::{Database, Login, Options, Oracle, Source};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -221,12 +221,12 @@ impl MetricsSource for Databases {
 
     const JOB: &'static str = "oracledb";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let databases = arguments.databases();
         let databases = databases.map_err(|(name, why)| format!("{name} {why}"))?;
         let instance = match &*databases {
             [only] if !only.source.place().is_empty() => only.source.place().to_owned(),
-            _ => site.id().to_string(),
+            _ => ctx.id().to_string(),
         };
         let path = |path: String| (!path.is_empty()).then(|| path.into());
         let custom = arguments.custom_metrics.into_iter();

@@ -33,7 +33,7 @@
 use std::{collections::BTreeSet, env, path::PathBuf};
 
 use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -249,13 +249,13 @@ impl MetricsSource for Servers {
 
     const JOB: &'static str = "postgres";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let options = arguments
             .options()
             .map_err(|(name, why)| format!("{name} {why}"))?;
         let instance = match &options.sources[..] {
             [source] => source.instance(),
-            _ => site.id().to_string(),
+            _ => ctx.id().to_string(),
         };
         Ok(Self {
             postgres: Postgres::new(options),

@@ -33,7 +33,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use collectors::processes::{About, Matcher, Name, Options, Processes};
 use common::template::{Datum, Template};
-use engine::{graph::Site, relabel, telemetry::Query};
+use engine::{graph::ComponentContext, relabel, telemetry::Query};
 use jiff::{Timestamp, tz::TimeZone};
 use protos::prometheus::exposition::Exposition;
 
@@ -177,7 +177,7 @@ impl MetricsSource for Machine {
 
     const JOB: &'static str = "process";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let matchers = arguments.matcher.iter().map(Group::matcher);
         let matchers: Result<_, _> = matchers.collect();
         let processes = Processes::new(Options {

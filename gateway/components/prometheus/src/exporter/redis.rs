@@ -25,7 +25,7 @@ use std::{fs, time::Duration};
 
 use collectors::redis::{Address, Key, Options, Password, Redis, account};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, telemetry::Query};
+use engine::{graph::ComponentContext, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -277,7 +277,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "redis";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let options = arguments.options()?;
         Ok(Self {
             instance: options.address.to_string(),

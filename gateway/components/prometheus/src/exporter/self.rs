@@ -18,8 +18,8 @@
 use std::{future::ready, sync::Arc};
 
 use engine::{
-    graph::{self, Site},
-    telemetry::{Exhibit, OPEN_METRICS},
+    graph::{self, ComponentContext},
+    telemetry::{MetricsEndpoint, OPEN_METRICS},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -32,30 +32,30 @@ pub struct Arguments {}
 /// Shows the metrics of the process.
 #[derive(Debug)]
 pub struct Component {
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(_: Arguments, site: Site) -> Result<Self, String> {
-        Ok(Self { site })
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { ctx })
     }
 
     fn exports(&self) -> Exports {
-        Exports::of(&self.site, "self", &host())
+        Exports::of(&self.ctx, "self", &host())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let services = self.site.services().clone();
+        let services = self.ctx.services().clone();
         let _open = self
-            .site
+            .ctx
             .services()
-            .exhibits()
-            .open(self.site.id(), move |_| {
+            .metrics_endpoints()
+            .open(self.ctx.id(), move |_| {
                 let text = services.process_metrics().encode();
-                let exhibit = text.map(|text| Exhibit {
+                let exhibit = text.map(|text| MetricsEndpoint {
                     content_type: OPEN_METRICS,
                     body: text.into(),
                 });

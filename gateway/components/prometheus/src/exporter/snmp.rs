@@ -44,7 +44,7 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use collectors::snmp::{Config, Request, Settings, Snmp};
-use engine::{discovery::Target, graph::Site, relabel, telemetry::Query};
+use engine::{discovery::Target, graph::ComponentContext, relabel, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::OptionalSecret;
@@ -348,10 +348,10 @@ impl MetricsSource for Network {
 
     const JOB: &'static str = "snmp";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
             devices: arguments.devices(),
-            id: site.id().to_string(),
+            id: ctx.id().to_string(),
             snmp: Snmp::new(arguments.config()?, arguments.concurrency),
             arguments,
         })

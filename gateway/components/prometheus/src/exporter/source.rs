@@ -10,8 +10,8 @@ use std::{
 
 use engine::{
     discovery::Target,
-    graph::{self, Health, Site},
-    telemetry::{Exhibit, Query},
+    graph::{self, ComponentContext, Health},
+    telemetry::{MetricsEndpoint, Query},
 };
 use futures::{
     FutureExt,
@@ -36,7 +36,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// A sentence that says what is wrong with the arguments and what to do.
-    fn new(arguments: Self::Arguments, site: &Site) -> Result<Self, String>;
+    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
 
     /// What the targets' label `instance` says: this machine's name where it is that which is measured.
     fn instance(&self) -> String {
@@ -53,7 +53,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Why it cannot go on; the engine starts it again after a pause.
-    fn run(&self, _: &Site) -> impl Future<Output = Result<(), String>> + Send {
+    fn run(&self, _: &ComponentContext) -> impl Future<Output = Result<(), String>> + Send {
         std::future::pending()
     }
 
@@ -71,11 +71,11 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
 
 /// The component for a source.
 pub struct Exporter<S> {
-    site: Site,
+    ctx: ComponentContext,
     shared: Arc<Looks<S>>,
 }
 
-type Looking = BoxFuture<'static, Result<Exhibit, String>>;
+type Looking = BoxFuture<'static, Result<MetricsEndpoint, String>>;
 type Look = Shared<Looking>;
 
 struct Looks<S> {
@@ -97,18 +97,18 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: S::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let shared = Arc::new(Looks {
-            source: S::new(arguments, &site)?,
+            source: S::new(arguments, &ctx)?,
             under_way: Mutex::default(),
             last: Mutex::default(),
         });
-        Ok(Self { site, shared })
+        Ok(Self { ctx, shared })
     }
 
     fn exports(&self) -> Exports {
         let source = &self.shared.source;
-        let own = super::target(self.site.id(), S::JOB, &source.instance());
+        let own = super::target(self.ctx.id(), S::JOB, &source.instance());
         Exports {
             targets: source.targets(own),
         }
@@ -128,19 +128,19 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let (site, shared) = (self.site.clone(), self.shared.clone());
-        let exhibits = self.site.services().exhibits();
-        let _open = exhibits.open(self.site.id(), move |query| shared.look(query, &site));
+        let (ctx, shared) = (self.ctx.clone(), self.shared.clone());
+        let metrics_endpoints = self.ctx.services().metrics_endpoints();
+        let _open = metrics_endpoints.open(self.ctx.id(), move |query| shared.look(query, &ctx));
         tokio::select! {
             () = stop.cancelled() => Ok(()),
-            ended = self.shared.source.run(&self.site) => ended,
+            ended = self.shared.source.run(&self.ctx) => ended,
         }
     }
 }
 
 impl<S: MetricsSource> Looks<S> {
     /// The look under way for this query, or a new one.
-    fn look(self: &Arc<Self>, query: &Query, site: &Site) -> Look {
+    fn look(self: &Arc<Self>, query: &Query, ctx: &ComponentContext) -> Look {
         let under_way = self.under_way.lock();
         let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
         // What nobody waits for any longer is gone.
@@ -148,8 +148,8 @@ impl<S: MetricsSource> Looks<S> {
         if let Some(look) = under_way.get(query).and_then(WeakShared::upgrade) {
             return look;
         }
-        let (looks, asked, site) = (self.clone(), query.clone(), site.clone());
-        let look = async move { looks.collect(&asked, &site).await };
+        let (looks, asked, ctx) = (self.clone(), query.clone(), ctx.clone());
+        let look = async move { looks.collect(&asked, &ctx).await };
         let look = look.boxed().shared();
         if let Some(weak) = look.downgrade() {
             under_way.insert(query.clone(), weak);
@@ -157,12 +157,16 @@ impl<S: MetricsSource> Looks<S> {
         look
     }
 
-    async fn collect(&self, query: &Query, site: &Site) -> Result<Exhibit, String> {
+    async fn collect(
+        &self,
+        query: &Query,
+        ctx: &ComponentContext,
+    ) -> Result<MetricsEndpoint, String> {
         let (at, begun) = (SystemTime::now(), Instant::now());
         let mut page = Exposition::new();
         let result = self.source.collect(query, &mut page).await;
         let error = result.as_ref().err().cloned();
-        site.report(match &error {
+        ctx.report(match &error {
             Some(error) => Health::unhealthy(error.clone()),
             None => Health::healthy("answers scrapes"),
         });
@@ -172,7 +176,7 @@ impl<S: MetricsSource> Looks<S> {
             error,
         };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
-        result.map(|()| Exhibit {
+        result.map(|()| MetricsEndpoint {
             content_type: Exposition::CONTENT_TYPE,
             body: page.finish().into(),
         })
@@ -183,7 +187,7 @@ impl<S> fmt::Debug for Exporter<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_tuple("Exporter")
-            .field(self.site.id())
+            .field(self.ctx.id())
             .finish()
     }
 }

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use collectors::squid::Squid;
 use common::blocks::http_client::{BasicAuth, HttpClientArguments};
-use engine::{graph::Site, net::listener::has_port, telemetry::Query};
+use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -95,7 +95,7 @@ impl MetricsSource for Proxy {
 
     const JOB: &'static str = "squid";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let client = arguments.client();
         let (url, client) = client.at(&format!("http://{}", arguments.address))?;
         let web = web(&url, &client, TIMEOUT, ANSWER_BYTES)?;

@@ -21,8 +21,8 @@ use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
-    graph::{self, Site},
-    telemetry::Exhibit,
+    graph::{self, ComponentContext},
+    telemetry::MetricsEndpoint,
 };
 use protos::prometheus::exposition::{Format, Options, Parser};
 use tokio_util::sync::CancellationToken;
@@ -60,31 +60,31 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Component {
     text: Bytes,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             text: arguments.text.into(),
-            site,
+            ctx,
         })
     }
 
     fn exports(&self) -> Exports {
-        Exports::of(&self.site, "static", self.site.id())
+        Exports::of(&self.ctx, "static", self.ctx.id())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let exhibit = Exhibit {
+        let exhibit = MetricsEndpoint {
             content_type: "text/plain; version=0.0.4; charset=utf-8",
             body: self.text.clone(),
         };
-        let exhibits = self.site.services().exhibits();
-        let _open = exhibits.open(self.site.id(), move |_| ready(Ok(exhibit.clone())));
+        let metrics_endpoints = self.ctx.services().metrics_endpoints();
+        let _open = metrics_endpoints.open(self.ctx.id(), move |_| ready(Ok(exhibit.clone())));
         stop.cancelled().await;
         Ok(())
     }

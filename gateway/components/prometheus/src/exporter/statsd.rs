@@ -27,7 +27,7 @@ use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use collectors::statsd::{Mappings, Statsd, Tags};
 use common::watch::{Detector, Watch};
-use engine::{graph::Site, net::listener::has_port, telemetry::Query};
+use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
@@ -165,7 +165,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "statsd";
 
-    fn new(arguments: Arguments, site: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let tags = Tags {
             dogstatsd: arguments.parse_dogstatsd_tags,
             influxdb: arguments.parse_influxdb_tags,
@@ -176,7 +176,7 @@ impl MetricsSource for Server {
         let mapping_text = arguments.mapping_text()?;
         let mappings = arguments.mappings(&mapping_text)?;
         Ok(Self {
-            id: site.id().clone(),
+            id: ctx.id().clone(),
             mapping_text,
             statsd: Arc::new(Statsd::new(tags, mappings, remembered)),
             arguments,
@@ -188,9 +188,9 @@ impl MetricsSource for Server {
         self.id.to_string()
     }
 
-    async fn run(&self, site: &Site) -> Result<(), String> {
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), String> {
         tokio::select! {
-            ended = receive::run(&self.arguments, &self.statsd, site) => ended,
+            ended = receive::run(&self.arguments, &self.statsd, ctx) => ended,
             () = self.follow_mappings() => Ok(()),
         }
     }

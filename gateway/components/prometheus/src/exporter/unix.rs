@@ -27,7 +27,7 @@ use collectors::unix::{
     default_collectors,
 };
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::Site, relabel, telemetry::Query};
+use engine::{graph::ComponentContext, relabel, telemetry::Query};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 
@@ -700,7 +700,7 @@ impl MetricsSource for Machine {
 
     const JOB: &'static str = "unix";
 
-    fn new(arguments: Arguments, _: &Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let options = arguments
             .options(&mut Vec::new())
             .map_err(|(name, why)| format!("{name} {why}"))?;

@@ -13,7 +13,7 @@ use common::{
     kubernetes::{
         Connection,
         pod::Pod,
-        watch::{self, Board, Events, Hears, Kept, Seen, Selector, Watches},
+        watch::{self, Events, Kept, Seen, Selector, StatusListener, WatchStatus, Watches},
     },
 };
 use k8s_openapi::{
@@ -40,7 +40,7 @@ const NAMESPACES_MAX: usize = 30;
 #[derive(Clone)]
 pub(super) struct Eyes {
     pub(super) connection: Arc<Connection>,
-    pub(super) board: Arc<Board>,
+    pub(super) board: Arc<WatchStatus>,
 }
 
 /// The objects of one kind, in the namespaces where somebody wants them.

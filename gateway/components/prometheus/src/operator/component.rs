@@ -11,17 +11,17 @@ use common::{
     kubernetes::{
         Connection, Refusals,
         references::References,
-        watch::{Board, Selector},
+        watch::{Selector, WatchStatus},
     },
     scrape::{
         schedule::{self, Plan},
         status::Statuses,
     },
-    share::{Letterbox, Share},
+    share::{HandoffInbox, Share},
 };
 use engine::{
     cluster::RingKey,
-    graph::{self, Health, Site},
+    graph::{self, ComponentContext, Health},
     relabel::Rules,
 };
 use syntax::Object;
@@ -58,14 +58,14 @@ pub struct Operator<M: Monitor> {
     selector: Selector,
     statuses: Arc<Statuses>,
     reports: Mutex<Vec<Report>>,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl<M: Monitor> graph::Component for Operator<M> {
     type Arguments = M::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: M::Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let common = M::common(&arguments);
         // Its files are read once more when it runs.
         common.client.access()?;
@@ -78,7 +78,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
             arguments,
             statuses: Arc::default(),
             reports: Mutex::default(),
-            site,
+            ctx,
         })
     }
 
@@ -101,8 +101,8 @@ impl<M: Monitor> graph::Component for Operator<M> {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let common = M::common(&self.arguments);
-        let kept: Arc<Kept> = self.site.keepsake();
-        let board = Arc::new(Board::default());
+        let kept: Arc<Kept> = self.ctx.reload_state();
+        let board = Arc::new(WatchStatus::default());
         let connection = Connection::to(&common.client.access()?).await?;
         let mut follower = Follower::new(&self, &kept, Eyes { connection, board });
         let first = tokio::select! {
@@ -112,23 +112,17 @@ impl<M: Monitor> graph::Component for Operator<M> {
         let (plans, planned) = watch::channel(first);
         let clustering = common.clustering.as_ref();
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
-            let letterbox = Arc::new(Letterbox(kept.letters.clone()));
-            let tier = self.site.services().tier();
-            tier.open_door(self.site.id(), letterbox)
+            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
+            let tier = self.ctx.services().tier();
+            tier.open_door(self.ctx.id(), letterbox)
         });
         // Which asks nobody: it ends and counts for all.
         let client = HttpClient::new(&HttpClientArguments::default())?;
-        let job = Job::new(
-            &common.scrape(),
-            client,
-            Rules::default(),
-            &self.site,
-            &kept,
-        );
+        let job = Job::new(&common.scrape(), client, Rules::default(), &self.ctx, &kept);
         let scraping = schedule::follow(
             Arc::new(job),
             planned,
-            &self.site,
+            &self.ctx,
             self.statuses.clone(),
             kept.pool.clone(),
             clustering,
@@ -161,7 +155,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             resources: Hub::new(operator.selector.clone()),
             cluster: Cluster::default(),
             references: References::new(eyes.connection.client().clone(), eyes.board.clone()),
-            refusals: Refusals::new(eyes.connection.client(), operator.site.id()),
+            refusals: Refusals::new(eyes.connection.client(), operator.ctx.id()),
             lists: Lists::new(eyes.board.clone()),
             made: Made::default(),
             askers: Askers::default(),
@@ -181,7 +175,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
                 return self.plan();
             }
             if let Some(problem) = self.eyes.board.problem() {
-                self.operator.site.report(Health::unhealthy(problem));
+                self.operator.ctx.report(Health::unhealthy(problem));
             }
             tokio::select! {
                 () = self.eyes.board.changed() => {}
@@ -248,8 +242,8 @@ impl<'a, M: Monitor> Follower<'a, M> {
             let found = find(&mut world, job, &self.lists);
             (job.clone(), found)
         });
-        let site = &self.operator.site;
-        let (plan, mut faults) = self.askers.plan(jobs, site, self.kept);
+        let ctx = &self.operator.ctx;
+        let (plan, mut faults) = self.askers.plan(jobs, ctx, self.kept);
         for job in self.made.jobs() {
             if let Source::List(list) = &job.source
                 && let Some(problem) = self.lists.last(list).problem
@@ -260,7 +254,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         let reports = self.made.reports(&faults);
         // All nodes that share the targets have the same resources: one of them speaks of each.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
-        let share = Share::new(site, clustering);
+        let share = Share::new(ctx, clustering);
         let refused = self.made.refusals(&reports).filter(|refusal| {
             let key = RingKey::of(refusal.place().as_bytes());
             share.other(key).is_none()
@@ -268,7 +262,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         self.refusals.are(refused.collect());
         let problem = self.eyes.board.problem();
         let mut wrong = reports.iter().filter_map(|report| report.problem(M::KIND));
-        site.report(match problem.or_else(|| wrong.next()) {
+        ctx.report(match problem.or_else(|| wrong.next()) {
             Some(problem) => Health::unhealthy(problem),
             None if !self.is_settled() => Health::unhealthy("the API server has not answered yet"),
             None => {
@@ -279,7 +273,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         let reported = self.operator.reports.lock();
         let mut reported = reported.unwrap_or_else(PoisonError::into_inner);
         for report in &reports {
-            report.log(&reported, M::KIND, site.id());
+            report.log(&reported, M::KIND, ctx.id());
         }
         *reported = reports;
         plan

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use common::{
     discovery::{Taker, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail},
-    kubernetes::watch::{Board, Events},
+    kubernetes::watch::{Events, WatchStatus},
 };
 use engine::discovery::Target;
 use prometheus_client::metrics::counter::Counter;
@@ -32,7 +32,7 @@ pub(super) enum List {
 
 /// The lists that somebody wants.
 pub(super) struct Lists {
-    board: Arc<Board>,
+    board: Arc<WatchStatus>,
     followed: Vec<Followed>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Last {
 }
 
 impl Lists {
-    pub(super) fn new(board: Arc<Board>) -> Self {
+    pub(super) fn new(board: Arc<WatchStatus>) -> Self {
         let followed = Vec::new();
         Self { board, followed }
     }
@@ -108,7 +108,7 @@ impl Followed {
 /// Notes what a list says.
 struct Said {
     last: Arc<Mutex<Last>>,
-    board: Arc<Board>,
+    board: Arc<WatchStatus>,
 }
 
 impl Said {

@@ -11,7 +11,7 @@ use common::{
     duration,
     scrape::{schedule::Plan, target::Resolved},
 };
-use engine::{discovery::Target, graph::Site, relabel::Scratch};
+use engine::{discovery::Target, graph::ComponentContext, relabel::Scratch};
 use protos::prometheus::LabelSet;
 
 use super::{
@@ -132,7 +132,7 @@ impl Askers {
     pub(super) fn plan(
         &mut self,
         jobs: impl Iterator<Item = (Arc<ScrapeJob>, Vec<Target>)>,
-        site: &Site,
+        ctx: &ComponentContext,
         kept: &Kept,
     ) -> (Plan<Job>, Faults) {
         let (mut plan, mut faults) = (Vec::new(), Faults::new());
@@ -158,7 +158,7 @@ impl Askers {
                 );
                 faults.insert(job.name.clone(), why);
             }
-            let work = match self.asker(&job, is_over, site, kept) {
+            let work = match self.asker(&job, is_over, ctx, kept) {
                 Ok(work) => work,
                 Err(why) => {
                     faults.insert(job.name.clone(), why);
@@ -191,7 +191,7 @@ impl Askers {
         &mut self,
         job: &Arc<ScrapeJob>,
         is_over: bool,
-        site: &Site,
+        ctx: &ComponentContext,
         kept: &Kept,
     ) -> Result<Arc<Job>, String> {
         if let Some(known) = self.known.get(&job.name)
@@ -210,7 +210,7 @@ impl Askers {
                 client
             }
         };
-        let work = Job::new(&job.scrape, client, job.series_rules.clone(), site, kept);
+        let work = Job::new(&job.scrape, client, job.series_rules.clone(), ctx, kept);
         let work = if is_over { work.with_too_many() } else { work };
         let asker = Asker {
             job: job.clone(),

@@ -1,10 +1,10 @@
 //! A request of remote write, from its headers to its answer.
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, clock, entrance::Entrance, meters};
+use common::{blocks::http_server::Receiver, clock, entrance::PushIngest, meters};
 use engine::{
     batch::{Batch, Codec, Context, Payload, Prometheus, Refusal},
-    graph::Site,
+    graph::ComponentContext,
     net::{
         answer::{self, Answer},
         share::Share,
@@ -46,7 +46,7 @@ const WRITTEN: [HeaderName; 3] = [
 pub(super) struct Service {
     versions: Vec<Version>,
     keeps_metadata: bool,
-    entrance: Entrance,
+    entrance: PushIngest,
     forwarded: Counter,
 }
 
@@ -78,13 +78,13 @@ impl Receiver for Service {
 }
 
 impl Service {
-    pub(super) fn new(arguments: &Arguments, entrance: Entrance, site: &Site) -> Self {
+    pub(super) fn new(arguments: &Arguments, entrance: PushIngest, ctx: &ComponentContext) -> Self {
         let messages = &arguments.accepted_remote_write_protobuf_messages;
         Self {
             versions: messages.iter().map(|message| message.version()).collect(),
             keeps_metadata: arguments.append_metadata,
             entrance,
-            forwarded: meters::forwarded(site),
+            forwarded: meters::forwarded(ctx),
         }
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use common::meters::{self, Labels as ComponentLabels};
-use engine::{graph::Site, telemetry::Metrics};
+use engine::{graph::ComponentContext, telemetry::Metrics};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -112,10 +112,10 @@ pub(super) struct Sizes {
 }
 
 impl Meters {
-    pub(super) fn new(site: &Site, name: &str, url: &str, sizes: Sizes) -> Self {
-        let metrics = site.services().metrics();
+    pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: Sizes) -> Self {
+        let metrics = ctx.services().metrics();
         let labels = Labels {
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
             remote_name: name.to_owned(),
             url: url.to_owned(),
         };
@@ -288,9 +288,9 @@ pub(super) struct Taken {
 }
 
 impl Taken {
-    pub(super) fn new(site: &Site) -> Self {
-        let metrics = site.services().metrics();
-        let labels = ComponentLabels::of(site);
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        let metrics = ctx.services().metrics();
+        let labels = ComponentLabels::of(ctx);
         let counter = |name, help| -> Counter {
             let family: Family<ComponentLabels, Counter> = metrics.family(name, help);
             family.get_or_create(&labels).clone()
@@ -322,7 +322,7 @@ impl Taken {
             ),
             highest: highest.get_or_create(&labels).clone(),
             active_series: meters::gauge(
-                site,
+                ctx,
                 "prometheus_remote_write_wal_storage_active_series",
                 "Series that got samples in the last ten to twenty minutes, estimated to 1 %",
             ),

@@ -160,7 +160,7 @@ impl Collector {
     }
 
     /// The series whose end will have to be said, for the node that asks the target from now on.
-    pub(super) fn bequeath(&mut self) -> Vec<Live> {
+    pub(super) fn hand_off(&mut self) -> Vec<Live> {
         self.cache.wake();
         // What it was left and has seen itself is one series.
         let mut left = self.cache.revive(std::mem::take(&mut self.inherited));
@@ -187,7 +187,7 @@ impl Collector {
         if !settings.limits.bound_labels_as(&self.settings.limits) {
             // The labels that are known have to be looked at anew; their series still end if they are gone.
             let mut collector = Self::new(settings);
-            collector.inherit(self.bequeath());
+            collector.inherit(self.hand_off());
             return collector;
         }
         self.settings = settings;

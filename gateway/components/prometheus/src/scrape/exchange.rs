@@ -4,7 +4,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use common::{blocks::http_client::HttpClient, scrape::target::Resolved};
-use engine::telemetry::{Exhibits, TIMEOUT_HEADER};
+use engine::telemetry::{MetricsEndpoints, TIMEOUT_HEADER};
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
@@ -31,7 +31,7 @@ const WRITTEN_BYTES_MAX: usize = 512 << 20;
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) client: HttpClient,
-    pub(super) exhibits: Exhibits,
+    pub(super) metrics_endpoints: MetricsEndpoints,
     pub(super) headers: HeaderMap,
     pub(super) fallback: Protocol,
     pub(super) options: Options,
@@ -102,7 +102,7 @@ impl Exchange {
         headers: &HeaderMap,
         collector: &mut Collector,
     ) -> Result<(), Failure> {
-        let shown = self.exhibits.look(&target.url, headers);
+        let shown = self.metrics_endpoints.look(&target.url, headers);
         let exhibit = shown
             .ok_or_else(|| "no component shows anything there".to_owned())?
             .await?;

@@ -10,12 +10,12 @@ use common::{
         schedule::{self, Work},
         target::Resolved,
     },
-    share::Letters,
+    share::Handoffs,
 };
 use engine::{
     batch::{Batch, Context, Origin, Payload, Prometheus},
-    cluster::Parcel,
-    graph::Site,
+    cluster::PeerRequest,
+    graph::ComponentContext,
     relabel::Rules,
 };
 use http::{HeaderMap, HeaderValue, header};
@@ -46,7 +46,7 @@ pub(crate) type Pool = schedule::Pool<Collector>;
 pub(crate) struct Kept {
     pub(crate) pool: Arc<Pool>,
     /// What other nodes leave to this one.
-    pub(crate) letters: Arc<Letters>,
+    pub(crate) letters: Arc<Handoffs>,
 }
 
 /// What the loops have in common.
@@ -56,10 +56,10 @@ pub(crate) struct Job {
     settings: Settings,
     extra: bool,
     outlet: Outlet,
-    site: Site,
+    ctx: ComponentContext,
     meters: Meters,
     failures: Option<FailureLog>,
-    letters: Arc<Letters>,
+    letters: Arc<Handoffs>,
     /// Whether there are too many targets, so that none is asked.
     is_over: bool,
 }
@@ -70,7 +70,7 @@ impl Job {
         arguments: &Arguments,
         client: HttpClient,
         rules: Rules,
-        site: &Site,
+        ctx: &ComponentContext,
         kept: &Kept,
     ) -> Self {
         let mut headers = HeaderMap::new();
@@ -85,7 +85,7 @@ impl Job {
         Self {
             exchange: Exchange {
                 client,
-                exhibits: site.services().exhibits().clone(),
+                metrics_endpoints: ctx.services().metrics_endpoints().clone(),
                 headers,
                 fallback: arguments.scrape_fallback_protocol,
                 options: Options {
@@ -113,9 +113,9 @@ impl Job {
                 families: Arc::default(),
             },
             extra: arguments.extra_metrics,
-            outlet: Outlet::new(site, fanout(&arguments.forward_to).of(site)),
-            site: site.clone(),
-            meters: Meters::new(site),
+            outlet: Outlet::new(ctx, fanout(&arguments.forward_to).of(ctx)),
+            ctx: ctx.clone(),
+            meters: Meters::new(ctx),
             failures: None,
             letters: kept.letters.clone(),
             is_over: false,
@@ -155,10 +155,10 @@ impl Job {
             },
             payload: Payload::Prometheus(Prometheus::new(body.into(), written)),
         };
-        match self.outlet.hand_on(&batch, bytes, patience, stop).await {
+        match self.outlet.forward(&batch, bytes, patience, stop).await {
             Ok(()) => drop(self.meters.forwarded.inc_by(items)),
             Err(refusal) => {
-                let id = self.site.id();
+                let id = self.ctx.id();
                 self.meters.lost.inc_by(items);
                 tracing::error!(component = %id, items, "samples are dropped, no component accepted them: {refusal}");
             }
@@ -237,7 +237,7 @@ impl Work for Job {
         result.map_err(|failure| failure.message)
     }
 
-    async fn hand_on(
+    async fn forward(
         &self,
         target: &Resolved,
         collector: &mut Collector,
@@ -251,8 +251,8 @@ impl Work for Job {
         collector.inherit(legacy::take(&self.letters, target).await);
     }
 
-    async fn bequeath(&self, target: u64, mut collector: Collector) -> Option<Parcel> {
-        legacy::pack(self.site.id(), target, collector.bequeath()).await
+    async fn hand_off(&self, target: u64, mut collector: Collector) -> Option<PeerRequest> {
+        legacy::pack(self.ctx.id(), target, collector.hand_off()).await
     }
 
     /// Says that the series of these have ended.

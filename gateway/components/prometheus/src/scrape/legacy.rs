@@ -6,10 +6,10 @@
 //! end unsaid: who asks for them sees their last value for the five minutes that Prometheus looks back.
 
 use bytes::Bytes;
-use common::share::{Letters, parcel};
+use common::share::{Handoffs, parcel};
 use engine::{
     batch::{Codec, offload},
-    cluster::Parcel,
+    cluster::PeerRequest,
 };
 use prost::Message;
 use protos::Signal;
@@ -37,7 +37,7 @@ struct Wire {
 
 /// A target's legacy on its way: the hash of the target, and its series compressed. None if there is
 /// nothing to leave, or too much.
-pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Option<Parcel> {
+pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Option<PeerRequest> {
     let bytes = series.iter().map(|series| series.labels.len()).sum();
     if series.is_empty() || bytes > BYTES_MAX {
         return None;
@@ -48,7 +48,7 @@ pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Opt
 }
 
 /// What was left of a target, once.
-pub(super) async fn take(letters: &Letters, target: u64) -> Vec<Live> {
+pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<Live> {
     let Some(letter) = letters.take(target) else {
         return Vec::new();
     };
@@ -66,8 +66,8 @@ pub(super) async fn take(letters: &Letters, target: u64) -> Vec<Live> {
 mod tests {
     use std::sync::Arc;
 
-    use common::share::Letterbox;
-    use engine::cluster::Door;
+    use common::share::HandoffInbox;
+    use engine::cluster::PeerHandler;
 
     use super::*;
 
@@ -81,8 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_legacy_arrives_as_it_was_left() {
-        let letters = Arc::new(Letters::default());
-        let letterbox = Letterbox(letters.clone());
+        let letters = Arc::new(Handoffs::default());
+        let letterbox = HandoffInbox(letters.clone());
         let left = series(1000, 50);
         let parcel = pack("prometheus.scrape.a", 7, left.clone()).await;
         let parcel = parcel.unwrap();
@@ -96,9 +96,9 @@ mod tests {
     async fn neither_nothing_nor_too_much_is_left_and_nonsense_is_no_legacy() {
         assert!(pack("c", 1, Vec::new()).await.is_none());
         assert!(pack("c", 1, series(17, BYTES_MAX / 16)).await.is_none());
-        let letters = Arc::new(Letters::default());
+        let letters = Arc::new(Handoffs::default());
         let nonsense = parcel("c", Signal::Metrics, 1, b"nonsense");
-        Letterbox(letters.clone())
+        HandoffInbox(letters.clone())
             .take(nonsense, None)
             .await
             .unwrap();

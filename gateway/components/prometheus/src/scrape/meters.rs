@@ -1,7 +1,7 @@
 //! What a component counts of its scrapes, under Prometheus's names.
 
 use common::meters;
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{
@@ -28,15 +28,15 @@ pub(super) struct Meters {
 }
 
 impl Meters {
-    pub(super) fn new(site: &Site) -> Self {
-        let counter = |name, help| meters::counter(site, name, help);
-        let gauge = |name| meters::gauge(site, name, "Targets that this component asks");
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        let counter = |name, help| meters::counter(ctx, name, help);
+        let gauge = |name| meters::gauge(ctx, name, "Targets that this component asks");
         Self {
             targets: [
                 gauge("prometheus_scrape_targets_gauge"),
                 gauge("prometheus_target_scrape_pool_targets"),
             ],
-            forwarded: meters::forwarded(site),
+            forwarded: meters::forwarded(ctx),
             lost: counter(
                 "corten_scrape_dropped_samples",
                 "Samples that no component accepted before the next scrape was due",

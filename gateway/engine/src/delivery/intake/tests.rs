@@ -64,7 +64,10 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keepin
         .log()
         .queue("x/logs/", wal::QueueLimits::default())
         .unwrap();
-    let intake = Intake::new(&Site::alone("otelcol.receiver.otlp.x", services.clone()));
+    let intake = Intake::new(&ComponentContext::alone(
+        "otelcol.receiver.otlp.x",
+        services.clone(),
+    ));
     (services, intake, Keeping(queue))
 }
 

@@ -463,9 +463,9 @@ impl Life {
         let kind = backend.0.kind;
         let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
-        let site = Site::alone("a.b.c", services.clone());
-        let name = site.id().clone();
-        let sender = Sender::of(kind.family(), name, site, settings, backend.clone());
+        let ctx = ComponentContext::alone("a.b.c", services.clone());
+        let name = ctx.id().clone();
+        let sender = Sender::of(kind.family(), name, ctx, settings, backend.clone());
         let sender = Arc::new(sender);
         let running = {
             let (sender, stop) = (sender.clone(), CancellationToken::new());

@@ -78,8 +78,8 @@ async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
     let mut options = wal::Options::new("");
     options.tail_bytes = 20_000;
     let mut rig = Rig::with(options, &away, in_order(1));
-    let site = Site::alone("otelcol.exporter.otlp.near", rig.services.clone());
-    let other = Arc::new(Sender::new(site, settings(), near.clone()));
+    let ctx = ComponentContext::alone("otelcol.exporter.otlp.near", rig.services.clone());
+    let other = Arc::new(Sender::new(ctx, settings(), near.clone()));
     let both = Both(rig.sender.clone(), other.clone());
     let (running, stop) = (other.clone(), rig.stop.clone());
     let running = tokio::spawn(async move { running.run(stop).await });
@@ -92,7 +92,7 @@ async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
         };
         let payload = Payload::Otlp(Otlp::plain(Signal::Logs, 1, logs([number])));
         let batch = Batch { context, payload };
-        let intake = Intake::new(&rig.site);
+        let intake = Intake::new(&rig.ctx);
         intake.submit(&both, batch).await.unwrap();
         until("the other destination has it at once", || {
             near.taken().len() as u64 == number + 1

@@ -49,23 +49,23 @@ impl Draft<'_> {
         let place = present.and_then(|present| Place::of(present, &node));
         let place = place.unwrap_or_else(|| Place::new(&node, live.services));
         let Live { publisher, .. } = live;
-        let site = place.site(&node, live.services, publisher);
-        let number = site.publisher.instance();
+        let ctx = place.ctx(&node, live.services, publisher);
+        let number = ctx.publisher.instance();
         // What works is not given up for what does not.
         let may_wait = definition.is_patient && present.is_none_or(Node::is_late);
-        let instance = match node.build(&*arguments, site.clone()) {
+        let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             Err(_) if live.may_lack(definition.name, &node, &files) => {
                 return self.leave_out(live, node, definition);
             }
             Err(_) if may_wait && node.lacks_files(&files, &mut Diagnostics::default()) => {
-                arguments.late(site)
+                arguments.late(ctx)
             }
             Err(diagnostic) => return self.diagnostics.push(diagnostic),
         };
         let mut exports: Value = instance.exports();
-        if let Some(rehearsal) = live.rehearsal {
-            exports = rehearsal.exports(&node.id, exports);
+        if let Some(test_mode) = live.test_mode {
+            exports = test_mode.exports(&node.id, exports);
         }
         self.exports.insert(node.id.clone(), exports.clone());
         let work = Work {
@@ -92,8 +92,8 @@ impl Draft<'_> {
         let mut exports = definition.unknown_exports();
         if let (Some(arguments), Some(bench)) = (arguments.filter(|_| !lacks_files), &self.bench) {
             let place = Place::new(&node, &bench.services);
-            let site = place.site(&node, &bench.services, &bench.publisher);
-            match node.build(arguments, site) {
+            let ctx = place.ctx(&node, &bench.services, &bench.publisher);
+            match node.build(arguments, ctx) {
                 // What has to be fetched is not known here.
                 Ok(_) if definition.open.is_some() => {}
                 Ok(instance) => exports = instance.exports(),

@@ -64,11 +64,11 @@ impl Draft<'_> {
         let present = live.running.get(&node.id);
         let place = present.and_then(|present| Place::of(present, &node));
         let place = place.unwrap_or_else(|| Place::new(&node, live.services));
-        let site = place.site(&node, live.services, live.publisher);
+        let ctx = place.ctx(&node, live.services, live.publisher);
         self.wanted.push(Wanted {
             id: node.id,
-            number: site.publisher.instance(),
-            open: open(&*arguments, site),
+            number: ctx.publisher.instance(),
+            open: open(&*arguments, ctx),
             place,
             arguments,
         });

@@ -47,8 +47,8 @@ impl Draft<'_> {
             )));
         }
         let known = node.clone();
-        let rehearsal = self.live.and_then(|live| live.rehearsal);
-        let given = rehearsal.and_then(|it| it.modules.get(&*node.id));
+        let test_mode = self.live.and_then(|live| live.test_mode);
+        let given = test_mode.and_then(|it| it.modules.get(&*node.id));
         let module = match self.live {
             _ if given.is_some() => given.cloned(),
             Some(live) => self.content(live, node, open, arguments),

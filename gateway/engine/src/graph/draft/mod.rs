@@ -26,8 +26,8 @@ use super::{
     module::{Catalogue, Located, Space, SpaceKind, blocks},
     node::Node,
     plan::{Kind, Plan, PlannedNode, Rules},
-    rehearsal::Rehearsal,
     scope::NodeScope,
+    test_mode::TestMode,
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
@@ -74,7 +74,7 @@ pub(super) struct Live<'a> {
     pub(super) fetched: &'a FetchedById,
     /// The node whose new content is to be taken up.
     pub(super) waiting: Option<&'a Arc<str>>,
-    pub(super) rehearsal: Option<&'a Rehearsal>,
+    pub(super) test_mode: Option<&'a TestMode>,
 }
 
 /// What components are given that are built and never run.

@@ -10,7 +10,7 @@ use super::{Draft, Live, Prepared};
 use crate::{
     batch::Consumer,
     graph::{
-        Definition, Part, Site,
+        ComponentContext, Definition, Part,
         definition::{Arguments, Instance},
         node::{Node, Place, Work},
         plan::PlannedNode,
@@ -20,8 +20,8 @@ use crate::{
 impl Live<'_> {
     /// Whether a component of this kind may look for what it exports.
     pub(super) fn may_fetch(&self, name: &str) -> bool {
-        let rehearsal = self.rehearsal;
-        rehearsal.is_none_or(|it| (it.part)(name) != Part::Stands)
+        let test_mode = self.test_mode;
+        test_mode.is_none_or(|it| (it.part)(name) != Part::Stands)
     }
 
     /// Whether it is no mistake that a component of this kind cannot be made, for want of a file.
@@ -31,8 +31,8 @@ impl Live<'_> {
         node: &PlannedNode,
         files: &[(Span, String)],
     ) -> bool {
-        let rehearsal = self.rehearsal;
-        rehearsal.is_some_and(|it| (it.part)(name) != Part::Runs)
+        let test_mode = self.test_mode;
+        test_mode.is_some_and(|it| (it.part)(name) != Part::Runs)
             && node.lacks_files(files, &mut Diagnostics::default())
     }
 }
@@ -40,7 +40,7 @@ impl Live<'_> {
 impl Draft<'_> {
     /// Takes what is given for a component that may not look for it.
     pub(super) fn given(&mut self, live: Live<'_>, node: PlannedNode) {
-        let given = live.rehearsal.and_then(|it| it.exports.get(&*node.id));
+        let given = live.test_mode.and_then(|it| it.exports.get(&*node.id));
         match given.cloned() {
             Some(exports) => self.offer(node, Value::Object(exports)),
             None => {
@@ -58,10 +58,10 @@ impl Draft<'_> {
         node: PlannedNode,
         definition: &'static Definition,
     ) {
-        let Some(rehearsal) = live.rehearsal else {
+        let Some(test_mode) = live.test_mode else {
             return;
         };
-        if (rehearsal.part)(definition.name) == Part::Runs {
+        if (test_mode.part)(definition.name) == Part::Runs {
             if !self.diagnostics.has_errors() {
                 let message = "this depends on something that nobody is asked for in a test: let \
                                the test say what is exported there";
@@ -72,12 +72,12 @@ impl Draft<'_> {
         let place = Place::new(&node, live.services);
         let fields = (definition.exports)().fields.iter();
         let exports = fields.map(|field| {
-            let handle = (rehearsal.handle)(&field.type_name, &place.port);
+            let handle = (test_mode.handle)(&field.type_name, &place.port);
             let value = handle.unwrap_or_else(|| Value::unknown_of(&field.type_name));
             (field.name.clone(), value)
         });
         let exports = Value::Object(exports.collect::<Object>());
-        let exports = rehearsal.exports(&node.id, exports);
+        let exports = test_mode.exports(&node.id, exports);
         self.exports.insert(node.id.clone(), exports.clone());
         let work = Work {
             arguments: Box::new(Nothing),
@@ -99,11 +99,11 @@ impl Arguments for Nothing {
         false
     }
 
-    fn build(&self, _: Site) -> Result<Arc<dyn Instance>, String> {
+    fn build(&self, _: ComponentContext) -> Result<Arc<dyn Instance>, String> {
         Ok(Arc::new(Self))
     }
 
-    fn late(&self, _: Site) -> Arc<dyn Instance> {
+    fn late(&self, _: ComponentContext) -> Arc<dyn Instance> {
         Arc::new(Self)
     }
 

@@ -174,10 +174,10 @@ impl Engine {
         let Some(place) = Place::of(node, planned) else {
             return Ok(false);
         };
-        let site = place.site(planned, &self.services, &self.publisher);
-        let number = site.publisher.instance();
+        let ctx = place.ctx(planned, &self.services, &self.publisher);
+        let number = ctx.publisher.instance();
         let instance = planned
-            .build(&*arguments, site)
+            .build(&*arguments, ctx)
             .map_err(|diagnostic| diagnostic.message)?;
         let exports = instance.exports();
         let changed = node.exports != exports;

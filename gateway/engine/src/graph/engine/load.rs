@@ -95,7 +95,7 @@ impl Engine {
             meters: &self.meters,
             fetched,
             waiting,
-            rehearsal: self.rehearsal.as_ref(),
+            test_mode: self.test_mode.as_ref(),
         };
         // All of it is gone through even if there are errors, so that all of them are found at once.
         let _evaluating = self.meters.evaluating();

@@ -27,7 +27,7 @@ pub use values::{NodeValues, Written};
 pub use view::{NodeKind, NodeView};
 
 use super::{
-    Part, Port, Rehearsal, Stability, Vocabulary,
+    ComponentRegistry, Part, Port, Stability, TestMode,
     draft::Draft,
     export::{Published, Publisher},
     meters::Meters,
@@ -72,7 +72,7 @@ pub struct Engine {
     publisher: Publisher,
     published: Mutex<mpsc::UnboundedReceiver<Published>>,
     /// Set if it is only tried out.
-    rehearsal: Option<Rehearsal>,
+    test_mode: Option<TestMode>,
 }
 
 /// What runs, and what it was made of.
@@ -89,7 +89,7 @@ pub(super) type Nodes = IndexMap<Arc<str>, Node>;
 impl Engine {
     /// An engine that runs nothing yet.
     pub fn new(
-        vocabulary: impl Into<Vocabulary>,
+        vocabulary: impl Into<ComponentRegistry>,
         stability: Stability,
         services: Services,
     ) -> Self {
@@ -117,7 +117,7 @@ impl Engine {
             meters,
             publisher,
             published: Mutex::new(published),
-            rehearsal: None,
+            test_mode: None,
         }
     }
 
@@ -135,9 +135,9 @@ impl Engine {
 
     /// The same for a graph that is only tried out.
     #[must_use]
-    pub fn rehearsing(mut self, rehearsal: Rehearsal) -> Self {
-        self.rules.library = rehearsal.library.clone();
-        self.rehearsal = Some(rehearsal);
+    pub fn rehearsing(mut self, test_mode: TestMode) -> Self {
+        self.rules.library = test_mode.library.clone();
+        self.test_mode = Some(test_mode);
         self
     }
 
@@ -162,7 +162,7 @@ impl Engine {
     /// not have is not built, so that a configuration can be checked where it does not run: then
     /// only the kind of what it exports is known.
     pub fn check(
-        vocabulary: impl Into<Vocabulary>,
+        vocabulary: impl Into<ComponentRegistry>,
         stability: Stability,
         library: &Library,
         files: &[SourceFile],
@@ -248,8 +248,8 @@ impl Engine {
 
     /// What the component of a node does.
     fn part(&self, node: &Node) -> Part {
-        let rehearsal = self.rehearsal.as_ref();
-        rehearsal.map_or(Part::Runs, |it| (it.part)(&node.planned.name()))
+        let test_mode = self.test_mode.as_ref();
+        test_mode.map_or(Part::Runs, |it| (it.part)(&node.planned.name()))
     }
 
     /// Lets somebody else take the data of a component that only [`stands`](Part::Stands).

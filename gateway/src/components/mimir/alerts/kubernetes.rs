@@ -30,7 +30,7 @@ use common::{
         Access, Connection, Refusal, Refusals, SelectorBlock,
         labels::namespace,
         references::{Reference, References},
-        watch::{Board, Events, Selector, Watches, join},
+        watch::{Events, Selector, WatchStatus, Watches, join},
     },
     meters::counter,
     ruler,
@@ -47,7 +47,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::graph::{self, Health, Site};
+use crate::graph::{self, ComponentContext, Health};
 
 /// The pause before resources are looked at: many are often changed at once.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -162,14 +162,14 @@ pub struct Component {
     client: ruler::Client,
     updates: Counter,
     failures: Counter,
-    site: Site,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client.at(&arguments.address)?;
         let url = url.to_string();
         let strategy = arguments.alertmanagerconfig_matcher.read();
@@ -181,14 +181,14 @@ impl graph::Component for Component {
             },
             common: arguments.common()?,
             strategy: strategy.map_err(|(_, why)| why)?,
-            updates: counter(&site, "mimir_alerts_events", "Updates of the Alertmanager"),
+            updates: counter(&ctx, "mimir_alerts_events", "Updates of the Alertmanager"),
             failures: counter(
-                &site,
+                &ctx,
                 "mimir_alerts_events_failed",
                 "Updates of the Alertmanager that failed",
             ),
             arguments,
-            site,
+            ctx,
         })
     }
 
@@ -199,18 +199,18 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let access = Access::usual();
         let elsewhere = "another node of the cluster writes the configuration";
-        Share::alone(&self.site, elsewhere, &stop, || self.follow(&access)).await
+        Share::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
 impl Component {
     /// Follows the cluster, until a watch fails.
     async fn follow(&self, access: &Access) -> Result<(), String> {
-        let board = Arc::new(Board::default());
+        let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
         let references = References::new(connection.client().clone(), board.clone());
-        let refusals = Refusals::new(connection.client(), self.site.id());
+        let refusals = Refusals::new(connection.client(), self.ctx.id());
         let mut watches = Watches {
             connection: &connection,
             board: &board,
@@ -248,7 +248,7 @@ impl Component {
                 all = all => all,
                 () = board.changed() => {
                     if let Some(problem) = board.problem() {
-                        self.site.report(Health::unhealthy(problem));
+                        self.ctx.report(Health::unhealthy(problem));
                     }
                     continue;
                 }
@@ -270,13 +270,13 @@ impl Component {
             // Without the resources that refer to it, Mimir would lose routes that are right.
             if let Some(why) = references.unanswered() {
                 let why = format!("nothing is written for now: {why}");
-                self.site.report(Health::unhealthy(why));
+                self.ctx.report(Health::unhealthy(why));
                 board.changed().await;
                 continue;
             }
             for (place, why) in &merged.problems {
                 if problems.get(place) != Some(why) {
-                    tracing::warn!(component = %self.site.id(), "AlertmanagerConfig {place}: {why}");
+                    tracing::warn!(component = %self.ctx.id(), "AlertmanagerConfig {place}: {why}");
                 }
             }
             problems.clone_from(&merged.problems);
@@ -306,7 +306,7 @@ impl Component {
                 }
                 None => {
                     let why = problem.unwrap_or_default();
-                    tracing::warn!(component = %self.site.id(), "{why}; it is tried again in {retry:?}");
+                    tracing::warn!(component = %self.ctx.id(), "{why}; it is tried again in {retry:?}");
                     let until = Instant::now() + retry;
                     retry = (retry * 2).min(RETRIES.1);
                     until
@@ -333,7 +333,7 @@ impl Component {
     fn report(&self, merged: &Merged, problem: Option<String>) {
         let broken = merged.problems.iter().next();
         let broken = broken.map(|(place, why)| format!("AlertmanagerConfig {place}: {why}"));
-        self.site.report(match problem.or(broken) {
+        self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
             None => Health::healthy(format!("{} resources are written", merged.count)),
         });

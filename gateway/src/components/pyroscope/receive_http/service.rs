@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, entrance::Entrance};
+use common::{blocks::http_server::Receiver, entrance::PushIngest};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Response,
     header::{CONTENT_ENCODING, CONTENT_TYPE},
@@ -30,7 +30,7 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 /// What answers requests.
 #[derive(Debug)]
 pub(super) struct Service {
-    pub(super) entrance: Entrance,
+    pub(super) entrance: PushIngest,
     pub(super) depth: Depth,
 }
 

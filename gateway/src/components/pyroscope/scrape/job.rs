@@ -26,7 +26,7 @@ use crate::{
         labels::{DELTA, NAME},
         pprof,
     },
-    graph::{Fanout, Site},
+    graph::{ComponentContext, Fanout},
 };
 
 /// Bytes that an answer may have: a profile of a large Go process has some megabytes.
@@ -47,7 +47,7 @@ pub(super) struct Job {
     client: HttpClient,
     memory: MemoryBudget,
     outlet: Outlet,
-    site: Site,
+    ctx: ComponentContext,
     targets: Gauge,
     forwarded: Counter,
     lost: Counter,
@@ -65,24 +65,24 @@ pub(super) struct Memory {
 }
 
 impl Job {
-    pub(super) fn new(client: HttpClient, fanout: Fanout, site: &Site) -> Self {
+    pub(super) fn new(client: HttpClient, fanout: Fanout, ctx: &ComponentContext) -> Self {
         Self {
             client,
-            memory: site.services().memory().clone(),
-            outlet: Outlet::new(site, fanout),
-            site: site.clone(),
+            memory: ctx.services().memory().clone(),
+            outlet: Outlet::new(ctx, fanout),
+            ctx: ctx.clone(),
             targets: gauge(
-                site,
+                ctx,
                 "pyroscope_scrape_targets",
                 "Targets that this component asks, once for each kind of profile",
             ),
             forwarded: counter(
-                site,
+                ctx,
                 "pyroscope_forwarded_entries",
                 "Profiles that were handed on",
             ),
             lost: counter(
-                site,
+                ctx,
                 "corten_scrape_dropped_profiles",
                 "Profiles that no component accepted before the next was due",
             ),
@@ -164,7 +164,7 @@ impl Work for Job {
         Ok(())
     }
 
-    async fn hand_on(
+    async fn forward(
         &self,
         target: &Resolved,
         memory: &mut Memory,
@@ -186,11 +186,11 @@ impl Work for Job {
             payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
         };
         let patience: Duration = target.interval;
-        match self.outlet.hand_on(&batch, length, patience, stop).await {
+        match self.outlet.forward(&batch, length, patience, stop).await {
             Ok(()) => drop(self.forwarded.inc()),
             Err(refusal) => {
                 self.lost.inc();
-                let (component, url) = (self.site.id(), &target.url);
+                let (component, url) = (self.ctx.id(), &target.url);
                 tracing::error!(%component, %url, "a profile is dropped, no component accepted it: {refusal}");
             }
         }

@@ -7,7 +7,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
 };
 
-use crate::graph::Site;
+use crate::graph::ComponentContext;
 
 /// What an endpoint has done. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -47,10 +47,10 @@ fn times() -> Histogram {
 
 impl WriteMetrics {
     /// The metrics of an endpoint of the component that stands here.
-    pub(super) fn new(site: &Site, endpoint: &str) -> Self {
-        let metrics = site.services().metrics();
+    pub(super) fn new(ctx: &ComponentContext, endpoint: &str) -> Self {
+        let metrics = ctx.services().metrics();
         let labels = Labels {
-            component_id: site.id().to_string(),
+            component_id: ctx.id().to_string(),
             endpoint: endpoint.to_owned(),
         };
         let counter = |name, help| {

@@ -17,7 +17,7 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
 use super::Kept;
-use crate::graph::Site;
+use crate::graph::ComponentContext;
 
 /// Which object, and how it is asked for.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -83,12 +83,12 @@ trait HasData:
 }
 
 impl Polled {
-    fn new(arguments: Arguments, site: Site) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             access: arguments.client.access()?,
             arguments,
             client: OnceCell::new(),
-            data: Kept::new(site),
+            data: Kept::new(ctx),
         })
     }
 

@@ -14,7 +14,7 @@ use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
 use super::{Arguments, Data, Exports, HasData, Polled};
-use crate::graph::{self, Site};
+use crate::graph::{self, ComponentContext};
 
 /// Looks at it again and again.
 pub struct Component(Polled);
@@ -32,8 +32,8 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, site: Site) -> Result<Self, String> {
-        Polled::new(arguments, site).map(Self)
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Polled::new(arguments, ctx).map(Self)
     }
 
     fn exports(&self) -> Exports {

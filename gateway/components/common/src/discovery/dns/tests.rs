@@ -83,8 +83,8 @@ async fn a_name_that_cannot_be_looked_up_keeps_its_targets() {
         kind: "a".to_owned(),
     };
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("discovery.dns.x", services);
-    let component = <Component as graph::Component>::build(arguments, site).unwrap();
+    let ctx = ComponentContext::alone("discovery.dns.x", services);
+    let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
     let meters = &component.search.meters;
     let found = || -> Vec<String> {
         let targets = component.finder.exports().targets;

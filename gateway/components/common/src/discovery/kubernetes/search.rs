@@ -17,7 +17,7 @@ use crate::{
     kubernetes::{
         Access, Connection, own_namespace,
         pod::Pod,
-        watch::{Board, Events, Kept, Objects, Seen, Selector, Watches},
+        watch::{Events, Kept, Objects, Seen, Selector, WatchStatus, Watches},
     },
 };
 
@@ -95,7 +95,7 @@ impl Search {
 
     /// Tells of all targets after each change, until that cannot go on. Why.
     pub async fn follow(&self, taker: &impl Taker, meters: Meters<'_>) -> String {
-        let board = Arc::new(Board::new(meters.failures));
+        let board = Arc::new(WatchStatus::new(meters.failures));
         let mut tasks = JoinSet::new();
         let cluster = match self.watch(&board, &mut tasks, meters.events).await {
             Ok(cluster) => cluster,
@@ -114,7 +114,7 @@ impl Search {
     #[boxed]
     async fn watch(
         &self,
-        board: &Arc<Board>,
+        board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
         events: &Of<'_>,
     ) -> Result<Cluster, String> {
@@ -163,7 +163,7 @@ impl Search {
     }
 
     /// Makes targets of what is seen, again after each change, for ever.
-    async fn tell(&self, cluster: &Cluster, board: &Board, taker: &impl Taker) -> Infallible {
+    async fn tell(&self, cluster: &Cluster, board: &WatchStatus, taker: &impl Taker) -> Infallible {
         let mut memory = Memory::default();
         loop {
             let world = tokio::select! {

@@ -290,7 +290,7 @@ impl<'w> Container<'w> {
             };
             let end = side.seen.last();
             side.pending.add(Line { entry, end });
-            let taken = side.pending.hand_on_full().await;
+            let taken = side.pending.forward_full().await;
             self.work.entries.inc_by(taken as u64);
             if taken > 0 {
                 // A stream that writes little does not wait until the other is silent.

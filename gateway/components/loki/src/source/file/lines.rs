@@ -64,13 +64,13 @@ impl Lines for FileLines {
         }
     }
 
-    async fn hand_on_full(&mut self) -> bool {
-        let taken = self.pending.hand_on_full().await;
+    async fn forward_full(&mut self) -> bool {
+        let taken = self.pending.forward_full().await;
         self.count(taken);
         taken > 0
     }
 
-    async fn hand_on(&mut self, _is_over: bool) {
+    async fn forward(&mut self, _is_over: bool) {
         let taken = self.pending.offer().await;
         self.count(taken);
     }

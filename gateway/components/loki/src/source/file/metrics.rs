@@ -1,6 +1,6 @@
 //! The metrics of `loki.source.file`, under Alloy's names.
 
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -34,11 +34,11 @@ pub(super) struct FileMetrics {
 }
 
 impl Metrics {
-    pub(super) fn new(site: &Site) -> Self {
-        let metrics = site.services().metrics();
+    pub(super) fn new(ctx: &ComponentContext) -> Self {
+        let metrics = ctx.services().metrics();
         let active: Family<ComponentLabels, Gauge> =
             metrics.family("loki_source_file_files_active_total", "Files that are read");
-        let component_id = site.id().to_string();
+        let component_id = ctx.id().to_string();
         Self {
             read_lines: metrics.family("loki_source_file_read_lines", "Lines that were taken"),
             read_bytes: metrics.family(

@@ -8,7 +8,7 @@ use std::{
 
 use engine::{
     batch::{Entry, Labels},
-    graph::Site,
+    graph::ComponentContext,
     relabel::Rules,
 };
 use serde::{Deserialize, Deserializer};
@@ -61,7 +61,7 @@ pub(super) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
 
 impl Lines {
     pub(super) fn new(
-        site: &Site,
+        ctx: &ComponentContext,
         labels: &BTreeMap<String, String>,
         rules: &Rules,
         keeps_time: bool,
@@ -70,7 +70,7 @@ impl Lines {
         let mut times = Times::default();
         times.catch_up();
         Self {
-            labeller: Labeller::with_job(site, labels, rules.clone()),
+            labeller: Labeller::with_job(ctx, labels, rules.clone()),
             keeps_time,
             is_whole,
             times,
@@ -177,9 +177,9 @@ mod tests {
 
     fn line(keeps_time: bool, is_whole: bool, data: &str) -> Result<Entry, String> {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        let site = Site::alone("loki.source.gcplog.x", services);
+        let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = Rules::default();
-        let mut lines = Lines::new(&site, &BTreeMap::new(), &rules, keeps_time, is_whole);
+        let mut lines = Lines::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
         let (labels, entry) = lines.line(data.as_bytes(), &[])?.unwrap();
         assert_eq!(labels.to_string(), r#"{job="loki.source.gcplog.x"}"#);
         Ok(entry)

@@ -10,7 +10,7 @@ use common::{
 };
 use engine::{
     batch::Loki,
-    graph::{Health, Site},
+    graph::{ComponentContext, Health},
     relabel::Rules,
 };
 use http::{
@@ -72,7 +72,7 @@ struct Subscription {
 }
 
 pub(super) async fn run(
-    site: &Site,
+    ctx: &ComponentContext,
     pull: &Pull,
     rules: &Rules,
     forward_to: &[LogsReceiver],
@@ -82,15 +82,15 @@ pub(super) async fn run(
     let most = pull.limit.as_ref();
     let most = most.map_or(1000, |limit| limit.max_outstanding_messages.max(1));
     let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
-    let mut lines = Lines::new(site, &pull.labels, rules, keeps_time, is_whole);
-    let outlet = Outlet::new(site, forward_to);
+    let mut lines = Lines::new(ctx, &pull.labels, rules, keeps_time, is_whole);
+    let outlet = Outlet::new(ctx, forward_to);
     let entries = counter(
-        site,
+        ctx,
         "loki_source_gcplog_pull_entries",
         "Messages that were taken",
     );
     let errors = counter(
-        site,
+        ctx,
         "loki_source_gcplog_pull_parsing_errors",
         "Messages that are no log entries",
     );
@@ -107,12 +107,12 @@ pub(super) async fn run(
             Ok(answer) => answer.received_messages,
             Err(why) => {
                 tracing::warn!("messages of Pub/Sub are not fetched yet: {why}");
-                site.report(Health::unhealthy(why));
+                ctx.report(Health::unhealthy(why));
                 let _ = timeout(PAUSE, stop.cancelled()).await;
                 continue;
             }
         };
-        site.report(Health::healthy("fetches messages"));
+        ctx.report(Health::healthy("fetches messages"));
         if messages.is_empty() {
             continue;
         }
@@ -135,7 +135,7 @@ pub(super) async fn run(
             drops,
             ..Attached::default()
         };
-        outlet.hand_on(Loki::gather(made), attached).await;
+        outlet.forward(Loki::gather(made), attached).await;
         entries.inc_by(messages.len() as u64);
         let ids = messages.iter().map(|received| &received.ack_id);
         let body = json!({ "ackIds": ids.collect::<Vec<_>>() });

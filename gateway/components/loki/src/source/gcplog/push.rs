@@ -6,10 +6,12 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use common::{blocks::http_server::Receiver, entrance::Entrance, meters::counter, tenant::Tenant};
+use common::{
+    blocks::http_server::Receiver, entrance::PushIngest, meters::counter, tenant::Tenant,
+};
 use engine::{
     batch::{Batch, Context, Loki, Payload, Refusal, Signal},
-    graph::Site,
+    graph::ComponentContext,
     net::answer::{Answer, only_post, plain, refuse},
     relabel::Rules,
 };
@@ -29,7 +31,7 @@ use crate::{LogsReceiver, fanout};
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
 struct Service {
-    entrance: Entrance,
+    entrance: PushIngest,
     lines: Mutex<Lines>,
     entries: Counter,
     errors: Counter,
@@ -56,32 +58,32 @@ struct Message {
 }
 
 pub(super) async fn run(
-    site: &Site,
+    ctx: &ComponentContext,
     push: &Push,
     rules: &Rules,
     forward_to: &[LogsReceiver],
     stop: CancellationToken,
 ) -> Result<(), String> {
-    let outputs = fanout(forward_to).of(site);
+    let outputs = fanout(forward_to).of(ctx);
     let tenant = Tenant {
         header: "X-Scope-OrgID".to_owned(),
     };
     let (keeps_time, is_whole) = (push.use_incoming_timestamp, push.use_full_line);
     let service = Service {
-        entrance: Entrance::new(site, Signal::Logs, &push.http, Some(&tenant), outputs)?,
-        lines: Mutex::new(Lines::new(site, &push.labels, rules, keeps_time, is_whole)),
+        entrance: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
+        lines: Mutex::new(Lines::new(ctx, &push.labels, rules, keeps_time, is_whole)),
         entries: counter(
-            site,
+            ctx,
             "loki_source_gcplog_push_entries",
             "Messages that were taken",
         ),
         errors: counter(
-            site,
+            ctx,
             "loki_source_gcplog_push_parsing_errors",
             "Requests that have no log entry",
         ),
     };
-    push.http.serve(site, service, stop).await
+    push.http.serve(ctx, service, stop).await
 }
 
 impl Receiver for Service {

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use common::kubernetes::explain;
 use engine::{
     batch::{self, Labels, Loki},
-    cluster::Toll,
+    cluster::LoadMeter,
 };
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Event;
@@ -44,7 +44,7 @@ pub(super) struct Watch {
     events: Arc<Events>,
     namespace: String,
     position: Position<2>,
-    toll: Toll,
+    toll: LoadMeter,
     /// The version up to which they were taken; none if they have to be listed.
     version: Option<String>,
 }
@@ -73,7 +73,7 @@ impl Watch {
         events: Arc<Events>,
         namespace: String,
         position: Position<2>,
-        toll: Toll,
+        toll: LoadMeter,
     ) -> Self {
         let left = match namespace.as_str() {
             "" => events.left.get("events"),
@@ -136,7 +136,7 @@ impl Watch {
             // Pages are in the order of names: only when all are taken it is known up to where.
             let is_last = asked.continue_token.is_none();
             let end = is_last.then(|| [last, number(&version)]);
-            self.hand_on(&new, end).await;
+            self.forward(&new, end).await;
             if is_last {
                 self.version = Some(version.clone());
                 return Ok(version);
@@ -178,13 +178,13 @@ impl Watch {
         let last = self.position.get().map_or(0, |[time, _]| time);
         let last = new.iter().map(line::time).fold(last, u64::max);
         let end = version.as_deref().map(|version| [last, number(version)]);
-        self.hand_on(&new, end).await;
+        self.forward(&new, end).await;
         self.version = version;
         trouble.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Hands events on, with the position behind them if it is known.
-    async fn hand_on(&self, events: &[Event], end: Option<[u64; 2]>) {
+    async fn forward(&self, events: &[Event], end: Option<[u64; 2]>) {
         let lines = events.iter().filter_map(|event| self.line(event));
         let lines = lines.inspect(|(_, entry)| self.toll.add(entry.line.len() as u64));
         let loki = Loki::gather(lines);
@@ -195,7 +195,7 @@ impl Watch {
                     notes: end.map_or_else(Vec::new, |end| self.position.to(end)),
                     ..Attached::default()
                 };
-                self.events.outlet.hand_on(loki, attached).await;
+                self.events.outlet.forward(loki, attached).await;
             }
         }
         if let Some([time, _]) = end {

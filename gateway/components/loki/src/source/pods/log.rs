@@ -16,7 +16,7 @@ use common::kubernetes::{
     labels::text,
     lifecycle::{comes_back, status},
 };
-use engine::{batch::Entry, cluster::Toll};
+use engine::{batch::Entry, cluster::LoadMeter};
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -53,7 +53,7 @@ pub(in super::super) struct Log {
     pods: Arc<Pods>,
     container: Container,
     pending: Pending<3>,
-    toll: Toll,
+    toll: LoadMeter,
     rest: Rest,
     /// What is wrong, as it was said last.
     complained: String,
@@ -118,7 +118,7 @@ impl Log {
         container: Container,
         position: Position<3>,
         rest: Option<Rest>,
-        toll: Toll,
+        toll: LoadMeter,
     ) -> Self {
         let labels = container.labels.clone();
         let rest = rest.unwrap_or_else(|| Rest {
@@ -277,7 +277,7 @@ impl Log {
             while let Some(found) = answer.lines.next() {
                 last = Some(found.time);
                 answer.take(found, &mut self.pending);
-                self.pending.hand_on_full().await;
+                self.pending.forward_full().await;
             }
             if let Some(time) = last {
                 silence.ends(Instant::now());

@@ -12,7 +12,7 @@ use std::{
 };
 
 use common::{clock, kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
-use engine::{cluster::Toll, discovery::Target, graph::Site};
+use engine::{cluster::LoadMeter, discovery::Target, graph::ComponentContext};
 use kube::Client;
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
@@ -94,7 +94,7 @@ impl PodsKept {
     /// If the way to the API server, or a position, cannot be had.
     pub(super) async fn readers(
         &self,
-        site: &Site,
+        ctx: &ComponentContext,
         way: Way<'_>,
     ) -> Result<Readers<Pods, 3>, String> {
         let server = Some(way.server.clone());
@@ -104,15 +104,15 @@ impl PodsKept {
         }
         let pods = Pods {
             client: way.server.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(site, way.forward_to),
-            wal: site.services().log().clone(),
+            outlet: Outlet::new(ctx, way.forward_to),
+            wal: ctx.services().log().clone(),
             from_end: way.from_end,
-            left: positions_file::cursors_of_alloy(site).await?,
+            left: positions_file::cursors_of_alloy(ctx).await?,
             opening: Semaphore::new(OPENING_MAX),
             statuses: self.statuses.clone(),
             problems: way.problems.clone(),
         };
-        Readers::new(site, Arc::new(pods), self.readers.clone(), way.clustering).await
+        Readers::new(ctx, Arc::new(pods), self.readers.clone(), way.clustering).await
     }
 
     /// A `target` block for each of these containers that is read here.
@@ -192,7 +192,7 @@ impl Source<3> for Pods {
         container: &Container,
         position: Position<3>,
         rest: Option<log::Rest>,
-        toll: Toll,
+        toll: LoadMeter,
     ) -> Log {
         Log::new(self.clone(), container.clone(), position, rest, toll)
     }

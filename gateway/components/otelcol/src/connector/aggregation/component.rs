@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use connectors::Aggregate;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer},
-    graph::{self, Site},
+    graph::{self, ComponentContext},
 };
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ pub trait AggregationArguments:
     type Aggregate: Aggregate;
 
     /// What it is told.
-    fn settings(&self, site: &Site) -> <Self::Aggregate as Aggregate>::Settings;
+    fn settings(&self, ctx: &ComponentContext) -> <Self::Aggregate as Aggregate>::Settings;
 
     /// How often metrics are handed on; zero is whenever spans come.
     fn interval(&self) -> Duration;
@@ -42,13 +42,13 @@ pub struct Exports {
 
 /// Counts, and hands on at intervals.
 pub struct Component<A: AggregationArguments> {
-    site: Site,
+    ctx: ComponentContext,
     aggregation: Aggregation<A::Aggregate>,
 }
 
 impl<A: AggregationArguments> fmt::Debug for Component<A> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Component({})", self.site.id())
+        write!(formatter, "Component({})", self.ctx.id())
     }
 }
 
@@ -56,19 +56,19 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, site: Site) -> Result<Self, String> {
-        let output = arguments.output().outputs(&site);
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+        let output = arguments.output().outputs(&ctx);
         let output = Arc::new(output.of(Signal::Metrics).clone());
-        let (settings, interval) = (arguments.settings(&site), arguments.interval());
+        let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
         Ok(Self {
-            aggregation: Aggregation::new(&site, settings, interval, output),
-            site,
+            aggregation: Aggregation::new(&ctx, settings, interval, output),
+            ctx,
         })
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            input: ConsumerHandle(self.site.input()),
+            input: ConsumerHandle(self.ctx.input()),
         }
     }
 

@@ -122,7 +122,7 @@ impl Output {
 
 /// A place in the graph, where one instance follows the other.
 struct Rig {
-    site: Site,
+    ctx: ComponentContext,
     output: Arc<Output>,
     folder: tempfile::TempDir,
 }
@@ -131,7 +131,7 @@ impl Rig {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self {
-            site: site(&folder),
+            ctx: ctx(&folder),
             output: Arc::default(),
             folder,
         }
@@ -141,8 +141,8 @@ impl Rig {
     async fn crash(&mut self, instance: Instance) {
         instance.running.abort();
         assert!(instance.running.await.unwrap_err().is_cancelled());
-        self.site.services().log().clone().close();
-        self.site = site(&self.folder);
+        self.ctx.services().log().clone().close();
+        self.ctx = ctx(&self.folder);
     }
 
     /// Goes on to when metrics are handed on, and waits until they are.
@@ -163,7 +163,7 @@ impl Rig {
     fn instance_with(&self, name: &'static str, interval: Duration) -> Instance {
         let output = self.output.clone();
         let aggregation = Arc::new(Aggregation::new(
-            &self.site,
+            &self.ctx,
             name.to_owned(),
             interval,
             output,
@@ -175,17 +175,17 @@ impl Rig {
         });
         Instance {
             input: Input(aggregation),
-            intake: Intake::new(&self.site),
+            intake: Intake::new(&self.ctx),
             stop,
             running,
         }
     }
 }
 
-fn site(folder: &tempfile::TempDir) -> Site {
+fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
-    Site::alone("otelcol.connector.requests.x", services)
+    ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 
 struct Input(Arc<Aggregation<Requests>>);

@@ -29,8 +29,8 @@ async fn the_strategies_of_another_server_are_told_on() {
     drop(free);
     let text = format!("grpc {{ endpoint = \"{address}\" }}\nsource {{ content = `{SHOP}` }}");
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("otelcol.extension.jaeger_remote_sampling.first", services);
-    let first = Arc::new(Component::build(arguments(&text), site).unwrap());
+    let ctx = ComponentContext::alone("otelcol.extension.jaeger_remote_sampling.first", services);
+    let first = Arc::new(Component::build(arguments(&text), ctx).unwrap());
     let stop = CancellationToken::new();
     let running = tokio::spawn(first.run(stop.clone()));
 

@@ -14,7 +14,7 @@ use common::clock;
 use engine::{
     batch::{Context, QueueKey, Refusal, Signal, Staged, Tenant},
     delivery::{body_of, record_of},
-    graph::Site,
+    graph::ComponentContext,
 };
 use protos::{Deltas, First, Latest};
 use tokio::{
@@ -54,13 +54,13 @@ impl Journals {
     /// If the log cannot give it out now.
     pub(super) async fn of(
         &self,
-        site: &Site,
+        ctx: &ComponentContext,
         tenant: &Tenant,
         deltas: &Arc<Mutex<Deltas>>,
     ) -> Result<Journal, Refusal> {
         let place = lock(&self.0).entry(tenant.clone()).or_default().clone();
         let journal = place.get_or_try_init(|| async {
-            let journal = Journal::open(site, tenant).await?;
+            let journal = Journal::open(ctx, tenant).await?;
             let (latest, _) = journal.read().await?;
             lock(deltas).convert(&latest.encode(), First::Dropped, |_| true);
             Ok(journal)
@@ -70,14 +70,19 @@ impl Journals {
     }
 
     /// Makes one record of those of each journal at intervals, until told to stop.
-    pub(super) async fn merge(&self, site: &Site, age: Option<Duration>, stop: CancellationToken) {
+    pub(super) async fn merge(
+        &self,
+        ctx: &ComponentContext,
+        age: Option<Duration>,
+        stop: CancellationToken,
+    ) {
         while stop.run_until_cancelled(sleep(MERGE)).await.is_some() {
             let all: Vec<_> = lock(&self.0).values().cloned().collect();
             for journal in all.iter().filter_map(|place| place.get()) {
                 let age = u64::try_from(age.unwrap_or(AGE).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
-                if let Err(error) = journal.merge(site.services().log(), before).await {
-                    let component = site.id();
+                if let Err(error) = journal.merge(ctx.services().log(), before).await {
+                    let component = ctx.id();
                     tracing::warn!(%component, "the totals in the WAL take more room than they need: {error}");
                 }
             }
@@ -86,12 +91,12 @@ impl Journals {
 }
 
 impl Journal {
-    async fn open(site: &Site, tenant: &Tenant) -> Result<Self, String> {
+    async fn open(ctx: &ComponentContext, tenant: &Tenant) -> Result<Self, String> {
         let key = QueueKey {
             signal: Signal::Metrics,
             tenant: tenant.clone(),
         };
-        let (log, name) = (site.services().log().clone(), key.journal_name(site.id()));
+        let (log, name) = (ctx.services().log().clone(), key.journal_name(ctx.id()));
         // A new queue is a synced write.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
@@ -195,9 +200,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
-        let site = Site::alone("otelcol.processor.cumulativetodelta.x", services.clone());
+        let ctx =
+            ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
         let (log, tenant) = (services.log(), Tenant::default());
-        let journal = Journal::open(&site, &tenant).await.unwrap();
+        let journal = Journal::open(&ctx, &tenant).await.unwrap();
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
             let staged = journal.note(&tenant, totals(names, value, value as u64));
             let appends = staged

@@ -17,7 +17,7 @@ use super::{
 
 /// A component with these arguments and its output, and the folder of its log.
 struct Scene {
-    site: Site,
+    ctx: ComponentContext,
     output: Arc<Output>,
     component: Component,
     folder: tempfile::TempDir,
@@ -31,11 +31,11 @@ impl Scene {
     fn over(folder: tempfile::TempDir, arguments: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
-        let site = Site::alone("otelcol.processor.cumulativetodelta.x", services);
+        let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services);
         let output = Arc::<Output>::default();
         Self {
-            component: build(arguments, &site, &output),
-            site,
+            component: build(arguments, &ctx, &output),
+            ctx,
             output,
             folder,
         }
@@ -43,20 +43,20 @@ impl Scene {
 
     /// The same in the next process.
     fn again(self, arguments: &str) -> Self {
-        self.site.services().log().clone().close();
+        self.ctx.services().log().clone().close();
         Self::over(self.folder, arguments)
     }
 
     async fn send(&self, batch: Batch) -> Result<String, Refusal> {
-        let intake = Intake::new(&self.site);
+        let intake = Intake::new(&self.ctx);
         intake.submit(&self.component, batch).await?;
         Ok(self.output.taken.lock().unwrap().drain(..).collect())
     }
 }
 
-fn build(arguments: &str, site: &Site, output: &Arc<Output>) -> Component {
+fn build(arguments: &str, ctx: &ComponentContext, output: &Arc<Output>) -> Component {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
-    Component::new(&arguments, site.clone(), output.clone()).unwrap()
+    Component::new(&arguments, ctx.clone(), output.clone()).unwrap()
 }
 
 fn total(name: &str, value: i64, time: u64) -> Batch {
@@ -85,7 +85,7 @@ async fn what_is_refused_comes_with_the_next_request() {
     };
     assert_eq!(scene.send(other).await.unwrap(), "");
     // They outlive a change of the component, until they are forgotten.
-    scene.component = build("initial_value = \"keep\"", &scene.site, &scene.output);
+    scene.component = build("initial_value = \"keep\"", &scene.ctx, &scene.output);
     assert_eq!(scene.send(total("a", 11, 6)).await.unwrap(), "a{}=+1@6");
     scene.component.kept.tenants.forget(7);
     assert!(scene.component.kept.tenants.is_empty());

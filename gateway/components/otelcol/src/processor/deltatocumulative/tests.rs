@@ -13,11 +13,11 @@ use super::{
 #[tokio::test]
 async fn increments_become_totals() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("otelcol.processor.deltatocumulative.x", services);
+    let ctx = ComponentContext::alone("otelcol.processor.deltatocumulative.x", services);
     let output = Arc::<Output>::default();
     let component = |arguments: &str| {
         let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
-        Component::new(&arguments, site.clone(), output.clone())
+        Component::new(&arguments, ctx.clone(), output.clone())
     };
     let send = async |to: &Component, points: &[(&str, i64, u64)]| {
         let increment = |(name, value, time): &(&str, i64, u64)| {

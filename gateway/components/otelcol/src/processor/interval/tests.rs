@@ -23,13 +23,13 @@ impl Scene {
     fn run(services: &Services, output: &Arc<Output>, interval: &str) -> Self {
         let arguments: Arguments =
             decode(&format!("interval = \"{interval}\"\noutput {{ }}")).unwrap();
-        let site = Site::alone("otelcol.processor.interval.x", services.clone());
-        let component = Arc::new(Component::new(&arguments, site.clone(), output.clone()));
+        let ctx = ComponentContext::alone("otelcol.processor.interval.x", services.clone());
+        let component = Arc::new(Component::new(&arguments, ctx.clone(), output.clone()));
         let stop = CancellationToken::new();
         let running = graph::Component::run(component.clone(), stop.clone());
         Self {
             output: output.clone(),
-            intake: Intake::new(&site),
+            intake: Intake::new(&ctx),
             component,
             stop,
             running: tokio::spawn(running),

@@ -11,7 +11,7 @@ use std::{
 use common::kubernetes::{
     Connection,
     pod_object::PodObject,
-    watch::{self, Board, Selector, Taker, Watched, is_refused},
+    watch::{self, Selector, Taker, WatchStatus, Watched, is_refused},
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -106,7 +106,7 @@ impl Cluster {
     /// Begins to watch all that is wanted.
     fn watch(&self, connection: &Arc<Connection>, wanted: &Arc<Wanted>) -> JoinSet<()> {
         let (view, sight) = (&self.view, &self.sight);
-        let (board, mut tasks) = (Arc::<Board>::default(), JoinSet::new());
+        let (board, mut tasks) = (Arc::<WatchStatus>::default(), JoinSet::new());
         view.expect(wanted.kinds.keys().copied());
         let mut watches = Watches {
             watches: watch::Watches {

@@ -41,12 +41,12 @@ impl Consumer for Output {
 /// What comes of a total of 10, 15 and 25 in the seconds 100, 200 and 300, beside a metric with the start.
 async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let site = Site::alone("otelcol.processor.metric_start_time.x", services);
+    let ctx = ComponentContext::alone("otelcol.processor.metric_start_time.x", services);
     let output = Arc::<Output>::default();
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     for (value, second) in [(10, 100), (15, 200), (25, 300)] {
         // Each time another instance, as if the arguments had changed.
-        let component = Component::new(&arguments, site.clone(), output.clone()).unwrap();
+        let component = Component::new(&arguments, ctx.clone(), output.clone()).unwrap();
         let time = second * SECOND;
         let batch = metrics(vec![
             sum("a", CUMULATIVE, true, vec![point(&[], value, time)]),

@@ -1,7 +1,7 @@
 //! What the component counts, under the names that the Collector has for it where it has one.
 
 use common::meters::{counter, gauge};
-use engine::graph::Site;
+use engine::graph::ComponentContext;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -48,8 +48,8 @@ impl Answer {
 }
 
 impl Meters {
-    pub(super) fn new<'a>(site: &Site, policies: impl Iterator<Item = &'a str>) -> Self {
-        let metrics = site.services().metrics();
+    pub(super) fn new<'a>(ctx: &ComponentContext, policies: impl Iterator<Item = &'a str>) -> Self {
+        let metrics = ctx.services().metrics();
         let decided: Family<Labels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
             "Traces that were decided, by what was decided",
@@ -58,7 +58,7 @@ impl Meters {
             "otelcol_processor_tail_sampling_count_traces_sampled",
             "Traces that a policy was asked about, by its answer",
         );
-        let component_id = || site.id().to_string();
+        let component_id = || ctx.id().to_string();
         let of_decision = |answer: Answer| {
             let (sampled, decision) = answer.words();
             let labels = Labels {
@@ -82,12 +82,12 @@ impl Meters {
         };
         Self {
             open: gauge(
-                site,
+                ctx,
                 "otelcol_processor_tail_sampling_sampling_traces_on_memory",
                 "Traces that are not decided",
             ),
             early: counter(
-                site,
+                ctx,
                 "corten_tail_sampling_early_decisions",
                 "Traces that were decided before their time, because there were more than num_traces",
             ),

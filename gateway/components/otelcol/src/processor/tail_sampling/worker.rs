@@ -15,7 +15,7 @@ use engine::{
     batch::{Batch, Consumer, Context, Otlp, Payload, QueueKey, Refusal, RefusalKind},
     cluster::Owners,
     delivery::{Intake, batch_of},
-    graph::Site,
+    graph::ComponentContext,
     trail::{Decision, Question, TraceId, trace_id},
 };
 use futures::{StreamExt, stream};
@@ -59,7 +59,7 @@ const READ_RETRY: Duration = Duration::from_secs(1);
 
 /// What the workers of all tenants have in common.
 pub(super) struct Common {
-    pub(super) site: Site,
+    pub(super) ctx: ComponentContext,
     pub(super) intake: Intake,
     /// Where the spans of sampled traces go.
     pub(super) output: Arc<dyn Consumer>,
@@ -155,8 +155,8 @@ impl Worker {
     ) -> Result<Self, String> {
         let rules = common.rules.clone();
         let (log, name) = (
-            common.site.services().log(),
-            key.journal_name(common.site.id()),
+            common.ctx.services().log(),
+            key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
         let (journal, past) = Journal::open(log, name, keep).await?;
@@ -194,8 +194,8 @@ impl Worker {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stop = self.stop.clone();
-        let site = &self.common.site;
-        let mut questions = site.services().trail().decider(site.id());
+        let ctx = &self.common.ctx;
+        let mut questions = ctx.services().trail().decider(ctx.id());
         loop {
             let ended = tokio::select! {
                 biased;
@@ -278,7 +278,7 @@ impl Worker {
         let (ended, decisions, reasons) = self.ask_policies(due);
         // Without it a crash in this moment may decide again, about a part of a trace: no reason to stop.
         if let Err(error) = self.journal.note(self.read, &decisions).await {
-            let component = self.common.site.id();
+            let component = self.common.ctx.id();
             tracing::warn!(%component, "decisions are not on the disk: {error}");
         }
         let sampled = ended.iter().filter(|(.., end)| *end == End::HandedOn);
@@ -382,7 +382,7 @@ impl Worker {
                     return Ok(lots);
                 }
                 Err(error) => {
-                    let component = self.common.site.id();
+                    let component = self.common.ctx.id();
                     tracing::error!(%component, "cannot read sampled spans again: {error}");
                     self.pause(READ_RETRY).await?;
                 }
@@ -417,13 +417,13 @@ impl Worker {
             let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
                 refusal.kind
             else {
-                let component = self.common.site.id();
+                let component = self.common.ctx.id();
                 tracing::error!(%component, "permanent error, sampled spans are dropped: {refusal}");
                 let end = Some(End::Refused(refusal.reason));
                 return Ok(Some(Failure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
-                let component = self.common.site.id();
+                let component = self.common.ctx.id();
                 tracing::warn!(%component, "sampled spans stay queued in the WAL: {refusal}");
             }
             self.pause(retry_after).await?;

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use protos::Signal;
 use syntax::Secret;
 
-use super::super::http::HttpDoor;
+use super::super::http::HttpIngest;
 
 /// How long Datadog may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -115,7 +115,7 @@ pub(super) struct Forwarding {
 
 impl Forwarding {
     /// What Datadog answers to a request, as it says it.
-    pub(super) async fn forward(&self, door: &HttpDoor, head: &Parts, body: Incoming) -> Answer {
+    pub(super) async fn forward(&self, door: &HttpIngest, head: &Parts, body: Incoming) -> Answer {
         let codec = match door.codec(&head.headers) {
             Ok(codec) => codec,
             Err(answer) => return *answer,

@@ -204,7 +204,7 @@ impl Records {
             drops: self.state.take_dropped(),
             ..Attached::default()
         };
-        self.outlet.hand_on(payload(entries), attached).await;
+        self.outlet.forward(payload(entries), attached).await;
     }
 
     fn is_quiet(&self) -> bool {
@@ -246,7 +246,7 @@ impl Lines for Records {
             || self.settings.pipeline.has_late(now, &self.state)
     }
 
-    async fn hand_on_full(&mut self) -> bool {
+    async fn forward_full(&mut self) -> bool {
         let is_full = self.state.done() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES;
         if is_full {
             self.offer().await;
@@ -254,7 +254,7 @@ impl Lines for Records {
         is_full
     }
 
-    async fn hand_on(&mut self, is_over: bool) {
+    async fn forward(&mut self, is_over: bool) {
         if is_over || self.is_quiet() {
             let pieces = self.pieces(true);
             self.take(pieces);

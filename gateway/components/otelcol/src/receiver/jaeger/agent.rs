@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, RefusalKind, Tenant},
-    graph::Site,
+    graph::ComponentContext,
     net::Address,
 };
 use protos::{
@@ -65,12 +65,12 @@ impl Agent {
 
     pub(super) async fn run(
         self,
-        site: &Site,
+        ctx: &ComponentContext,
         endpoint: &str,
         stop: CancellationToken,
     ) -> Result<(), String> {
         let place = Address::Udp(endpoint.to_owned());
-        let listener = site.services().listeners().open(&place).await?;
+        let listener = ctx.services().listeners().open(&place).await?;
         let Some(socket) = listener.datagrams() else {
             return Err(format!("{endpoint} cannot be listened on for datagrams"));
         };
@@ -95,7 +95,7 @@ impl Agent {
                 }
             }
             if !spans.is_empty() {
-                self.hand_on(spans.into(), &stop).await;
+                self.forward(spans.into(), &stop).await;
             }
         }
     }
@@ -110,7 +110,7 @@ impl Agent {
     }
 
     /// Tries until it is taken, or refused for good: nobody else has these spans.
-    async fn hand_on(&self, spans: Bytes, stop: &CancellationToken) {
+    async fn forward(&self, spans: Bytes, stop: &CancellationToken) {
         loop {
             let arrival = Arrival {
                 signal: Signal::Traces,

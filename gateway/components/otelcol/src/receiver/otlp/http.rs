@@ -26,7 +26,7 @@ use super::{
     super::{
         admission,
         grpc::partial_success,
-        http::{HttpDoor, content_type},
+        http::{HttpIngest, content_type},
     },
     arguments::Http,
 };
@@ -36,7 +36,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The paths of OTLP/HTTP.
 #[derive(Debug)]
 pub(super) struct HttpService {
-    door: HttpDoor,
+    door: HttpIngest,
     paths: [(String, Signal); 3],
 }
 
@@ -48,7 +48,7 @@ enum Form {
 }
 
 impl HttpService {
-    pub(super) fn new(http: &Http, door: HttpDoor) -> Self {
+    pub(super) fn new(http: &Http, door: HttpIngest) -> Self {
         let path = |text: &str| format!("/{}", text.trim_start_matches('/'));
         Self {
             door,

@@ -69,15 +69,15 @@ fn unpack(packed: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn site(folder: &Path) -> Site {
+fn ctx(folder: &Path) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
-    Site::alone("otelcol.exporter.otlp.default", services)
+    ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 
-async fn take_over(site: &Site, folder: &Path, to: &Output) {
+async fn take_over(ctx: &ComponentContext, folder: &Path, to: &Output) {
     let unsent = Unsent {
-        site,
+        ctx,
         to,
         folder: Some(folder),
         kinds: &["otlp", "otlp_grpc"],
@@ -94,12 +94,12 @@ async fn each_request_is_taken_once_across_restarts_and_the_file_is_left() {
     std::fs::create_dir(&left).unwrap();
     let path = left.join("exporter_otlp__logs");
     std::fs::write(&path, unpack(NEW)).unwrap();
-    let before = site(&log);
+    let before = ctx(&log);
     let first = Output::new(150);
     take_over(&before, &left, &first).await;
     before.services().log().clone().close();
 
-    let after = site(&log);
+    let after = ctx(&log);
     let second = Output::new(usize::MAX);
     take_over(&after, &left, &second).await;
     let taken = [first.taken(), second.taken()].concat();

@@ -11,7 +11,7 @@ use std::{
 
 use collectors::statsd::{Relay, Statsd};
 use engine::{
-    graph::Site,
+    graph::ComponentContext,
     net::{Address, Listener, listener::Stream},
 };
 use futures::future::{OptionFuture, try_join4};
@@ -49,10 +49,10 @@ struct Copies {
 pub(super) async fn run(
     arguments: &Arguments,
     statsd: &Arc<Statsd>,
-    site: &Site,
+    ctx: &ComponentContext,
 ) -> Result<(), String> {
-    let udp = open(site, &arguments.listen_udp, Address::Udp).await?;
-    let tcp = open(site, &arguments.listen_tcp, Address::Tcp).await?;
+    let udp = open(ctx, &arguments.listen_udp, Address::Udp).await?;
+    let tcp = open(ctx, &arguments.listen_tcp, Address::Tcp).await?;
     let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
     let mode = arguments.mode().unwrap_or_default();
     let unixgram = unixgram
@@ -88,7 +88,7 @@ pub(super) async fn run(
 
 /// Listens at a place, if there is one.
 async fn open(
-    site: &Site,
+    ctx: &ComponentContext,
     place: &str,
     address: fn(String) -> Address,
 ) -> Result<Option<Listener>, String> {
@@ -96,7 +96,7 @@ async fn open(
         return Ok(None);
     }
     let address = address(place.to_owned());
-    site.services().listeners().open(&address).await.map(Some)
+    ctx.services().listeners().open(&address).await.map(Some)
 }
 
 impl Takers {

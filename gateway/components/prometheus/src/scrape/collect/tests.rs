@@ -192,12 +192,12 @@ fn a_failed_scrape_ends_everything_and_hands_nothing_on() {
 fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
     let mut old = Collector::new(settings());
     let _ = scrape(&mut old, 1000, "a 1\nb 1\ngone 1\n");
-    let left = old.bequeath();
+    let left = old.hand_off();
     assert_eq!(left.len(), 3);
 
     let mut new = Collector::new(settings());
     new.inherit(left.clone());
-    assert_eq!(new.bequeath(), left, "it may move on before it was asked");
+    assert_eq!(new.hand_off(), left, "it may move on before it was asked");
     new.inherit(left.clone());
     let (_, _, lines) = scrape(&mut new, 2000, "a 2\nb 2\nc 2\n");
     assert_eq!(
@@ -218,7 +218,7 @@ fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
     let mut passing = Collector::new(settings());
     let _ = scrape(&mut passing, 2000, "a 2\nb 2\n");
     passing.inherit(left.clone());
-    assert_eq!(passing.bequeath().len(), left.len());
+    assert_eq!(passing.hand_off().len(), left.len());
 
     // The target is gone, too.
     let mut failed = Collector::new(settings());

@@ -71,10 +71,10 @@ impl Rig {
     fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
-        let site = Site::alone("otelcol.processor.tail_sampling.x", services.clone());
+        let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
         let output = Arc::new(Output::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
-        let component = Component::new(&arguments, site, output.clone()).unwrap();
+        let component = Component::new(&arguments, ctx, output.clone()).unwrap();
         let (component, stop) = (Arc::new(component), CancellationToken::new());
         let running = tokio::spawn(component.clone().run(stop.clone()));
         let (stands_still, end) = mpsc::channel();
@@ -118,7 +118,7 @@ impl Rig {
             context: Context::default(),
             payload: Payload::Otlp(Otlp::plain(Signal::Traces, traces.len() as u64, body)),
         };
-        let intake = Intake::new(&Site::alone(
+        let intake = Intake::new(&ComponentContext::alone(
             "otelcol.receiver.otlp.x",
             self.services.clone(),
         ));

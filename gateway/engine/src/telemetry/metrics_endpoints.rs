@@ -27,7 +27,7 @@ const PREFIX: &str = "/api/v0/component/";
 
 /// An exposition, and in which format it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exhibit {
+pub struct MetricsEndpoint {
     /// As in the header of that name.
     pub content_type: &'static str,
     /// The text.
@@ -81,13 +81,13 @@ impl Query {
 }
 
 /// An exposition that is worked out.
-pub type Shown = Pin<Box<dyn Future<Output = Result<Exhibit, String>> + Send>>;
+pub type Shown = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
 
 type Show = Arc<dyn Fn(&Query) -> Shown + Send + Sync>;
 
 /// What is shown at the moment. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Exhibits {
+pub struct MetricsEndpoints {
     shared: Arc<Shared>,
 }
 
@@ -98,7 +98,7 @@ struct Shared {
     number: AtomicU64,
 }
 
-impl Exhibits {
+impl MetricsEndpoints {
     /// The path under which the component with that id shows its metrics.
     pub fn path_of(id: &str) -> String {
         format!("{PREFIX}{id}/metrics")
@@ -107,14 +107,14 @@ impl Exhibits {
     /// Shows what `show` gives under the path of a component, until the result is dropped.
     pub fn open<F>(&self, id: &str, show: impl Fn(&Query) -> F + Send + Sync + 'static) -> Open
     where
-        F: Future<Output = Result<Exhibit, String>> + Send + 'static,
+        F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
     {
         let path = Self::path_of(id);
         let number = self.shared.number.fetch_add(1, Ordering::Relaxed);
         let show: Show = Arc::new(move |query| Box::pin(show(query)));
         self.with(|shown| shown.insert(path.clone(), (number, show)));
         Open {
-            exhibits: self.clone(),
+            metrics_endpoints: self.clone(),
             path,
             number,
         }
@@ -136,7 +136,7 @@ impl Exhibits {
     }
 }
 
-impl fmt::Debug for Exhibits {
+impl fmt::Debug for MetricsEndpoints {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Exhibits")
     }
@@ -145,14 +145,14 @@ impl fmt::Debug for Exhibits {
 /// Something is shown as long as this is there.
 #[derive(Debug)]
 pub struct Open {
-    exhibits: Exhibits,
+    metrics_endpoints: MetricsEndpoints,
     path: String,
     number: u64,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.exhibits.with(|shown| {
+        self.metrics_endpoints.with(|shown| {
             if shown
                 .get(&self.path)
                 .is_some_and(|(number, _)| *number == self.number)
@@ -171,30 +171,33 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_shown_last_under_a_path_is_seen() {
-        let exhibits = Exhibits::default();
+        let metrics_endpoints = MetricsEndpoints::default();
         let show = |body: &'static str| {
             move |query: &Query| {
                 let (all, patience) = (query.all("a"), query.patience);
                 let body = format!("{body} {:?} {patience:?}", all.collect::<Vec<_>>());
-                let exhibit = Exhibit {
+                let exhibit = MetricsEndpoint {
                     content_type: "text/plain",
                     body: body.into(),
                 };
                 std::future::ready(Ok(exhibit))
             }
         };
-        assert_eq!(Exhibits::path_of("a.b"), "/api/v0/component/a.b/metrics");
+        assert_eq!(
+            MetricsEndpoints::path_of("a.b"),
+            "/api/v0/component/a.b/metrics"
+        );
         let url: Uri = "http://in-process/api/v0/component/a.b/metrics?a=1+%26&b&a=%C3%A9"
             .parse()
             .unwrap();
         let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static("9.5"))]);
-        let look = async || match exhibits.look(&url, &headers) {
+        let look = async || match metrics_endpoints.look(&url, &headers) {
             Some(shown) => String::from_utf8(shown.await.unwrap().body.to_vec()).unwrap(),
             None => "nothing".to_owned(),
         };
         assert_eq!(look().await, "nothing");
-        let first = exhibits.open("a.b", show("first"));
-        let second = exhibits.open("a.b", show("second"));
+        let first = metrics_endpoints.open("a.b", show("first"));
+        let second = metrics_endpoints.open("a.b", show("second"));
         drop(first);
         assert_eq!(look().await, "second [\"1 &\", \"é\"] Some(9.5s)");
         drop(second);

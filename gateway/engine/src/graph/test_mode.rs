@@ -20,7 +20,7 @@ pub enum Part {
 
 /// How a graph is tried out.
 #[derive(Clone, Debug)]
-pub struct Rehearsal {
+pub struct TestMode {
     /// What components do, by the name of their kind.
     pub part: fn(&str) -> Part,
     /// The handle of a type, by its name, that leads to a component; none for what is no such handle.
@@ -33,7 +33,7 @@ pub struct Rehearsal {
     pub library: Library,
 }
 
-impl Rehearsal {
+impl TestMode {
     /// The exports of a component, with those in their place that are given.
     pub(super) fn exports(&self, id: &str, own: Value) -> Value {
         let Some(given) = self.exports.get(id) else {
