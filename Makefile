@@ -15,13 +15,13 @@
 #             program that is there already: make package CORTEN=path
 # make package-test  packages installed, upgraded and removed on machines with systemd and nothing else
 # make compare PROGRAMS=folder  the same configuration and input for Alloy and Corten, into real backends that
-#             you have built: see docs/alloy.md
+#             you have built: see docs/migrate/alloy.md
 # make check  formatting, lints, documentation
 # make docs   the reference pages under docs/reference
 # make bench  throughput, CPU and latency, against a bare server in the same run; PEERS=folder beside the programs
-#             that you have built there, as ratios: see docs/performance.md
+#             that you have built there, as ratios: see docs/benchmarks.md
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
-#             a fault for long, with its seed printed: see docs/durability.md
+#             a fault for long, with its seed printed: see docs/operate/delivery-guarantees.md
 # make build  the optimised program, target/release/corten
 # make run    the gateway with its default configuration
 #

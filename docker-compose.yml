@@ -3,7 +3,7 @@
 #   docker compose up --build
 #
 # Grafana is at http://127.0.0.1:3000, the gateways' admin interfaces are on ports 12345 to 12347,
-# and the first gateway takes OTLP from this machine on 4317 and 4318. docs/deploy.md says what to
+# and the first gateway takes OTLP from this machine on 4317 and 4318. docs/install/README.md says what to
 # try.
 
 x-gateway: &gateway

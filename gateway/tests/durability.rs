@@ -1,4 +1,4 @@
-//! The failure matrix of docs/durability.md: every cell names its test, and every named test exists.
+//! The failure matrix of docs/operate/delivery-guarantees.md: every cell names its test, and every named test exists.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -84,7 +84,9 @@ fn every_cell_of_the_failure_matrix_names_tests_that_exist() {
         tests(&Path::new(ROOT).join(name), &mut known);
     }
     let targets = targets();
-    let rows = rows(&read(&Path::new(ROOT).join("docs/durability.md")));
+    let rows = rows(&read(
+        &Path::new(ROOT).join("docs/operate/delivery-guarantees.md"),
+    ));
     assert!(rows.len() >= 30, "the matrix has only {} rows", rows.len());
     let mut wrong = Vec::new();
     for (event, cell) in rows {

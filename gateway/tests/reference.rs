@@ -153,17 +153,20 @@ fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
     for folder in ["src", "engine/src", "components"] {
         literals(&root.join(folder), &mut named);
     }
-    let page = read("docs/monitoring.md");
+    let page = read("docs/operate/monitoring.md");
     let (_, tables) = page.split_once("## The node").unwrap();
     let rows = tables
         .lines()
         .filter_map(|row| row.strip_prefix("| `")?.split('`').next());
     let listed: BTreeSet<String> = rows.map(str::to_owned).collect();
     let gone: Vec<_> = listed.difference(&named).collect();
-    assert!(gone.is_empty(), "docs/monitoring.md has {gone:?}");
+    assert!(gone.is_empty(), "docs/operate/monitoring.md has {gone:?}");
     let own = named.iter().filter(|name| name.starts_with("corten_"));
     let missing: Vec<_> = own.filter(|name| !listed.contains(*name)).collect();
-    assert!(missing.is_empty(), "docs/monitoring.md lacks {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "docs/operate/monitoring.md lacks {missing:?}"
+    );
     for file in [
         "alerts.yaml",
         "dashboards/delivery.json",

@@ -50,7 +50,8 @@ fn the_examples_do_what_their_tests_say() {
 
 #[test]
 fn the_manual_shows_tests_that_pass() {
-    let manual = fs::read_to_string(Path::new(ROOT).join("docs/testing.md")).unwrap();
+    let manual =
+        fs::read_to_string(Path::new(ROOT).join("docs/process/test-a-configuration.md")).unwrap();
     let tests: Vec<&str> = manual
         .split("```alloy\n")
         .skip(1)

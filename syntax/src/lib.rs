@@ -7,7 +7,7 @@
 //!                               +-> decode -> eval -> Value  (arguments)
 //! ```
 //!
-//! Where it differs from Alloy, it does so on purpose (`docs/language.md` has the whole list):
+//! Where it differs from Alloy, it does so on purpose (`docs/get-started/configuration-language.md` has the whole list):
 //! - All mistakes of a file are reported, not one for each block; see [`parse()`] and [`decode()`].
 //! - Printing never changes what a file says: strings, quoted keys and comments that Alloy's
 //!   formatter would damage are kept; see [`print()`].

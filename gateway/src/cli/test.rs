@@ -16,7 +16,7 @@ A test names a configuration, gives a component something, and says what must co
     \toutputs = {\"loki.write.default\" = [`{level=\"error\"} level=error msg=full`]}
     }
 
-docs/testing.md has the rest. No socket is opened and nothing is sent: what exporters would send is compared. Time \
+docs/process/test-a-configuration.md has the rest. No socket is opened and nothing is sent: what exporters would send is compared. Time \
 passes only where a test says so.
 
 It exits 1 if a test fails, 2 if a file or a configuration cannot be read or there is no test, and 0 otherwise.";

@@ -20,7 +20,7 @@ pub(super) fn page() -> String {
     }
     out.push_str(
         "\nThe blocks that make custom components and repeat others, `argument`, `declare`, `export` and \
-         `foreach`, are part of the language: see [modules](../modules.md).\n\n## What Alloy has and Corten has not\n\nA configuration that uses one of these is refused; \
+         `foreach`, are part of the language: see [modules](../process/modules.md).\n\n## What Alloy has and Corten has not\n\nA configuration that uses one of these is refused; \
          `corten validate` names the line, and checks the rest of the file.\n\n",
     );
     for (space, names) in missing() {

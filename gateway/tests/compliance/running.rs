@@ -22,8 +22,8 @@ const RELOADS: usize = 6;
 
 /// Where metrics are listed, by their names and by older ones.
 const PAGES: [&str; 2] = [
-    include_str!("../../../docs/monitoring.md"),
-    include_str!("../../../docs/renamed.md"),
+    include_str!("../../../docs/operate/monitoring.md"),
+    include_str!("../../../docs/operate/renamed.md"),
 ];
 
 /// Whether the example runs. One that fetches its exports from elsewhere cannot, and its load is refused.
@@ -82,7 +82,7 @@ fn check_metrics(
                 .iter()
                 .any(|page| page.contains(&format!("| `{name}")));
             require(is_listed, || {
-                format!("docs/monitoring.md lacks {name}: {text}")
+                format!("docs/operate/monitoring.md lacks {name}: {text}")
             })?;
         }
         let Some((row, _)) = line.rsplit_once(' ').filter(|_| !line.starts_with('#')) else {
