@@ -857,9 +857,9 @@ async fn a_web_page_cannot_reload() {
     let gateway = Gateway::start().await;
     let admin = gateway.admin.to_string();
     let host = format!("Host: {admin}");
-    for ctx in ["cross-site", "same-site"] {
-        let ctx = format!("Sec-Fetch-Site: {ctx}");
-        let answer = ask(&admin, &["GET /-/reload HTTP/1.1", &host, &ctx]);
+    for site in ["cross-site", "same-site"] {
+        let site = format!("Sec-Fetch-Site: {site}");
+        let answer = ask(&admin, &["GET /-/reload HTTP/1.1", &host, &site]);
         assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
     }
     assert_eq!(gateway.get("/-/reload").await.0, 200);

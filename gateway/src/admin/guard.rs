@@ -49,12 +49,12 @@ fn refusal(listen: SocketAddr, request: &Request) -> Option<&'static str> {
             .map(|authority| authority.as_str())
     });
     // No page can write this header. A reverse proxy asks by its own name, so that Origin and Host differ.
-    let ctx = text(SEC_FETCH_SITE);
+    let site = text(SEC_FETCH_SITE);
     match (text(ORIGIN), host) {
-        _ if ctx.is_some_and(|ctx| matches!(ctx, "cross-site" | "same-site")) => {
+        _ if site.is_some_and(|site| matches!(site, "cross-site" | "same-site")) => {
             Some("a page of another site made this request (Sec-Fetch-Site)")
         }
-        (Some(origin), host) if ctx != Some("same-origin") && !same_origin(origin, host) => {
+        (Some(origin), host) if site != Some("same-origin") && !same_origin(origin, host) => {
             Some("cross-origin request")
         }
         (_, Some(host)) if listen.ip().is_loopback() && !is_loopback_name(host) => {
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_page_behind_a_proxy_is_ours_if_the_browser_says_so() {
-        for (host, ctx, refused) in [
+        for (host, site, refused) in [
             ("127.0.0.1:12345", Some("same-origin"), false),
             ("127.0.0.1:12345", Some("cross-site"), true),
             ("127.0.0.1:12345", None, true),
@@ -146,12 +146,12 @@ mod tests {
             let mut request = Request::builder()
                 .header(HOST, host)
                 .header(ORIGIN, "https://corten.example");
-            if let Some(ctx) = ctx {
-                request = request.header(SEC_FETCH_SITE, ctx);
+            if let Some(site) = site {
+                request = request.header(SEC_FETCH_SITE, site);
             }
             let request = request.body(axum::body::Body::empty()).unwrap();
             let found = refusal("127.0.0.1:12345".parse().unwrap(), &request);
-            assert_eq!(found.is_some(), refused, "{host} {ctx:?}: {found:?}");
+            assert_eq!(found.is_some(), refused, "{host} {site:?}: {found:?}");
         }
     }
 
