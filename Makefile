@@ -21,7 +21,7 @@
 # make bench  throughput, CPU and latency, against a bare server in the same run; PEERS=folder beside the programs
 #             that you have built there, as ratios: see docs/benchmarks.md
 # make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
-#             a fault for long, with its seed printed: see docs/operate/delivery-guarantees.md
+#             a fault for long, with its seed printed: see docs/contributing/failure-tests.md
 # make build  the optimised program, target/release/corten
 # make run    the gateway with its default configuration
 #

@@ -1,4 +1,4 @@
-//! The failure matrix of docs/operate/delivery-guarantees.md: every cell names its test, and every named test exists.
+//! The failure matrix of docs/contributing/failure-tests.md: every cell names its test, and every named test exists.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -9,7 +9,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const CRATES: [&str; 4] = ["wal", "gateway", "loadtest", "protos"];
 
 /// The heading of the column that names tests.
-const COLUMN: &str = "proved by";
+const COLUMN: &str = "Tests";
 
 fn read(path: &Path) -> String {
     fs::read_to_string(path).expect("the file can be read")
@@ -85,7 +85,7 @@ fn every_cell_of_the_failure_matrix_names_tests_that_exist() {
     }
     let targets = targets();
     let rows = rows(&read(
-        &Path::new(ROOT).join("docs/operate/delivery-guarantees.md"),
+        &Path::new(ROOT).join("docs/contributing/failure-tests.md"),
     ));
     assert!(rows.len() >= 30, "the matrix has only {} rows", rows.len());
     let mut wrong = Vec::new();
@@ -113,7 +113,7 @@ fn a_name_that_is_no_test_is_told_from_one_that_is() {
     tests(&Path::new(ROOT).join("gateway/tests"), &mut known);
     assert!(known.contains("a_name_that_is_no_test_is_told_from_one_that_is"));
     assert!(!known.contains("quoted"));
-    let table = "| event | proved by |\n|---|---|\n| a | `x`, `make y` |\n\n| b | `z` |\n";
+    let table = "| Event | Tests |\n|---|---|\n| a | `x`, `make y` |\n\n| b | `z` |\n";
     let cell = ("a".to_owned(), "`x`, `make y`".to_owned());
     assert_eq!(rows(table), [cell]);
     assert_eq!(quoted("`x`, `make y`"), ["x", "make y"]);

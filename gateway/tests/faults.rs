@@ -1,4 +1,4 @@
-//! The faults of docs/operate/delivery-guarantees.md against the real program, each for some seconds. The long versions
+//! The faults of docs/contributing/failure-tests.md against the real program, each for some seconds. The long versions
 //! are the same scenarios by `make`: kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage,
 //! storm, soak, tier, rolls.
 //!

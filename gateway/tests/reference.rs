@@ -154,11 +154,17 @@ fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
         literals(&root.join(folder), &mut named);
     }
     let page = read("docs/operate/monitoring.md");
-    let (_, tables) = page.split_once("## The node").unwrap();
+    let (_, tables) = page.split_once("## Node metrics").unwrap();
     let rows = tables
         .lines()
         .filter_map(|row| row.strip_prefix("| `")?.split('`').next());
-    let listed: BTreeSet<String> = rows.map(str::to_owned).collect();
+    // The page has the exposed names. Counters are registered without their `_total` suffix.
+    let listed: BTreeSet<String> = rows
+        .map(|name| match name.strip_suffix("_total") {
+            Some(family) if named.contains(family) => family.to_owned(),
+            _ => name.to_owned(),
+        })
+        .collect();
     let gone: Vec<_> = listed.difference(&named).collect();
     assert!(gone.is_empty(), "docs/operate/monitoring.md has {gone:?}");
     let own = named.iter().filter(|name| name.starts_with("corten_"));

@@ -140,7 +140,7 @@ async fn whatever_becomes_of_a_file_the_log_lives_on() {
         for harm in ["gone", "empty", "half", "noise", "foreign"] {
             let what = format!("{} {harm}", name.display());
             if harm == "half" && what.contains("MANIFEST") {
-                // RocksDB takes it for an older state of the store; see the limits in docs/operate/wal.md.
+                // RocksDB takes it for an older state of the store; see the docs/troubleshoot/wal-repair.md.
                 continue;
             }
             let path = folder.path().join("harmed");
