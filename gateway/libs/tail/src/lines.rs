@@ -284,13 +284,10 @@ impl Lines {
     fn cut(&mut self, end: usize, next: usize) -> Found {
         let bytes = &self.buffer[self.start..end];
         let encoding = self.encoding.unwrap_or(self.usual);
-        let mut line = match encoding == UTF_8 {
+        let line = match encoding == UTF_8 {
             true => utf8(bytes),
             false => encoding.decode_without_bom_handling(bytes).0.into_owned(),
         };
-        if line.ends_with('\r') {
-            line.pop();
-        }
         self.offset += (next - self.start) as u64;
         self.start = next;
         self.looked = next;
@@ -382,7 +379,7 @@ mod tests {
     #[test]
     fn lines_are_the_same_however_their_bytes_come() {
         let text = "one\ntwo\r\n\nä\u{a0a}b\nrest";
-        let expected = ["one", "two", "", "ä\u{a0a}b", "rest"];
+        let expected = ["one", "two\r", "", "ä\u{a0a}b", "rest"];
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for (usual, mark, text) in [

@@ -65,6 +65,8 @@ pub struct Line {
     pub end: Place,
     /// Whether its file begins with it.
     pub is_first: bool,
+    /// Whether a trailing carriage return was removed from `text`.
+    pub has_carriage_return: bool,
 }
 
 /// What an operator should know of a log.

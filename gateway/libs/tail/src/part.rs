@@ -202,10 +202,15 @@ impl<D: Disk> Part<D> {
     /// Makes lines of what was found.
     fn take(&mut self, found: Vec<Found>) -> Vec<Line> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
-        let lines = found.into_iter().map(|(text, end)| Line {
-            text,
-            end: self.place_at(end),
-            is_first: std::mem::take(&mut is_first),
+        let lines = found.into_iter().map(|(mut text, end)| {
+            let has_carriage_return = text.ends_with('\r');
+            text.truncate(text.len() - usize::from(has_carriage_return));
+            Line {
+                text,
+                end: self.place_at(end),
+                is_first: std::mem::take(&mut is_first),
+                has_carriage_return,
+            }
         });
         let lines: Vec<Line> = lines.collect();
         let last = lines.len().saturating_sub(MARKS_AT_ONCE);

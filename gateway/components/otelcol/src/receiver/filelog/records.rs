@@ -115,7 +115,7 @@ impl Records {
     }
 
     /// Finds out which entries end with a line.
-    fn split(&mut self, line: Line) -> Vec<Piece> {
+    fn split(&mut self, mut line: Line) -> Vec<Piece> {
         if line.is_first {
             self.record = 0;
             self.header.clear();
@@ -125,6 +125,10 @@ impl Records {
         self.ends.push_back((self.line, numbers(&line.end)));
         if self.is_header && self.take_header(&line.text) {
             return Vec::new();
+        }
+        if line.has_carriage_return {
+            // Multiline patterns match the text as it is in the file.
+            line.text.push('\r');
         }
         self.bytes += line.text.len();
         self.splitter.push(&line.text, self.line);
