@@ -27,7 +27,8 @@ pub struct Budget {
     /// Levels of nesting below the request. More than 100 is taken as 100, which is where the
     /// decoders stop.
     pub depth: u32,
-    /// Estimated bytes of the decoded form.
+    /// Memory limit in bytes. [`check`](crate::check) compares it with the estimated size of the decoded request. A
+    /// translator may use half of it for its output and half for intermediate structures.
     pub heap: u64,
 }
 

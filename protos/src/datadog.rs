@@ -23,7 +23,7 @@ pub use self::logs::LogOptions;
 use self::{names::translated, span::DatadogSpan, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, Elements, FormatError, Spans},
+    spans::{AttributeMap, Elements, FormatError, ScopeId, Spans},
 };
 
 /// The instrumentation that everything is said to come from.
@@ -105,7 +105,7 @@ pub fn traces(
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
     let mut elements = Elements::new(budget);
-    let mut spans = Spans::default();
+    let mut spans = Spans::new(budget);
     let text: Cow<'_, str>;
     match format {
         Traces::Lists => {
@@ -117,32 +117,37 @@ pub fn traces(
                     Tree::json(&text, &mut elements)?
                 }
             };
-            add_lists(lists.elements(), tracer, ids, &mut spans);
+            add_lists(lists.elements(), tracer, ids, &mut spans)?;
         }
         Traces::Dictionary => {
             let body = Tree::msgpack(body, elements)?;
             let lists = schema::spelled_out(&body, &mut Elements::new(budget))?;
-            add_lists(&lists, tracer, ids, &mut spans);
+            add_lists(&lists, tracer, ids, &mut spans)?;
         }
         Traces::Payload => {
             let payload = Tree::msgpack(body, elements)?;
-            add_payload(&payload, &Tree::Null, tracer, ids, &mut spans);
+            add_payload(&payload, &Tree::Null, tracer, ids, &mut spans)?;
         }
         Traces::Agent => {
             let agent = Tree::protobuf(body, schema::AGENT, &mut elements)?;
             for payload in agent.get("tracer_payloads").elements() {
-                add_payload(payload, &agent, tracer, ids, &mut spans);
+                add_payload(payload, &agent, tracer, ids, &mut spans)?;
             }
             for payload in agent.get("indexed_payloads").elements() {
                 let payload = indexed::spelled_out(payload, &mut elements)?;
-                add_payload(&payload, &agent, tracer, ids, &mut spans);
+                add_payload(&payload, &agent, tracer, ids, &mut spans)?;
             }
         }
     }
     Ok(spans.finish())
 }
 
-fn add_lists(lists: &[Tree<'_>], tracer: &Tracer, ids: &TraceIds, items: &mut Spans) {
+fn add_lists(
+    lists: &[Tree<'_>],
+    tracer: &Tracer,
+    ids: &TraceIds,
+    items: &mut Spans,
+) -> Result<(), FormatError> {
     // A tracer says of itself in its spans what it has no other place for.
     let [env, version] = ["env", "version"].map(|name| {
         let mut all = lists.iter().flat_map(Tree::elements);
@@ -162,14 +167,16 @@ fn add_lists(lists: &[Tree<'_>], tracer: &Tracer, ids: &TraceIds, items: &mut Sp
         &Tree::Null,
         tracer,
     );
-    let target = Target {
+    let mut target = Target {
         resource,
+        scopes: HashMap::new(),
         version: &tracer.version,
         ids,
     };
     for list in lists {
-        target.add(list.elements(), None, items);
+        target.add(list.elements(), None, items)?;
     }
+    Ok(())
 }
 
 /// What a tracer says of itself, and the agent that it was sent to.
@@ -179,7 +186,7 @@ fn add_payload(
     tracer: &Tracer,
     ids: &TraceIds,
     items: &mut Spans,
-) {
+) -> Result<(), FormatError> {
     let get = |name: &str| payload.get(name).text();
     let or_agent = |name: &str| match get(name) {
         "" => agent.get(name).text(),
@@ -198,16 +205,18 @@ fn add_payload(
         payload.get("tags"),
         tracer,
     );
-    let target = Target {
+    let mut target = Target {
         resource,
+        scopes: HashMap::new(),
         version: get("tracer_version"),
         ids,
     };
     for chunk in payload.get("chunks").elements() {
         let priority = chunk.get("priority").int();
         let priority = (priority != NO_PRIORITY).then_some(priority as f64);
-        target.add(chunk.get("spans").elements(), priority, items);
+        target.add(chunk.get("spans").elements(), priority, items)?;
     }
+    Ok(())
 }
 
 /// What all spans of a tracer have in common.
@@ -243,29 +252,47 @@ fn resource<const N: usize>(
 /// Where the spans of a tracer go.
 struct Target<'t> {
     resource: AttributeMap,
+    /// The output scope of each service seen so far.
+    scopes: HashMap<String, ScopeId>,
     version: &'t str,
     ids: &'t TraceIds,
 }
 
 impl Target<'_> {
     /// Adds spans of one trace.
-    fn add<'s>(&self, spans: &'s [Tree<'s>], priority: Option<f64>, items: &mut Spans) {
+    fn add<'s>(
+        &mut self,
+        spans: &'s [Tree<'s>],
+        priority: Option<f64>,
+        items: &mut Spans,
+    ) -> Result<(), FormatError> {
         let all = || spans.iter().map(DatadogSpan);
         let priority = priority.or_else(|| all().find_map(|span| span.priority()));
         let told = all().find_map(|span| span.trace_id_high());
         let low = spans.first().map_or(0, |span| span.get("trace_id").uint());
         let high = self.ids.high(low, told);
+        for span in all() {
+            items.ensure_capacity(span.embedded_json_memory())?;
+            let scope = self.scope(span.service(), items)?;
+            items.push(scope, &span.into_otlp(high, priority))?;
+        }
+        Ok(())
+    }
+
+    fn scope(&mut self, service: &str, items: &mut Spans) -> Result<ScopeId, FormatError> {
+        if let Some(scope) = self.scopes.get(service) {
+            return Ok(*scope);
+        }
+        let mut resource = self.resource.clone();
+        resource.put_text("service.name", service);
         let scope = InstrumentationScope {
             name: SCOPE.to_owned(),
             version: self.version.to_owned(),
             ..InstrumentationScope::default()
         };
-        for span in all() {
-            let mut resource = self.resource.clone();
-            resource.put_text("service.name", span.service());
-            let span = span.into_otlp(high, priority);
-            items.add(&metrics::resource_of(resource), &scope, &span);
-        }
+        let scope = items.group(&metrics::resource_of(resource), &scope)?;
+        self.scopes.insert(service.to_owned(), scope);
+        Ok(scope)
     }
 }
 
@@ -297,7 +324,7 @@ pub fn metrics(
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
     let mut elements = Elements::new(budget);
-    let mut items = Spans::default();
+    let mut items = Spans::new(budget);
     let text: Cow<'_, str>;
     let body = match format {
         Metrics::Series3 => columns::series(body, &mut elements)?,
@@ -321,7 +348,7 @@ pub fn metrics(
         }
         Metrics::Checks => {
             for check in one_or_more(&body)? {
-                metrics::add_check(check, now, &mut items);
+                metrics::add_check(check, now, &mut items)?;
             }
         }
         Metrics::Sketches => {
@@ -339,10 +366,11 @@ pub fn metrics(
 /// When they are malformed, or over `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let text = String::from_utf8_lossy(body);
-    let body = Tree::json(&text, &mut Elements::new(budget))?;
-    let mut items = Spans::default();
+    let mut elements = Elements::new(budget);
+    let body = Tree::json(&text, &mut elements)?;
+    let mut items = Spans::new(budget);
     for record in one_or_more(&body)? {
-        logs::add(record, options, &mut items);
+        logs::add(record, options, elements.clone(), &mut items)?;
     }
     Ok(items.finish())
 }

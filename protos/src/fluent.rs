@@ -15,8 +15,9 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget,
+    lenient::{self, SECOND},
     msgpack::{Head, Reader, head},
-    spans::{Elements, FormatError, Spans},
+    spans::{Elements, FormatError, ScopeId, Spans, attribute},
 };
 
 /// The attribute with the tag of an event.
@@ -24,8 +25,6 @@ const TAG: &str = "fluent.tag";
 
 /// Levels of lists and maps that a record may have.
 const LEVELS: u32 = 50;
-
-const SECOND: i64 = 1_000_000_000;
 
 /// Finds out where the first event of a stream ends, without looking at what it has seen already.
 #[derive(Clone, Debug)]
@@ -77,13 +76,18 @@ pub struct Event {
     pub records: u64,
     /// What the sender is to hear when they are taken, if it wants to.
     pub answer: Option<Vec<u8>>,
+    /// Number of invalid records that were skipped.
+    pub dropped: u64,
+    /// Why the first of them is invalid.
+    pub reason: Option<FormatError>,
 }
 
 /// Reads an event that is there as a whole. `now` is the present time in nanoseconds since 1970, and `inflate` takes a
 /// compression by its name off some bytes.
 ///
 /// # Errors
-/// If it is none, or one of its records is over `budget`: an event can be what a minute of logs has brought.
+/// Fails if the event is malformed or exceeds `budget`; an invalid record is only skipped and counted. The element limit
+/// applies to each record, because one event can hold a minute of logs.
 pub fn event(
     event: &[u8],
     now: u64,
@@ -94,15 +98,21 @@ pub fn event(
         rest: event,
         elements: Elements::new(budget),
     };
+    // The Forward specification allows nil as a heartbeat.
+    if reader.peek()? == Head::Nil {
+        return Ok(Event::default());
+    }
     let Head::List(parts @ 2..=4) = reader.head()? else {
         return Err(FormatError::new("an event is no list of two to four parts"));
     };
     let tag = reader.text()?.into_owned();
+    let mut items = Spans::new(budget);
     let mut records = Records {
         tag,
         now,
         budget,
-        items: Spans::default(),
+        scope: items.group(&Resource::default(), &InstrumentationScope::default())?,
+        items,
         count: 0,
     };
     let mut packed = None;
@@ -121,13 +131,14 @@ pub fn event(
             2
         }
         _ => {
-            records.add(&mut reader)?;
+            records.add_values(&mut reader, 2, Records::add)?;
             3
         }
     };
-    let options = match parts > read {
-        true => reader.map(LEVELS)?,
-        false => Vec::new(),
+    let options = if parts > read && matches!(reader.peek()?, Head::Map(_)) {
+        reader.map(LEVELS)?
+    } else {
+        Vec::new()
     };
     let option = |wanted: &str| {
         let found = options.iter().find(|found| found.key == wanted)?;
@@ -150,10 +161,13 @@ pub fn event(
             records.add_entry(&mut reader)?;
         }
     }
+    let translated = records.items.into_translated();
     Ok(Event {
         answer: option("chunk").map(answer),
         records: records.count,
-        body: records.items.finish(),
+        body: translated.body,
+        dropped: translated.dropped,
+        reason: translated.reason,
     })
 }
 
@@ -178,26 +192,48 @@ struct Records<'b> {
     /// For each of them.
     budget: &'b Budget,
     items: Spans,
+    scope: ScopeId,
     count: u64,
 }
 
 impl Records<'_> {
     fn add_entry(&mut self, reader: &mut Reader<'_>) -> Result<(), FormatError> {
-        match reader.head()? {
-            Head::List(2) => self.add(reader),
+        self.add_values(reader, 1, |records, reader| match reader.head()? {
+            Head::List(2) => records.add(reader),
             _ => Err(FormatError::new(
-                "an entry is no list of a time and a record",
+                "an entry must be an array of a time and a record",
             )),
-        }
+        })
+    }
+
+    /// Adds the record that the next `count` values hold. If it is invalid, skips the values and counts it as dropped.
+    fn add_values(
+        &mut self,
+        reader: &mut Reader<'_>,
+        count: u64,
+        add: fn(&mut Self, &mut Reader<'_>) -> Result<(), FormatError>,
+    ) -> Result<(), FormatError> {
+        let start = reader.rest;
+        reader.elements = Elements::new(self.budget);
+        let Err(error) = add(self, reader) else {
+            return Ok(());
+        };
+        let Some(end) = (Scan { at: 0, left: count }).end(start)? else {
+            return Err(error);
+        };
+        reader.rest = &start[end..];
+        self.items.drop_item(error)
     }
 
     /// Adds a record, behind its time.
     fn add(&mut self, reader: &mut Reader<'_>) -> Result<(), FormatError> {
-        reader.elements = Elements::new(self.budget);
         let time = reader.time()?;
         let (mut body, mut attributes) = (
             None,
-            vec![attribute(TAG, Value::StringValue(self.tag.clone()))],
+            vec![attribute(
+                TAG.to_owned(),
+                Value::StringValue(self.tag.clone()),
+            )],
         );
         for found in reader.map(LEVELS)? {
             match &*found.key {
@@ -213,21 +249,9 @@ impl Records<'_> {
             attributes,
             ..LogRecord::default()
         };
-        self.items.add(
-            &Resource::default(),
-            &InstrumentationScope::default(),
-            &record,
-        );
+        self.items.push(self.scope, &record)?;
         self.count += 1;
         Ok(())
-    }
-}
-
-fn attribute(key: &str, value: Value) -> KeyValue {
-    KeyValue {
-        key: key.to_owned(),
-        value: Some(AnyValue { value: Some(value) }),
-        ..KeyValue::default()
     }
 }
 
@@ -252,26 +276,39 @@ impl Reader<'_> {
 
     /// A time, in nanoseconds since 1970.
     fn time(&mut self) -> Result<u64, FormatError> {
-        let seconds = match self.head()? {
+        let time = match self.head()? {
             Head::Extension(0, 8) => {
                 let (parts, _) = self.take(8)?.as_chunks::<4>();
                 let [seconds, rest] = [parts[0], parts[1]].map(u32::from_be_bytes);
-                return Ok(u64::from(seconds) * SECOND as u64 + u64::from(rest));
+                Some(u64::from(seconds) * SECOND + u64::from(rest))
             }
-            Head::List(2) => {
+            // Fluent Bit 2 pairs the time with metadata. The guard bounds the recursion.
+            Head::List(2) if !matches!(self.peek()?, Head::List(_)) => {
                 let time = self.time()?;
                 self.value(LEVELS)?;
-                return Ok(time);
+                Some(time)
             }
-            Head::Int(seconds) => seconds,
-            Head::Uint(seconds) => i64::try_from(seconds).unwrap_or(i64::MAX),
-            Head::Double(seconds) => return Ok((seconds * SECOND as f64) as u64),
-            _ => return Err(FormatError::new("expected a time")),
+            Head::Int(time @ 0..) => Some(lenient::timestamp(time.cast_unsigned(), SECOND)),
+            Head::Uint(time) => Some(lenient::timestamp(time, SECOND)),
+            Head::Double(time) => lenient::float_timestamp(time),
+            _ => None,
         };
-        let time = seconds
-            .checked_mul(SECOND)
-            .and_then(|time| u64::try_from(time).ok());
-        time.ok_or_else(|| FormatError::new(format!("{seconds} is no time")))
+        time.ok_or_else(|| {
+            FormatError::new("invalid record time: expected an EventTime or a non-negative number")
+        })
+    }
+
+    /// Reads a map key. Python loggers pass on integer and other scalar keys, which become strings.
+    fn key(&mut self) -> Result<String, FormatError> {
+        Ok(match self.value(0) {
+            Ok(Some(Value::StringValue(key))) => key,
+            Ok(Some(Value::IntValue(key))) => key.to_string(),
+            Ok(Some(Value::DoubleValue(key))) => key.to_string(),
+            Ok(Some(Value::BoolValue(key))) => key.to_string(),
+            Ok(None) => "null".to_owned(),
+            Ok(Some(_)) => return Err(FormatError::new("a map key must be a scalar")),
+            Err(error) => return Err(error),
+        })
     }
 
     fn map(&mut self, levels: u32) -> Result<Vec<KeyValue>, FormatError> {
@@ -284,7 +321,7 @@ impl Reader<'_> {
     fn members(&mut self, length: u64, levels: u32) -> Result<Vec<KeyValue>, FormatError> {
         let mut members = Vec::new();
         for _ in 0..length {
-            let key = self.text()?.into_owned();
+            let key = self.key()?;
             let value = self.value(levels)?;
             members.push(KeyValue {
                 key,
@@ -472,5 +509,71 @@ mod tests {
         ] {
             assert_eq!(head(bytes).unwrap(), Some((expected, bytes.len())));
         }
+    }
+
+    #[test]
+    fn nil_heartbeats_and_options_are_accepted() {
+        assert_eq!(read(b"\xc0").unwrap(), (Vec::new(), None));
+        let (records, _) = read(b"\x94\xa1t\x05\x81\xa3log\xa1x\xc0").unwrap();
+        assert_eq!(records, ["5000000000: x fluent.tag"]);
+    }
+
+    #[test]
+    fn millisecond_times_and_integer_keys_are_accepted() {
+        let time = 1_767_225_600_123_u64.to_be_bytes();
+        let bytes = [
+            &b"\x93\xa1t\xcf"[..],
+            &time,
+            b"\x82\xa3log\xa1x\x07\x81\x01\x02",
+        ]
+        .concat();
+        assert_eq!(
+            read(&bytes).unwrap().0,
+            ["1767225600123000000: x fluent.tag,7"]
+        );
+    }
+
+    #[test]
+    fn invalid_records_are_skipped_and_counted() {
+        let valid = b"\x92\x01\x81\xa3log\xa1x";
+        let bytes = [
+            &b"\x92\xa1t\x95"[..],
+            valid,
+            b"\x92\xff\x80",
+            b"\x92\x01\x91\x01",
+            b"\x07",
+            valid,
+        ]
+        .concat();
+        let event = event(&bytes, 9, &Budget::default(), |_, _| Ok(Vec::new())).unwrap();
+        assert_eq!((event.records, event.dropped), (2, 3));
+        assert!(
+            event
+                .reason
+                .unwrap()
+                .to_string()
+                .contains("invalid record time")
+        );
+    }
+
+    #[test]
+    fn repeated_tag_counts_against_the_memory_limit() {
+        let mut bytes = vec![0x92];
+        text(&mut bytes, &"t".repeat(250));
+        bytes.extend([0xdc, 0x04, 0x00]);
+        bytes.extend(b"\x92\x01\x80".repeat(1024));
+        let read = |heap| {
+            event(
+                &bytes,
+                9,
+                &Budget {
+                    heap,
+                    ..Budget::default()
+                },
+                |_, _| Ok(Vec::new()),
+            )
+        };
+        assert!(read(64 << 10).unwrap_err().is_memory_limit());
+        assert_eq!(read(1 << 20).unwrap().records, 1024);
     }
 }

@@ -16,8 +16,8 @@ use opentelemetry_proto::tonic::{
 };
 
 use crate::{
-    Budget,
-    spans::{Elements, FormatError, Spans},
+    Budget, Translated, lenient,
+    spans::{Elements, FormatError, ScopeId, Spans},
 };
 
 /// The measurement that holds metrics of Prometheus under their own names.
@@ -55,33 +55,42 @@ pub struct Times {
     pub date: fn(&str) -> Option<u64>,
 }
 
-/// Translates lines into a request. Those that are malformed are left out, as InfluxDB does it, and the first of them is
-/// named.
+/// Like [`translate`], but returns only the request and the error of the first invalid line.
 ///
 /// # Errors
-/// If there is no other line, or all together are over `budget`.
+/// Fails if every line is invalid or `budget` is exceeded.
 pub fn to_otlp(
     body: &[u8],
     times: Times,
     budget: &Budget,
 ) -> Result<(Vec<u8>, Option<FormatError>), FormatError> {
-    let text = str::from_utf8(body).map_err(|error| FormatError::new(error.to_string()))?;
+    translate(body, times, budget).map(|translated| (translated.body, translated.reason))
+}
+
+/// Translates lines to an OTLP request. Invalid lines are skipped, as in InfluxDB, and counted.
+///
+/// # Errors
+/// Fails if every line is invalid or `budget` is exceeded.
+pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translated, FormatError> {
+    let text = &*String::from_utf8_lossy(body);
     let mut elements = Elements::new(budget);
-    let mut metrics = Metrics::new(times);
+    let mut metrics = Metrics::new(times, budget);
     let mut reader = Reader { text, at: 0 };
-    let (mut first, mut has_lines) = (None, false);
+    let (mut first, mut has_lines, mut dropped) = (None, false, 0);
     while reader.is_there() {
         let start = reader.at;
+        elements.release();
         match reader.line(&mut elements, times.unit) {
             Ok(line) => {
-                metrics.add(&line);
+                metrics.add(&line)?;
                 has_lines = true;
             }
             Err(Wrong::Budget(error)) => return Err(error),
             Err(Wrong::Line(what)) => {
                 let number = || text[..start].matches('\n').count() + 1;
                 first.get_or_insert_with(|| FormatError::new(format!("line {}: {what}", number())));
-                // A quote that is not closed reaches to the end.
+                dropped += 1;
+                // Rewind, because an unclosed quote consumes the following lines.
                 reader.at = start;
                 reader.skip(|byte| byte != b'\n');
             }
@@ -89,7 +98,11 @@ pub fn to_otlp(
     }
     match (first, has_lines) {
         (Some(error), false) => Err(error),
-        (first, _) => Ok((metrics.finish(), first)),
+        (reason, _) => Ok(Translated {
+            body: metrics.finish()?,
+            dropped,
+            reason,
+        }),
     }
 }
 
@@ -211,7 +224,7 @@ impl<'a> Reader<'a> {
             let time = time
                 .parse::<u64>()
                 .ok()
-                .and_then(|time| time.checked_mul(unit));
+                .map(|time| lenient::timestamp(time, unit));
             line.time = Some(time.ok_or_else(|| wrong("the time is no number"))?);
         }
         match self.peek() {
@@ -302,36 +315,38 @@ impl<'a> Reader<'a> {
 }
 
 /// Where a metric belongs, and the attributes of its points.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Place {
-    resource: Resource,
-    scope: InstrumentationScope,
+    scope: ScopeId,
+    /// The value of the `start_time` field in nanoseconds, or zero.
+    start_time: u64,
     attributes: Vec<KeyValue>,
     is_delta: bool,
 }
 
 impl Place {
-    fn of(line: &Line<'_>) -> Self {
-        let mut place = Self::default();
+    fn of(line: &Line<'_>, times: Times, items: &mut Spans) -> Result<Self, FormatError> {
+        let (mut resource, mut scope) = (Resource::default(), InstrumentationScope::default());
+        let (mut point_attributes, mut is_delta) = (Vec::new(), false);
         for (key, value) in &line.tags {
             let attributes = match &**key {
                 "le" | "quantile" if line.measurement == PROMETHEUS => continue,
                 "otel.library.name" => {
-                    place.scope.name = value.clone().into_owned();
+                    scope.name = value.clone().into_owned();
                     continue;
                 }
                 "otel.library.version" => {
-                    place.scope.version = value.clone().into_owned();
+                    scope.version = value.clone().into_owned();
                     continue;
                 }
                 "temporality" if value == "delta" => {
-                    place.is_delta = true;
+                    is_delta = true;
                     continue;
                 }
                 key if OF_RESOURCES.iter().any(|start| key.starts_with(start)) => {
-                    &mut place.resource.attributes
+                    &mut resource.attributes
                 }
-                _ => &mut place.attributes,
+                _ => &mut point_attributes,
             };
             let value = Value::StringValue(value.clone().into_owned());
             attributes.push(KeyValue {
@@ -340,7 +355,16 @@ impl Place {
                 ..KeyValue::default()
             });
         }
-        place
+        let start_time = line.fields.iter().find_map(|(name, value)| match value {
+            Field::Text(text) if name == "start_time" => (times.date)(text),
+            _ => None,
+        });
+        Ok(Self {
+            scope: items.group(&resource, &scope)?,
+            start_time: start_time.unwrap_or_default(),
+            attributes: point_attributes,
+            is_delta,
+        })
     }
 
     fn temporality(&self) -> i32 {
@@ -352,7 +376,7 @@ impl Place {
 }
 
 /// What comes of a histogram or a summary in several lines.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Whole {
     name: String,
     place: Place,
@@ -370,38 +394,54 @@ struct Metrics {
     items: Spans,
     wholes: Vec<Whole>,
     places: HashMap<String, usize>,
+    /// Memory held by `wholes` and `places`.
+    retained: Elements,
 }
 
 impl Metrics {
-    fn new(times: Times) -> Self {
+    fn new(times: Times, budget: &Budget) -> Self {
         Self {
             times,
-            items: Spans::default(),
+            items: Spans::new(budget),
+            retained: Elements::new(budget),
             wholes: Vec::new(),
             places: HashMap::new(),
         }
     }
 
-    fn add(&mut self, line: &Line<'_>) {
+    fn add(&mut self, line: &Line<'_>) -> Result<(), FormatError> {
         let time = line.time.unwrap_or(self.times.now);
-        let place = Place::of(line);
+        let place = Place::of(line, self.times, &mut self.items)?;
+        let retained = self.wholes.len();
         let is_done = match &*line.measurement {
-            PROMETHEUS => self.add_prometheus(line, &place, time),
-            _ => self.add_telegraf(line, &place, time),
+            PROMETHEUS => self.add_prometheus(line, &place, time)?,
+            _ => self.add_telegraf(line, &place, time)?,
         };
+        if self.wholes.len() > retained {
+            let tags = line.tags.iter();
+            let tags = tags.map(|(key, value)| size_of::<KeyValue>() + key.len() + value.len());
+            self.retained
+                .count_copy(size_of::<Whole>() + tags.sum::<usize>())?;
+        }
         if is_done {
-            return;
+            return Ok(());
         }
         for (name, value) in &line.fields {
             if let Some(value) = value.number() {
                 let name = format!("{}_{name}", line.measurement);
-                self.add_number(name, line, &place, (time, value, false));
+                self.add_number(name, &place, (time, value, false))?;
             }
         }
+        Ok(())
     }
 
     /// A metric of Prometheus whose fields say what it is. False if it is none.
-    fn add_telegraf(&mut self, line: &Line<'_>, place: &Place, time: u64) -> bool {
+    fn add_telegraf(
+        &mut self,
+        line: &Line<'_>,
+        place: &Place,
+        time: u64,
+    ) -> Result<bool, FormatError> {
         let get = |wanted: &str| {
             let found = line.fields.iter().find(|(name, _)| name == wanted);
             found.map(|(_, value)| *value)
@@ -410,9 +450,17 @@ impl Metrics {
         for (field, is_sum) in [("gauge", false), ("counter", true)] {
             if is_single && let Some(value) = get(field).and_then(Field::number) {
                 let name = line.measurement.clone().into_owned();
-                self.add_number(name, line, place, (time, value, is_sum));
-                return true;
+                self.add_number(name, place, (time, value, is_sum))?;
+                return Ok(true);
             }
+        }
+        // Telegraf's statsd input reports timings as separate gauges.
+        if line
+            .tags
+            .iter()
+            .any(|(key, value)| key == "metric_type" && value == "timing")
+        {
+            return Ok(false);
         }
         let [count, sum] = ["count", "sum"].map(|name| get(name).and_then(Field::double));
         let bounds = line
@@ -424,11 +472,12 @@ impl Metrics {
         let others = line.fields.len() - bounds.len() - 2 * usize::from(is_whole);
         // Many measurements have a count and a sum among other fields.
         if !is_whole || others > usize::from(get("start_time").is_some()) {
-            return false;
+            return Ok(false);
         }
-        let (buckets, quantiles) = match are_buckets(&bounds, count.unwrap_or_default()) {
-            true => (bounds, Vec::new()),
-            false => (Vec::new(), bounds),
+        let (buckets, quantiles) = if are_quantiles(&bounds) {
+            (Vec::new(), bounds)
+        } else {
+            (bounds, Vec::new())
         };
         self.wholes.push(Whole {
             name: line.measurement.clone().into_owned(),
@@ -439,11 +488,16 @@ impl Metrics {
             buckets,
             quantiles,
         });
-        true
+        Ok(true)
     }
 
     /// A part of a metric of Prometheus that has its own name. False if it is none.
-    fn add_prometheus(&mut self, line: &Line<'_>, place: &Place, time: u64) -> bool {
+    fn add_prometheus(
+        &mut self,
+        line: &Line<'_>,
+        place: &Place,
+        time: u64,
+    ) -> Result<bool, FormatError> {
         let tag = |wanted: &str| {
             let found = line.tags.iter().find(|(name, _)| name == wanted)?;
             found.1.parse::<f64>().ok()
@@ -457,13 +511,13 @@ impl Metrics {
             self.whole(name, line, place, time)
                 .buckets
                 .push((bound, count));
-            return true;
+            return Ok(true);
         }
         if let (Some(quantile), Some((name, value))) = (tag("quantile"), single) {
             self.whole(name, line, place, time)
                 .quantiles
                 .push((quantile, value));
-            return true;
+            return Ok(true);
         }
         let ended = |suffix: &str| {
             let mut fields = line.fields.iter();
@@ -475,15 +529,15 @@ impl Metrics {
         {
             let whole = self.whole(name, line, place, time);
             (whole.count, whole.sum) = (Some(count), Some(sum));
-            return true;
+            return Ok(true);
         }
         let [(name, value)] = &line.fields[..] else {
-            return false;
+            return Ok(false);
         };
         if let Some(value) = value.number() {
-            self.add_number(name.clone().into_owned(), line, place, (time, value, false));
+            self.add_number(name.clone().into_owned(), place, (time, value, false))?;
         }
-        true
+        Ok(true)
     }
 
     fn whole(&mut self, name: &str, line: &Line<'_>, place: &Place, time: u64) -> &mut Whole {
@@ -500,7 +554,10 @@ impl Metrics {
                 name: name.to_owned(),
                 place: place.clone(),
                 time,
-                ..Whole::default()
+                count: None,
+                sum: None,
+                buckets: Vec::new(),
+                quantiles: Vec::new(),
             });
         }
         &mut self.wholes[at]
@@ -509,18 +566,12 @@ impl Metrics {
     fn add_number(
         &mut self,
         name: String,
-        line: &Line<'_>,
         place: &Place,
         (time, value, is_sum): (u64, number_data_point::Value, bool),
-    ) {
-        let start = line.fields.iter().find(|(name, _)| name == "start_time");
-        let start = start.and_then(|(_, value)| match value {
-            Field::Text(text) => (self.times.date)(text),
-            _ => None,
-        });
+    ) -> Result<(), FormatError> {
         let data_points = vec![NumberDataPoint {
             attributes: place.attributes.clone(),
-            start_time_unix_nano: start.unwrap_or_default(),
+            start_time_unix_nano: place.start_time,
             time_unix_nano: time,
             value: Some(value),
             ..NumberDataPoint::default()
@@ -533,36 +584,34 @@ impl Metrics {
             }),
             false => Data::Gauge(Gauge { data_points }),
         };
-        self.push(name, place, data);
+        self.push(name, place, data)
     }
 
-    fn push(&mut self, name: String, place: &Place, data: Data) {
+    fn push(&mut self, name: String, place: &Place, data: Data) -> Result<(), FormatError> {
         let metric = Metric {
             name,
             data: Some(data),
             ..Metric::default()
         };
-        self.items.add(&place.resource, &place.scope, &metric);
+        self.items.push(place.scope, &metric)
     }
 
-    fn finish(mut self) -> Vec<u8> {
+    fn finish(mut self) -> Result<Vec<u8>, FormatError> {
         for whole in std::mem::take(&mut self.wholes) {
             let data = whole.data();
-            self.push(whole.name, &whole.place, data);
+            self.push(whole.name, &whole.place, data)?;
         }
-        self.items.finish()
+        Ok(self.items.finish())
     }
 }
 
-/// Whether values belong to bounds of buckets, and not to quantiles: those are between 0 and 1, and what they have is
-/// no number of observations.
-fn are_buckets(values: &[(f64, f64)], count: f64) -> bool {
-    let can_be_quantile = |(bound, _): &(f64, f64)| (0.0..=1.0).contains(bound);
-    let mut sorted = values.to_vec();
-    sorted.sort_by(|one, other| one.0.total_cmp(&other.0));
-    let can_be_count = |(_, value): &(f64, f64)| value.fract() == 0.0 && *value <= count;
-    !values.iter().all(can_be_quantile)
-        || sorted.iter().all(can_be_count) && sorted.is_sorted_by(|one, next| one.1 <= next.1)
+/// Whether numeric field names are the quantiles of a summary rather than the bucket bounds of a histogram.
+///
+/// Only the names decide, so the type of a series does not change with its values. Quantiles are between 0 and 1, and a
+/// summary that reports the maximum (1) also reports the minimum (0).
+fn are_quantiles(fields: &[(f64, f64)]) -> bool {
+    let has = |wanted: f64| fields.iter().any(|(name, _)| *name == wanted);
+    fields.iter().all(|(name, _)| (0.0..=1.0).contains(name)) && (has(0.0) || !has(1.0))
 }
 
 impl Whole {
@@ -774,5 +823,50 @@ mod tests {
         }
         assert_eq!(unit("n"), Some(1));
         assert_eq!(unit("d"), None);
+    }
+
+    #[test]
+    fn metric_type_does_not_depend_on_values() {
+        let lines = "d 0.5=0,0.9=0,count=0,sum=0\nd 0.5=3,0.9=8,count=100,sum=400\nt,metric_type=timing count=2,sum=3";
+        assert_eq!(
+            read(lines).unwrap(),
+            [
+                "|t_count{metric_type=timing} AsDouble(2.0)@7",
+                "|t_sum{metric_type=timing} AsDouble(3.0)@7",
+                "|d{} [(0.5, 0.0), (0.9, 0.0)] 0 0",
+                "|d{} [(0.5, 3.0), (0.9, 8.0)] 100 400",
+            ]
+        );
+    }
+
+    const SECONDS: Times = Times {
+        unit: lenient::SECOND,
+        now: NOW,
+        date: |_| None,
+    };
+
+    #[test]
+    fn only_malformed_lines_are_dropped() {
+        let lines = b"a,city=K\xf6ln b=1\nbad\nworse\nc d=1 1767225600000";
+        let translated = translate(lines, SECONDS, &Budget::default()).unwrap();
+        assert_eq!(
+            crate::count_items(crate::Signal::Metrics, &translated.body),
+            2
+        );
+        assert_eq!(translated.dropped, 2);
+    }
+
+    #[test]
+    fn repeated_tags_count_against_the_memory_limit() {
+        let line = format!("a,t={} {}", "x".repeat(1000), ["f=1"; 200].join(","));
+        let budget = Budget {
+            heap: 64 << 10,
+            ..Budget::default()
+        };
+        assert!(
+            translate(line.as_bytes(), SECONDS, &budget)
+                .unwrap_err()
+                .is_memory_limit()
+        );
     }
 }

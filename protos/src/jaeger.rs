@@ -19,7 +19,9 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use crate::spans::{AttributeMap, ERROR, OK, Spans, UNSET, status_of_http};
+use crate::spans::{
+    AttributeMap, ERROR, FormatError, OK, ResourceId, Spans, UNSET, status_of_http,
+};
 
 /// A service that is none: what had no name on its way through a Collector.
 const NO_SERVICE: &str = "OTLPResourceNoServiceName";
@@ -85,7 +87,7 @@ impl Process {
 }
 
 impl JaegerSpan {
-    fn add_to(mut self, spans: &mut Spans, process: &Process) {
+    fn add_to(mut self, spans: &mut Spans, resource: ResourceId) -> Result<(), FormatError> {
         let scope = match self.tags.remove_text("otel.scope.name") {
             Some(name) => InstrumentationScope {
                 name,
@@ -97,7 +99,8 @@ impl JaegerSpan {
             },
             None => InstrumentationScope::default(),
         };
-        spans.add(&process.resource(), &scope, &self.into_otlp());
+        let scope = spans.scope(resource, &scope)?;
+        spans.push(scope, &self.into_otlp())
     }
 
     fn into_otlp(mut self) -> Span {

@@ -37,6 +37,7 @@ pub mod influx;
 pub mod jaeger;
 pub mod json;
 mod latest;
+pub mod lenient;
 mod log;
 pub mod loki;
 mod merge;
@@ -74,7 +75,7 @@ pub use outline::Grain;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{Signal, UnknownSignal};
 pub use span::{Span, SpanHead};
-pub use spans::FormatError;
+pub use spans::{FormatError, Translated};
 pub use split::{Part, split, split_bytes, split_items};
 pub use temporality::{
     Begin, Brought, Converted, Deltas, First, Parts, Remembered, Revocable, Starts, Totals, totals,

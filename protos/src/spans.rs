@@ -1,176 +1,313 @@
 //! A request made of single spans, log records or metrics, for formats in which each says by itself where it comes from.
 
-use std::fmt;
-
-use hashbrown::HashMap;
+use indexmap::IndexMap;
 use opentelemetry_proto::tonic::{
     common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
     resource::v1::Resource,
 };
 use prost::Message;
 
-use crate::{Budget, WireError, field, json::JsonError};
+use crate::{Budget, Reason, WireError, field, json::JsonError, varint};
 
-/// Why what is written in another format cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FormatError(String);
+/// A payload cannot be translated to OTLP.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct FormatError {
+    message: String,
+    kind: ErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ErrorKind {
+    Malformed,
+    ElementLimit,
+    MemoryLimit,
+}
 
 impl FormatError {
-    /// An error with this reason.
+    /// Creates an error for malformed input.
     #[cold]
-    pub fn new(why: impl Into<String>) -> Self {
-        Self(why.into())
+    pub fn new(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            kind: ErrorKind::Malformed,
+        }
+    }
+
+    #[cold]
+    fn memory_limit(limit: u64) -> Self {
+        Self {
+            message: format!(
+                "translating the request needs more than {limit} bytes of memory; send smaller requests"
+            ),
+            kind: ErrorKind::MemoryLimit,
+        }
+    }
+
+    /// Whether translation stopped at [`Budget::heap`]. It may succeed with a larger budget.
+    pub fn is_memory_limit(&self) -> bool {
+        self.kind == ErrorKind::MemoryLimit
+    }
+
+    pub(crate) fn memory_limit_if(mut self, is_memory_limit: bool) -> Self {
+        if is_memory_limit {
+            self.kind = ErrorKind::MemoryLimit;
+        }
+        self
     }
 }
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for FormatError {}
 
 impl From<JsonError> for FormatError {
     fn from(error: JsonError) -> Self {
-        Self(error.to_string())
+        Self::new(error.to_string()).memory_limit_if(error.is_memory_limit())
     }
 }
 
 impl From<WireError> for FormatError {
     fn from(error: WireError) -> Self {
-        Self(error.to_string())
+        Self::new(error.to_string()).memory_limit_if(matches!(error.reason(), Reason::Heap(_)))
     }
 }
 
-/// The memory that an element is expected to take, in bytes.
-const ELEMENT_BYTES: usize = 128;
+/// The result of a translation that skips invalid items.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Translated {
+    /// The encoded OTLP request.
+    pub body: Vec<u8>,
+    /// Number of invalid items that were skipped.
+    pub dropped: u64,
+    /// Why the first of them is invalid.
+    pub reason: Option<FormatError>,
+}
 
-/// How many things a request may still have: what takes two bytes on the wire takes a hundred in memory.
-#[derive(Debug)]
+/// Estimated memory of one parsed value, in bytes.
+const ELEMENT_BYTES: u64 = 32;
+
+/// Enforces a [`Budget`] on the intermediate structures of a translator.
+#[derive(Clone, Debug)]
 pub(crate) struct Elements {
-    left: u64,
-    limit: u64,
+    budget: Budget,
+    count: u64,
+    bytes: u64,
 }
 
 impl Elements {
     pub(crate) fn new(budget: &Budget) -> Self {
         Self {
-            left: budget.elements,
-            limit: budget.elements,
+            budget: *budget,
+            count: 0,
+            bytes: 0,
         }
     }
 
-    /// Counts a span, an attribute, an event or a link.
+    /// Counts one parsed value, such as a span or an attribute.
     pub(crate) fn count(&mut self) -> Result<(), FormatError> {
         self.take(1)
     }
 
-    /// Counts a copy of something that stands in a request once: what is long takes the place of many.
+    /// Counts one value that allocates `bytes` bytes.
     pub(crate) fn count_copy(&mut self, bytes: usize) -> Result<(), FormatError> {
-        self.take(1 + (bytes / ELEMENT_BYTES) as u64)
+        self.bytes = self.bytes.saturating_add(bytes as u64);
+        self.take(1)
     }
 
-    /// Counts several things.
+    /// Counts `count` parsed values.
     pub(crate) fn take(&mut self, count: u64) -> Result<(), FormatError> {
-        let left = self.left.checked_sub(count);
-        self.left =
-            left.ok_or_else(|| FormatError::new(format!("more than {} elements", self.limit)))?;
+        self.count = self.count.saturating_add(count);
+        self.bytes = self
+            .bytes
+            .saturating_add(count.saturating_mul(ELEMENT_BYTES));
+        if self.count > self.budget.elements {
+            return Err(FormatError {
+                message: format!("more than {} elements", self.budget.elements),
+                kind: ErrorKind::ElementLimit,
+            });
+        }
+        if self.bytes > self.budget.heap / 2 {
+            return Err(FormatError::memory_limit(self.budget.heap));
+        }
         Ok(())
     }
+
+    /// Resets the memory estimate after the parsed values were freed.
+    pub(crate) fn release(&mut self) {
+        self.bytes = 0;
+    }
 }
 
-/// Spans by their resource and scope, encoded. Log records and metrics are grouped in the same way.
-#[derive(Debug, Default)]
-pub(crate) struct Spans {
-    resources: Vec<Group<Vec<Group<Vec<u8>>>>>,
-    resource_places: HashMap<Vec<u8>, usize>,
-    scope_places: HashMap<(usize, Vec<u8>), usize>,
-}
-
-/// What has the same head.
+/// Builds an encoded OTLP request from single spans, log records or metrics, grouped by resource and scope.
 #[derive(Debug)]
-struct Group<C> {
-    head: Vec<u8>,
-    content: C,
+pub(crate) struct Spans {
+    /// Encoded items by encoded scope, by encoded resource.
+    resources: IndexMap<Vec<u8>, IndexMap<Vec<u8>, Vec<u8>>>,
+    bytes: u64,
+    heap: u64,
+    dropped: u64,
+    reason: Option<FormatError>,
 }
+
+/// A resource in a request under construction. Reusing it avoids encoding a large resource for each item.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResourceId(usize);
+
+/// A scope in a request under construction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScopeId(usize, usize);
+
+/// Estimated memory of an empty resource or scope, in bytes.
+const GROUP_BYTES: usize = 128;
 
 impl Spans {
+    pub(crate) fn new(budget: &Budget) -> Self {
+        Self {
+            resources: IndexMap::new(),
+            bytes: 0,
+            heap: budget.heap,
+            dropped: 0,
+            reason: None,
+        }
+    }
+
+    /// Fails if `bytes` more bytes of output would exceed the budget.
+    pub(crate) fn ensure_capacity(&self, bytes: usize) -> Result<(), FormatError> {
+        if self.bytes.saturating_add(bytes as u64) > self.heap / 2 {
+            return Err(FormatError::memory_limit(self.heap));
+        }
+        Ok(())
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), FormatError> {
+        self.ensure_capacity(bytes)?;
+        self.bytes += bytes as u64;
+        Ok(())
+    }
+
+    pub(crate) fn resource(&mut self, resource: &Resource) -> Result<ResourceId, FormatError> {
+        let encoded = resource.encode_to_vec();
+        if let Some(index) = self.resources.get_index_of(&encoded) {
+            return Ok(ResourceId(index));
+        }
+        self.charge(GROUP_BYTES + encoded.len())?;
+        Ok(ResourceId(
+            self.resources.insert_full(encoded, IndexMap::new()).0,
+        ))
+    }
+
+    pub(crate) fn scope(
+        &mut self,
+        ResourceId(resource): ResourceId,
+        scope: &InstrumentationScope,
+    ) -> Result<ScopeId, FormatError> {
+        let encoded = scope.encode_to_vec();
+        if let Some(index) = self.resources[resource].get_index_of(&encoded) {
+            return Ok(ScopeId(resource, index));
+        }
+        self.charge(GROUP_BYTES + encoded.len())?;
+        let (index, _) = self.resources[resource].insert_full(encoded, Vec::new());
+        Ok(ScopeId(resource, index))
+    }
+
+    pub(crate) fn group(
+        &mut self,
+        resource: &Resource,
+        scope: &InstrumentationScope,
+    ) -> Result<ScopeId, FormatError> {
+        let resource = self.resource(resource)?;
+        self.scope(resource, scope)
+    }
+
+    pub(crate) fn push(&mut self, scope: ScopeId, item: &impl Message) -> Result<(), FormatError> {
+        self.charge(prost::encoding::message::encoded_len(2, item))?;
+        prost::encoding::message::encode(2, item, &mut self.resources[scope.0][scope.1]);
+        Ok(())
+    }
+
+    pub(crate) fn push_encoded(&mut self, scope: ScopeId, item: &[u8]) -> Result<(), FormatError> {
+        self.charge(field_len(item.len()))?;
+        field::write_bytes(&mut self.resources[scope.0][scope.1], 2, item);
+        Ok(())
+    }
+
     pub(crate) fn add(
         &mut self,
         resource: &Resource,
         scope: &InstrumentationScope,
-        span: &impl Message,
-    ) {
-        let head = resource.encode_to_vec();
-        let place = *self
-            .resource_places
-            .entry_ref(&head)
-            .or_insert(self.resources.len());
-        if place == self.resources.len() {
-            self.resources.push(Group {
-                head,
-                content: Vec::new(),
-            });
-        }
-        let scopes = &mut self.resources[place].content;
-        let head = scope.encode_to_vec();
-        let place = *self
-            .scope_places
-            .entry((place, head.clone()))
-            .or_insert(scopes.len());
-        if place == scopes.len() {
-            scopes.push(Group {
-                head,
-                content: Vec::new(),
-            });
-        }
-        field::write_bytes(&mut scopes[place].content, 2, &span.encode_to_vec());
+        item: &impl Message,
+    ) -> Result<(), FormatError> {
+        let scope = self.group(resource, scope)?;
+        self.push(scope, item)
     }
 
-    /// The request.
+    /// Counts an invalid item as dropped. An exceeded limit is returned instead, because it fails the whole request.
+    pub(crate) fn drop_item(&mut self, error: FormatError) -> Result<(), FormatError> {
+        if error.kind != ErrorKind::Malformed {
+            return Err(error);
+        }
+        self.dropped += 1;
+        self.reason.get_or_insert(error);
+        Ok(())
+    }
+
+    /// Returns the request, and the items that were dropped from it.
+    pub(crate) fn into_translated(mut self) -> Translated {
+        Translated {
+            dropped: self.dropped,
+            reason: self.reason.take(),
+            body: self.finish(),
+        }
+    }
+
+    /// Returns the encoded request.
     pub(crate) fn finish(self) -> Vec<u8> {
-        let mut request = Vec::new();
-        for resource in self.resources {
-            let mut content = Vec::new();
-            field::write_bytes(&mut content, 1, &resource.head);
-            for scope in resource.content {
-                let mut spans = Vec::new();
-                field::write_bytes(&mut spans, 1, &scope.head);
-                spans.extend_from_slice(&scope.content);
-                field::write_bytes(&mut content, 2, &spans);
+        let header = |out: &mut Vec<u8>, number: u8, len: usize| {
+            out.push(number << 3 | 2);
+            varint::write(out, len as u64);
+        };
+        let scope_len = |scope: &[u8], items: &[u8]| field_len(scope.len()) + items.len();
+        let mut request = Vec::with_capacity(self.bytes as usize);
+        for (resource, scopes) in self.resources {
+            if scopes.values().all(Vec::is_empty) {
+                continue;
             }
-            field::write_bytes(&mut request, 1, &content);
+            let lens = scopes
+                .iter()
+                .map(|(scope, items)| field_len(scope_len(scope, items)));
+            header(
+                &mut request,
+                1,
+                field_len(resource.len()) + lens.sum::<usize>(),
+            );
+            field::write_bytes(&mut request, 1, &resource);
+            for (scope, items) in scopes {
+                header(&mut request, 2, scope_len(&scope, &items));
+                field::write_bytes(&mut request, 1, &scope);
+                request.extend_from_slice(&items);
+            }
         }
         request
     }
 }
 
-/// Attributes by their names.
+/// Encoded length of a length-delimited field with a one-byte tag.
+fn field_len(content: usize) -> usize {
+    1 + varint::len(content as u64) + content
+}
+
+/// Attributes with unique keys, in insertion order.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct AttributeMap(Vec<KeyValue>);
+pub(crate) struct AttributeMap(IndexMap<String, Value>);
 
 impl AttributeMap {
-    /// Of a name that is given twice the last value counts.
+    /// The last value of a duplicate key wins.
     pub(crate) fn new(pairs: Vec<(String, Value)>) -> Self {
-        let mut places = HashMap::with_capacity(pairs.len());
-        let mut attributes: Vec<KeyValue> = Vec::with_capacity(pairs.len());
-        for (key, value) in pairs {
-            let place = *places.entry_ref(key.as_str()).or_insert(attributes.len());
-            match attributes.get_mut(place) {
-                Some(attribute) => attribute.value = Some(AnyValue { value: Some(value) }),
-                None => attributes.push(attribute(key, value)),
-            }
-        }
-        Self(attributes)
+        Self(pairs.into_iter().collect())
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Value> {
-        let found = self.0.iter().find(|attribute| attribute.key == key)?;
-        found.value.as_ref()?.value.as_ref()
+        self.0.get(key)
     }
 
-    /// The text of an attribute; that of another type is empty.
+    /// Returns a string attribute, or an empty string if the attribute has another type.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         Some(match self.get(key)? {
             Value::StringValue(text) => text.clone(),
@@ -179,8 +316,7 @@ impl AttributeMap {
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<Value> {
-        let at = self.0.iter().position(|attribute| attribute.key == key)?;
-        self.0.remove(at).value?.value
+        self.0.shift_remove(key)
     }
 
     pub(crate) fn remove_text(&mut self, key: &str) -> Option<String> {
@@ -190,26 +326,25 @@ impl AttributeMap {
     }
 
     pub(crate) fn put(&mut self, key: &str, value: Value) {
-        self.remove(key);
-        self.0.push(attribute(key.to_owned(), value));
+        self.0.insert(key.to_owned(), value);
     }
 
     pub(crate) fn put_text(&mut self, key: &str, value: impl Into<String>) {
         self.put(key, Value::StringValue(value.into()));
     }
 
-    /// Takes those out whose names are meant.
-    pub(crate) fn take(&mut self, is_meant: impl Fn(&str) -> bool) -> Self {
-        let taken = self.0.extract_if(.., |attribute| is_meant(&attribute.key));
-        Self(taken.collect())
+    /// Removes and returns the attributes whose keys match.
+    pub(crate) fn take(&mut self, matches: impl Fn(&str) -> bool) -> Self {
+        Self(self.0.extract_if(.., |key, _| matches(key)).collect())
     }
 
     pub(crate) fn into_inner(self) -> Vec<KeyValue> {
-        self.0
+        let pairs = self.0.into_iter();
+        pairs.map(|(key, value)| attribute(key, value)).collect()
     }
 }
 
-fn attribute(key: String, value: Value) -> KeyValue {
+pub(crate) fn attribute(key: String, value: Value) -> KeyValue {
     KeyValue {
         key,
         value: Some(AnyValue { value: Some(value) }),

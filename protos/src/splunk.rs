@@ -14,7 +14,8 @@ use opentelemetry_proto::tonic::{
 use crate::{
     Budget, Signal,
     json::{JsonError, Parser},
-    spans::{Elements, FormatError, Spans},
+    lenient::{self, SECOND},
+    spans::{Elements, FormatError, Spans, attribute},
 };
 
 /// Fields whose names begin like this hold the values of metrics.
@@ -41,6 +42,10 @@ pub struct Events {
     pub body: Vec<u8>,
     /// Whether there are events of the other signal.
     pub has_others: bool,
+    /// Number of metric values that were skipped because they are missing or not numeric.
+    pub dropped: u64,
+    /// Why the first of them was skipped.
+    pub reason: Option<FormatError>,
 }
 
 /// Why a request cannot be taken, as Splunk says it.
@@ -54,13 +59,18 @@ pub struct Failure {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Reason {
     NoData,
-    Format(String),
+    Format(FormatError),
     EventMissing,
     EventBlank,
     Fields,
 }
 
 impl Failure {
+    /// Whether translation stopped at [`Budget::heap`]. It may succeed with a larger budget.
+    pub fn is_memory_limit(&self) -> bool {
+        matches!(&self.reason, Reason::Format(error) if error.is_memory_limit())
+    }
+
     /// The number that clients know it by.
     pub fn code(&self) -> u32 {
         match self.reason {
@@ -103,19 +113,19 @@ impl std::error::Error for Failure {}
 
 impl From<Failure> for FormatError {
     fn from(failure: Failure) -> Self {
-        Self::new(failure.to_string())
+        Self::new(failure.to_string()).memory_limit_if(failure.is_memory_limit())
     }
 }
 
 impl From<FormatError> for Reason {
     fn from(error: FormatError) -> Self {
-        Self::Format(error.to_string())
+        Self::Format(error)
     }
 }
 
 impl From<JsonError> for Reason {
     fn from(error: JsonError) -> Self {
-        Self::Format(error.to_string())
+        Self::Format(error.into())
     }
 }
 
@@ -141,9 +151,10 @@ pub fn events(
     budget: &Budget,
 ) -> Result<Events, Failure> {
     let fail = |event| move |reason| Failure { reason, event };
-    let mut parser = Parser::new(body).map_err(|error| fail(0)(error.into()))?;
+    let body = String::from_utf8_lossy(body);
+    let mut parser = Parser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
     let mut elements = Elements::new(budget);
-    let (mut items, mut has_others, mut count) = (Spans::default(), false, 0);
+    let (mut items, mut has_others, mut count) = (Spans::new(budget), false, 0);
     let is_list = parser.peek() == Some(b'[');
     if is_list {
         let opened = parser.open(b'[', "a list");
@@ -157,32 +168,38 @@ pub fn events(
         if !has_more.map_err(|error| fail(count)(error.into()))? {
             break;
         }
+        elements.release();
         let event = Event::read(&mut parser, &mut elements).map_err(fail(count))?;
         let is_metric = event.is_metric();
         if is_metric != (signal == Signal::Metrics) {
             has_others = true;
         } else if is_metric {
-            event.add_metrics(&mut items, options);
+            event
+                .add_metrics(&mut items, options)
+                .map_err(|error| fail(count)(error.into()))?;
         } else {
             event.add_record(&mut items, options).map_err(fail(count))?;
         }
         count += 1;
     }
     parser.end().map_err(|error| fail(count)(error.into()))?;
-    match count {
-        0 => Err(fail(0)(Reason::NoData)),
-        _ => Ok(Events {
-            body: items.finish(),
-            has_others,
-        }),
+    if count == 0 {
+        return Err(fail(0)(Reason::NoData));
     }
+    let translated = items.into_translated();
+    Ok(Events {
+        body: translated.body,
+        has_others,
+        dropped: translated.dropped,
+        reason: translated.reason,
+    })
 }
 
 /// Translates a text into a request of log records: one, or one for each line that is not empty. `origin` says host,
 /// source, sourcetype and index, and `time` when it was, in nanoseconds since 1970.
 ///
 /// # Errors
-/// If it is no UTF-8, empty, or over `budget`.
+/// Fails if the body is empty or exceeds `budget`.
 pub fn raw(
     body: &[u8],
     by_line: bool,
@@ -191,17 +208,11 @@ pub fn raw(
     budget: &Budget,
 ) -> Result<Vec<u8>, Failure> {
     let fail = |reason| Failure { reason, event: 0 };
-    let text = str::from_utf8(body).map_err(|error| fail(Reason::Format(error.to_string())))?;
-    let mut elements = Elements::new(budget);
-    let mut items = Spans::default();
-    let texts: Vec<&str> = match by_line {
-        true => text.lines().filter(|line| !line.is_empty()).collect(),
-        false => Some(text)
-            .filter(|text| !text.is_empty())
-            .into_iter()
-            .collect(),
-    };
-    if texts.is_empty() {
+    let text = String::from_utf8_lossy(body);
+    let lines = by_line.then(|| text.lines()).into_iter().flatten();
+    let lines = lines.chain((!by_line).then_some(&*text));
+    let mut lines = lines.filter(|line| !line.is_empty()).peekable();
+    if lines.peek().is_none() {
         return Err(fail(Reason::NoData));
     }
     let event = Event {
@@ -209,13 +220,19 @@ pub fn raw(
         time,
         ..Event::default()
     };
-    let resource = event.resource(options);
-    for text in texts {
-        elements.count().map_err(|error| fail(error.into()))?;
-        let record = event.record(Value::StringValue(text.to_owned()), Vec::new(), options);
-        items.add(&resource, &InstrumentationScope::default(), &record);
-    }
-    Ok(items.finish())
+    let translate = || {
+        let mut elements = Elements::new(budget);
+        let mut items = Spans::new(budget);
+        let scope = items.group(&event.resource(options), &InstrumentationScope::default())?;
+        for line in lines {
+            elements.release();
+            elements.count()?;
+            let record = event.record(Value::StringValue(line.to_owned()), Vec::new(), options);
+            items.push(scope, &record)?;
+        }
+        Ok(items.finish())
+    };
+    translate().map_err(|error: FormatError| fail(error.into()))
 }
 
 impl Event {
@@ -293,12 +310,12 @@ impl Event {
             &self.resource(options),
             &InstrumentationScope::default(),
             &record,
-        );
+        )?;
         Ok(())
     }
 
-    /// Adds a gauge for each value. What is no number says nothing.
-    fn add_metrics(&self, items: &mut Spans, options: &Options) {
+    /// Adds a gauge for each value. Missing and non-numeric values are counted as dropped.
+    fn add_metrics(&self, items: &mut Spans, options: &Options) -> Result<(), FormatError> {
         let get = |wanted: &str| {
             let found = self.fields.iter().find(|(name, _)| name == wanted);
             found.map(|(_, value)| value)
@@ -321,9 +338,18 @@ impl Event {
         let attributes = dimensions
             .map(|(name, value)| attribute(name.clone(), Value::StringValue(text_of(value))));
         let attributes: Vec<KeyValue> = attributes.collect();
-        let resource = self.resource(options);
-        for (name, value) in single.into_iter().chain(several) {
+        let mut values = single.into_iter().chain(several).peekable();
+        if values.peek().is_none() {
+            return items.drop_item(FormatError::new(
+                "metric event has no value: set the field metric_name:<name>, or metric_name and _value",
+            ));
+        }
+        let scope = items.group(&self.resource(options), &InstrumentationScope::default())?;
+        for (name, value) in values {
             let Some(value) = number_of(value) else {
+                items.drop_item(FormatError::new(format!(
+                    "value of metric {name:?} is not a number"
+                )))?;
                 continue;
             };
             let point = NumberDataPoint {
@@ -339,16 +365,9 @@ impl Event {
                 })),
                 ..Metric::default()
             };
-            items.add(&resource, &InstrumentationScope::default(), &metric);
+            items.push(scope, &metric)?;
         }
-    }
-}
-
-fn attribute(key: String, value: Value) -> KeyValue {
-    KeyValue {
-        key,
-        value: Some(AnyValue { value: Some(value) }),
-        ..KeyValue::default()
+        Ok(())
     }
 }
 
@@ -406,19 +425,18 @@ fn time(parser: &mut Parser<'_>) -> Result<Option<u64>, Reason> {
     match nanoseconds(&text) {
         Some(0) => Ok(None),
         Some(time) => Ok(Some(time)),
-        None => Err(Reason::Format(format!("{text:?} is no time"))),
+        None => Err(FormatError::new(format!("invalid time {text:?}")).into()),
     }
 }
 
-/// Seconds as a decimal number, in nanoseconds and without rounding.
+/// Converts a decimal Unix timestamp to nanoseconds without rounding. The unit is seconds, unless the magnitude implies
+/// milliseconds, microseconds or nanoseconds.
 pub fn nanoseconds(text: &str) -> Option<u64> {
-    const SECOND: u64 = 1_000_000_000;
     let (seconds, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if seconds.is_empty() || !is_digits(seconds) || !is_digits(fraction) {
         // As in 1.6e9.
-        let seconds: f64 = text.trim().parse().ok()?;
-        return (seconds >= 0.0 && seconds.is_finite()).then_some((seconds * SECOND as f64) as u64);
+        return lenient::float_timestamp(text.trim().parse().ok()?);
     }
     let fraction: String = fraction
         .chars()
@@ -426,9 +444,8 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
         .take(9)
         .collect();
     let seconds: u64 = seconds.parse().ok()?;
-    seconds
-        .checked_mul(SECOND)?
-        .checked_add(fraction.parse().ok()?)
+    let unit = lenient::timestamp_unit(seconds, SECOND);
+    (seconds * unit).checked_add(fraction.parse::<u64>().ok()? * unit / SECOND)
 }
 
 /// Any value; nothing for `null`.
@@ -445,7 +462,7 @@ fn value(
         return Ok(Some(Value::BoolValue(value)));
     }
     let deeper = || {
-        let why = || Reason::Format(format!("more than {LEVELS} levels"));
+        let why = || FormatError::new(format!("more than {LEVELS} levels"));
         levels.checked_sub(1).ok_or_else(why)
     };
     Ok(Some(match parser.peek() {
@@ -662,5 +679,70 @@ mod tests {
         assert_eq!(empty.unwrap_err().code(), 5);
         assert_eq!(nanoseconds("1.5e1"), Some(15_000_000_000));
         assert_eq!(nanoseconds("-1"), None);
+    }
+
+    #[test]
+    fn time_unit_is_inferred() {
+        for time in [
+            "1767225600.5",
+            "1767225600500",
+            "1767225600500000.0",
+            "1767225600500000000",
+        ] {
+            assert_eq!(nanoseconds(time), Some(1_767_225_600_500_000_000), "{time}");
+        }
+        assert_eq!(
+            nanoseconds("1767225600000.25"),
+            Some(1_767_225_600_000_250_000)
+        );
+    }
+
+    #[test]
+    fn invalid_utf8_is_replaced() {
+        let budget = Budget::default();
+        let expected = ["|0|a|", "|0|K\u{fffd}ln|"];
+        let body = b"{\"event\":\"a\"}{\"event\":\"K\xf6ln\"}";
+        assert_eq!(
+            records(
+                &events(Signal::Logs, body, &options(), &budget)
+                    .unwrap()
+                    .body
+            ),
+            expected
+        );
+        let body = raw(b"a\nK\xf6ln", true, Default::default(), &options(), &budget);
+        assert_eq!(records(&body.unwrap()), expected);
+    }
+
+    #[test]
+    fn metrics_without_a_numeric_value_are_counted() {
+        let body = br#"{"event": "x", "fields": {"metric_name": "cpu"}}
+            {"fields": {"metric_name:a": "high", "metric_name:b": 1}}"#;
+        let found = events(Signal::Metrics, body, &options(), &Budget::default()).unwrap();
+        assert_eq!(
+            (
+                crate::count_items(Signal::Metrics, &found.body),
+                found.dropped
+            ),
+            (1, 2)
+        );
+    }
+
+    #[test]
+    fn repeated_dimensions_count_against_the_memory_limit() {
+        let values: Vec<_> = (0..200)
+            .map(|n| format!("\"metric_name:m{n}\": 1"))
+            .collect();
+        let body = format!(
+            r#"{{"fields": {{"d": "{}", {}}}}}"#,
+            "x".repeat(1000),
+            values.join(",")
+        );
+        let budget = Budget {
+            heap: 64 << 10,
+            ..Budget::default()
+        };
+        let failure = events(Signal::Metrics, body.as_bytes(), &options(), &budget).unwrap_err();
+        assert!(FormatError::from(failure).is_memory_limit());
     }
 }

@@ -21,7 +21,7 @@ use opentelemetry_proto::tonic::{
 };
 
 use crate::{
-    Budget,
+    Budget, Translated, lenient,
     spans::{AttributeMap, ERROR, Elements, FormatError, OK, Spans, UNSET},
 };
 
@@ -59,34 +59,56 @@ pub struct Options {
     pub now: u64,
 }
 
-/// Translates a list of spans into a request of OTLP.
+/// Translates a list of spans to an OTLP request, like [`translate`], but fails if any span is invalid.
 ///
 /// # Errors
 ///
-/// When it is malformed, or over `budget`.
+/// Fails if the body or a span is malformed, or `budget` is exceeded.
 pub fn to_otlp(
     format: Format,
     body: &[u8],
     options: Options,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
+    let translated = translate(format, body, options, budget)?;
+    translated.reason.map_or(Ok(translated.body), Err)
+}
+
+/// Translates a list of spans to an OTLP request. Invalid spans are skipped and counted.
+///
+/// # Errors
+///
+/// Fails if the list is malformed, every span is invalid, or `budget` is exceeded.
+pub fn translate(
+    format: Format,
+    body: &[u8],
+    options: Options,
+    budget: &Budget,
+) -> Result<Translated, FormatError> {
     let mut elements = Elements::new(budget);
-    let mut spans = Spans::default();
+    let mut spans = Spans::new(budget);
+    let add_v1 = |spans: &mut Spans, span: Result<v1::V1Span, FormatError>| match span {
+        Ok(span) => span.add_to(spans, options),
+        Err(error) => spans.drop_item(error),
+    };
+    let add_v2 = |spans: &mut Spans, span: Result<ZipkinSpan, FormatError>| match span {
+        Ok(span) => span.add_to(spans, options),
+        Err(error) => spans.drop_item(error),
+    };
     match format {
-        Format::V1Json => {
-            json::v1(body, &mut elements, |span| span.add_to(&mut spans, options))?;
-        }
-        Format::V1Thrift => {
-            v1::thrift(body, &mut elements, |span| span.add_to(&mut spans, options))?
-        }
-        Format::V2Json => {
-            json::v2(body, &mut elements, |span| span.add_to(&mut spans, options))?;
-        }
-        Format::V2Proto => {
-            proto::v2(body, &mut elements, |span| span.add_to(&mut spans, options))?;
-        }
+        Format::V1Json => json::v1(body, &mut elements, |span| add_v1(&mut spans, span)),
+        Format::V1Thrift => v1::thrift(body, &mut elements, |span| add_v1(&mut spans, Ok(span))),
+        Format::V2Json => json::v2(body, &mut elements, |span| add_v2(&mut spans, span)),
+        Format::V2Proto => proto::v2(body, &mut elements, |span| add_v2(&mut spans, span)),
+    }?;
+    match spans.into_translated() {
+        Translated {
+            body,
+            reason: Some(error),
+            ..
+        } if body.is_empty() => Err(error),
+        translated => Ok(translated),
     }
-    Ok(spans.finish())
 }
 
 /// One end of a call.
@@ -127,7 +149,7 @@ impl Endpoint {
 }
 
 impl ZipkinSpan {
-    fn add_to(mut self, spans: &mut Spans, options: Options) {
+    fn add_to(mut self, spans: &mut Spans, options: Options) -> Result<(), FormatError> {
         let pairs = std::mem::take(&mut self.tags).into_iter();
         let pairs = pairs.map(|(key, text)| (key, Value::StringValue(text)));
         let mut tags = AttributeMap::new(pairs.collect());
@@ -142,7 +164,7 @@ impl ZipkinSpan {
             version: scope("otel.library.version", "otel.scope.version"),
             ..InstrumentationScope::default()
         };
-        spans.add(&resource, &scope, &self.into_otlp(tags, options));
+        spans.add(&resource, &scope, &self.into_otlp(tags, options))
     }
 
     fn into_otlp(mut self, mut tags: AttributeMap, options: Options) -> Span {
@@ -192,7 +214,7 @@ impl ZipkinSpan {
 }
 
 fn nanoseconds(microseconds: u64) -> u64 {
-    microseconds.saturating_mul(1000)
+    lenient::timestamp(microseconds, lenient::MICROSECOND)
 }
 
 fn resource_of(service: &str, tags: &mut AttributeMap) -> Resource {

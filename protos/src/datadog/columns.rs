@@ -147,7 +147,7 @@ fn weight(tree: &Tree<'_>) -> u64 {
     match tree {
         Tree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
         Tree::Map(members) => 1 + members.iter().map(|(_, value)| weight(value)).sum::<u64>(),
-        text => 1 + text.text().len() as u64 / 128,
+        text => 1 + text.text().len() as u64 / 32,
     }
 }
 

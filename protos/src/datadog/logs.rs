@@ -12,8 +12,8 @@ use super::{
     tree::Tree,
 };
 use crate::{
-    Budget,
-    spans::{Elements, Spans},
+    lenient::{self, MILLISECOND},
+    spans::{Elements, FormatError, Spans},
 };
 
 /// Under which names a record says when it was written, the best one first.
@@ -49,17 +49,24 @@ pub struct LogOptions {
 }
 
 /// Adds a record. One that says nothing is how the agent finds out whether a server is there.
-pub(super) fn add(record: &Tree<'_>, options: LogOptions, items: &mut Spans) {
+pub(super) fn add(
+    record: &Tree<'_>,
+    options: LogOptions,
+    mut elements: Elements,
+    items: &mut Spans,
+) -> Result<(), FormatError> {
     if record.members().is_empty() {
-        return;
+        return Ok(());
     }
     let message = record.get("message");
-    // It is not longer than the request, whose elements are counted.
-    let mut elements = Elements::new(&Budget::default());
     let inner = Some(message.text())
         .filter(|text| options.decode_json_message && text.trim_start().starts_with('{'))
-        .and_then(|text| Tree::json(text, &mut elements).ok())
-        .unwrap_or_default();
+        .map(|text| Tree::json(text, &mut elements));
+    let inner = match inner {
+        Some(Err(error)) if error.is_memory_limit() => return Err(error),
+        Some(Ok(inner)) => inner,
+        _ => Tree::Null,
+    };
     let fields = Fields {
         inner: &inner,
         outer: record,
@@ -111,7 +118,7 @@ pub(super) fn add(record: &Tree<'_>, options: LogOptions, items: &mut Spans) {
         &resource_of(resource),
         &InstrumentationScope::default(),
         &record,
-    );
+    )
 }
 
 /// The fields of a record, and those of its message, which say better what the application meant.
@@ -147,16 +154,15 @@ impl<'t> Fields<'t> {
     }
 
     fn time(&self, date: fn(&str) -> Option<u64>) -> Option<u64> {
-        const MILLISECOND: u64 = 1_000_000;
         [self.inner, self.outer].into_iter().find_map(|fields| {
             TIMES.iter().find_map(|name| match fields.get(name) {
                 Tree::Text(text) => match text.parse::<u64>() {
-                    Ok(time) => time.checked_mul(MILLISECOND),
+                    Ok(time) => Some(lenient::timestamp(time, MILLISECOND)),
                     Err(_) => date(text),
                 },
                 time => Some(time.uint())
-                    .filter(|time| *time > 0)?
-                    .checked_mul(MILLISECOND),
+                    .filter(|time| *time > 0)
+                    .map(|time| lenient::timestamp(time, MILLISECOND)),
             })
         })
     }

@@ -4,15 +4,22 @@ use opentelemetry_proto::tonic::{
     common::v1::{InstrumentationScope, KeyValue, any_value::Value},
     metrics::v1::{
         AggregationTemporality, ExponentialHistogram, Gauge, Metric, NumberDataPoint, Sum,
-        metric::Data, number_data_point,
+        number_data_point,
     },
     resource::v1::Resource,
 };
+use prost::Message;
 
 use super::{SCOPE, names::of_tags, sketch::point, tree::Tree};
-use crate::spans::{AttributeMap, Elements, FormatError, Spans};
+use crate::{
+    lenient::{self, SECOND},
+    spans::{AttributeMap, Elements, FormatError, Spans},
+};
 
-const SECOND: u64 = 1_000_000_000;
+// Field numbers of the types in a `Metric`.
+const GAUGE: u32 = 5;
+const SUM: u32 = 7;
+const EXPONENTIAL_HISTOGRAM: u32 = 10;
 
 type Result<T> = std::result::Result<T, FormatError>;
 
@@ -20,14 +27,11 @@ type Result<T> = std::result::Result<T, FormatError>;
 struct Place {
     resource: Resource,
     attributes: Vec<KeyValue>,
-    /// The length of all tags, which each point gets.
-    bytes: usize,
 }
 
 impl Place {
     fn new(host: &str, tags: &Tree<'_>, more: impl IntoIterator<Item = (String, String)>) -> Self {
         let tags = tags.elements().iter().map(Tree::text);
-        let bytes = tags.clone().map(str::len).sum();
         let (mut resource, attributes) = of_tags(host, tags);
         for (name, value) in more {
             resource.put_text(&name, value);
@@ -35,21 +39,41 @@ impl Place {
         Self {
             resource: resource_of(resource),
             attributes: attributes.into_inner(),
-            bytes,
         }
     }
 
-    fn add(&self, name: &str, data: Data, items: &mut Spans) {
+    /// Adds a metric unless it has no points. `data` is an empty message of the metric's type, and `number` its field
+    /// number. Every point repeats the tags, so points are encoded one by one and checked against the budget.
+    fn add(
+        &self,
+        name: &str,
+        (number, data): (u32, impl Message),
+        points: impl Iterator<Item = Result<impl Message>>,
+        items: &mut Spans,
+    ) -> Result<()> {
+        let mut content = Vec::new();
+        for point in points {
+            let point = point?;
+            items.ensure_capacity(content.len() + point.encoded_len())?;
+            prost::encoding::message::encode(1, &point, &mut content);
+        }
+        if content.is_empty() {
+            return Ok(());
+        }
+        content.extend(data.encode_to_vec());
+        let metric = Metric {
+            name: name.to_owned(),
+            ..Metric::default()
+        };
+        let mut metric = metric.encode_to_vec();
+        crate::field::write_bytes(&mut metric, number, &content);
+        drop(content);
         let scope = InstrumentationScope {
             name: SCOPE.to_owned(),
             ..InstrumentationScope::default()
         };
-        let metric = Metric {
-            name: name.to_owned(),
-            data: Some(data),
-            ..Metric::default()
-        };
-        items.add(&self.resource, &scope, &metric);
+        let scope = items.group(&self.resource, &scope)?;
+        items.push_encoded(scope, &metric)
     }
 }
 
@@ -132,7 +156,8 @@ fn add(
 ) -> Result<()> {
     let interval = series.get("interval").uint();
     let points = points.map(|(time, value)| {
-        elements.count_copy(place.bytes)?;
+        elements.count()?;
+        let time = lenient::timestamp(time, SECOND);
         let value = match (kind, interval) {
             (Type::Rate, 1..) => value * interval as f64,
             _ => value,
@@ -141,32 +166,28 @@ fn add(
             attributes: place.attributes.clone(),
             start_time_unix_nano: match (kind, interval) {
                 (Type::Gauge, _) | (_, 0) => 0,
-                _ => time.saturating_sub(interval).saturating_mul(SECOND),
+                _ => time.saturating_sub(interval.saturating_mul(SECOND)),
             },
-            time_unix_nano: time.saturating_mul(SECOND),
+            time_unix_nano: time,
             value: Some(number_data_point::Value::AsDouble(value)),
             ..NumberDataPoint::default()
         })
     });
-    let data_points = points.collect::<Result<Vec<_>>>()?;
-    if data_points.is_empty() {
-        return Ok(());
+    let name = series.get("metric").text();
+    if kind == Type::Gauge {
+        return place.add(name, (GAUGE, Gauge::default()), points, items);
     }
-    let data = match kind {
-        Type::Gauge => Data::Gauge(Gauge { data_points }),
-        Type::Count | Type::Rate => Data::Sum(Sum {
-            data_points,
-            aggregation_temporality: AggregationTemporality::Delta.into(),
-            // A count can be corrected downwards.
-            is_monotonic: false,
-        }),
+    let sum = Sum {
+        aggregation_temporality: AggregationTemporality::Delta.into(),
+        // A Datadog count can be negative.
+        is_monotonic: false,
+        ..Sum::default()
     };
-    place.add(series.get("metric").text(), data, items);
-    Ok(())
+    place.add(name, (SUM, sum), points, items)
 }
 
 /// Adds what a check has found: 0 for a service that is well, 1 for a warning, 2 for a failure, 3 if it is not known.
-pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) {
+pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) -> Result<()> {
     let mut place = Place::new(check.get("host_name").text(), check.get("tags"), None);
     let name = check.get("check").text();
     if !name.is_empty() {
@@ -176,7 +197,7 @@ pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) {
     }
     let time = match check.get("timestamp").uint() {
         0 => now,
-        time => time.saturating_mul(SECOND),
+        time => lenient::timestamp(time, SECOND),
     };
     let point = NumberDataPoint {
         attributes: place.attributes.clone(),
@@ -184,10 +205,12 @@ pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) {
         value: Some(number_data_point::Value::AsInt(check.get("status").int())),
         ..NumberDataPoint::default()
     };
-    let data = Data::Gauge(Gauge {
-        data_points: vec![point],
-    });
-    place.add("service_check", data, items);
+    place.add(
+        "service_check",
+        (GAUGE, Gauge::default()),
+        [Ok(point)].into_iter(),
+        items,
+    )
 }
 
 /// Adds the distributions of a series, each as a histogram.
@@ -197,21 +220,23 @@ pub(super) fn add_sketches(
     items: &mut Spans,
 ) -> Result<()> {
     let place = Place::new(series.get("host").text(), series.get("tags"), None);
-    let mut data_points = Vec::new();
-    for sketch in series.get("dogsketches").elements() {
-        elements.count_copy(place.bytes)?;
-        if let Some(mut point) = point(sketch, elements)? {
+    let sketches = series.get("dogsketches").elements().iter();
+    let points = sketches.filter_map(|sketch| {
+        let point = point(sketch, elements).transpose()?;
+        Some(point.map(|mut point| {
             point.attributes = place.attributes.clone();
-            point.time_unix_nano = sketch.get("ts").uint().saturating_mul(SECOND);
-            data_points.push(point);
-        }
-    }
-    if !data_points.is_empty() {
-        let data = Data::ExponentialHistogram(ExponentialHistogram {
-            data_points,
-            aggregation_temporality: AggregationTemporality::Delta.into(),
-        });
-        place.add(series.get("metric").text(), data, items);
-    }
-    Ok(())
+            point.time_unix_nano = lenient::timestamp(sketch.get("ts").uint(), SECOND);
+            point
+        }))
+    });
+    let histogram = ExponentialHistogram {
+        aggregation_temporality: AggregationTemporality::Delta.into(),
+        ..ExponentialHistogram::default()
+    };
+    place.add(
+        series.get("metric").text(),
+        (EXPONENTIAL_HISTOGRAM, histogram),
+        points,
+        items,
+    )
 }

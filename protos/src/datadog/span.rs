@@ -27,6 +27,16 @@ const BASE_SERVICE: &str = "_dd.base_service";
 pub(super) struct DatadogSpan<'t>(pub(super) &'t Tree<'t>);
 
 impl DatadogSpan<'_> {
+    /// Upper estimate of the memory needed to parse the links and events that tags hold as JSON.
+    pub(super) fn embedded_json_memory(&self) -> usize {
+        const MEMORY_PER_BYTE: usize = 64;
+        let tags = self.0.get("meta").members().iter();
+        let json = tags.filter(|(name, _)| matches!(name.text(), LINKS | EVENTS));
+        json.map(|(_, value)| value.text().len() * MEMORY_PER_BYTE)
+            .max()
+            .unwrap_or(0)
+    }
+
     fn tag(&self, name: &str) -> Option<&str> {
         match self.0.get("meta").get(name) {
             Tree::Text(text) => Some(text),
@@ -238,7 +248,7 @@ pub(super) fn wide(high: u64, low: u64) -> Vec<u8> {
 
 /// Reads a list that stands in a text.
 fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
-    // It was counted as one element, and is not longer than the body.
+    // The caller's budget was checked against `embedded_json_memory`.
     let mut elements = Elements::new(&Budget::default());
     let list = Tree::json(json, &mut elements).ok()?;
     Some(read(&list))

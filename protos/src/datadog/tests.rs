@@ -685,7 +685,8 @@ fn records_say_what_their_json_says() {
 #[test]
 fn what_is_small_on_the_wire_cannot_fill_the_memory() {
     let refused = |result: Result<Vec<u8>, FormatError>| {
-        assert!(result.unwrap_err().to_string().contains("elements"));
+        let error = result.unwrap_err();
+        assert!(error.is_memory_limit() || error.to_string().contains("elements"));
     };
     // A long text that each span uses.
     let span = json!([0, 0, 0, 1, 2, 0, 0, 0, 0, {}, {}, 0]);

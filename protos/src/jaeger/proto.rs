@@ -15,7 +15,7 @@ use crate::{
 /// When it is malformed, or over `budget`.
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let mut reader = Reader(Elements::new(budget));
-    let mut spans = Spans::default();
+    let mut spans = Spans::new(budget);
     each(request, |number, value| match (number, value) {
         (1, Value::Bytes(batch)) => reader.batch(batch, &mut spans),
         _ => Ok(()),
@@ -64,12 +64,17 @@ impl Reader {
             }
             _ => Ok(()),
         })?;
+        let shared = spans.resource(&process.resource())?;
         each(batch, |number, value| match (number, value) {
             // An empty message is no span.
             (1, Value::Bytes(message)) if !message.is_empty() => {
                 let (span, own) = self.span(message)?;
-                span.add_to(spans, own.as_ref().unwrap_or(&process));
-                Ok(())
+                self.0.release();
+                let resource = match own {
+                    Some(process) => spans.resource(&process.resource())?,
+                    None => shared,
+                };
+                span.add_to(spans, resource)
             }
             _ => Ok(()),
         })

@@ -4,7 +4,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 
 use super::{JaegerSpan, Process, Reference, SAMPLED};
 use crate::{
-    Budget,
+    Budget, lenient,
     spans::{AttributeMap, Elements, FormatError, Spans},
     thrift::{Kind, Protocol, Reader},
 };
@@ -16,7 +16,7 @@ use crate::{
 /// When it is malformed, or over `budget`.
 pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let reader = &mut Reader::new(Protocol::Binary, batch);
-    let mut spans = Spans::default();
+    let mut spans = Spans::new(budget);
     read_batch(reader, &mut Elements::new(budget), &mut spans)?;
     Ok(spans.finish())
 }
@@ -41,7 +41,7 @@ pub fn from_agent(
         );
         return Err(FormatError::new(why));
     }
-    let (mut elements, mut spans) = (Elements::new(budget), Spans::default());
+    let (mut elements, mut spans) = (Elements::new(budget), Spans::new(budget));
     reader.fields(|reader, number, kind| {
         let is_batch = number == 1 && kind == Kind::Struct;
         if is_batch {
@@ -63,14 +63,16 @@ fn read_batch(
             (1, Kind::Struct) => process = read_process(reader, elements)?,
             (2, Kind::List) => reader.structs(|reader| {
                 read.push(span(reader, elements)?);
+                elements.count_copy(size_of::<JaegerSpan>())?;
                 Ok(())
             })?,
             _ => return Ok(false),
         }
         Ok(true)
     })?;
+    let resource = spans.resource(&process.resource())?;
     for span in read {
-        span.add_to(spans, &process);
+        span.add_to(spans, resource)?;
     }
     Ok(())
 }
@@ -210,7 +212,6 @@ fn id(number: i64) -> Vec<u8> {
 }
 
 fn nanoseconds(microseconds: i64) -> u64 {
-    u64::try_from(microseconds)
-        .unwrap_or(0)
-        .saturating_mul(1000)
+    let microseconds = u64::try_from(microseconds).unwrap_or(0);
+    lenient::timestamp(microseconds, lenient::MICROSECOND)
 }

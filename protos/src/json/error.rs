@@ -27,12 +27,14 @@ pub enum Problem {
     Depth(u32),
     /// More objects than this.
     Elements(u64),
+    /// The output exceeds this many bytes.
+    Memory(u64),
 }
 
 impl Problem {
     /// Whether the text broke a limit, and might be well formed.
     pub const fn is_limit(self) -> bool {
-        matches!(self, Self::Depth(_) | Self::Elements(_))
+        matches!(self, Self::Depth(_) | Self::Elements(_) | Self::Memory(_))
     }
 }
 
@@ -48,6 +50,7 @@ impl fmt::Display for Problem {
             Self::Base64 => f.write_str("invalid base64"),
             Self::Depth(limit) => write!(f, "more than {limit} levels of nesting"),
             Self::Elements(limit) => write!(f, "more than {limit} elements"),
+            Self::Memory(limit) => write!(f, "more than {limit} bytes as protobuf"),
         }
     }
 }
@@ -62,6 +65,11 @@ pub struct JsonError {
 }
 
 impl JsonError {
+    /// Whether translation stopped at [`Budget::heap`](crate::Budget::heap). It may succeed with a larger budget.
+    pub fn is_memory_limit(&self) -> bool {
+        matches!(self.problem, Problem::Memory(_))
+    }
+
     #[cold]
     pub(super) fn new(offset: usize, problem: Problem) -> Self {
         Self {

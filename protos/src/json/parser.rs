@@ -11,6 +11,7 @@ use super::error::{JsonError, Problem};
 /// depth than the known ones.
 const SKIP_LEVELS: u32 = 100;
 
+#[derive(Clone)]
 pub(crate) struct Parser<'a> {
     text: &'a str,
     at: usize,

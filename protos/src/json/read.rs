@@ -23,8 +23,10 @@ pub(super) fn message(root: Name, json: &[u8], budget: &Budget) -> Result<Vec<u8
         levels: budget.levels(),
         elements_left: budget.elements,
         elements: budget.elements,
+        bytes_max: budget.heap,
     };
     reader.object(root, 0)?;
+    reader.check_size()?;
     reader.parser.end()?;
     Ok(reader.out)
 }
@@ -49,6 +51,7 @@ struct Reader<'a> {
     levels: usize,
     elements_left: u64,
     elements: u64,
+    bytes_max: u64,
 }
 
 /// The field that was once called so.
@@ -58,11 +61,19 @@ fn by_old_name(name: Name, key: &str) -> Option<&'static Field> {
 }
 
 impl Reader<'_> {
+    fn check_size(&self) -> Result<(), JsonError> {
+        if self.out.len() as u64 > self.bytes_max {
+            return Err(self.parser.error(Problem::Memory(self.bytes_max)));
+        }
+        Ok(())
+    }
+
     /// Appends the content of a message, which is at `level` below the request; of `null` there is none.
     fn object(&mut self, name: Name, level: usize) -> Result<(), JsonError> {
         if self.parser.null()? {
             return Ok(());
         }
+        self.check_size()?;
         self.parser.open(b'{', "an object")?;
         let start = self.out.len();
         let first_mark = self.marks.len();

@@ -10,7 +10,6 @@ mod name;
 mod point;
 
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
 
 use super::{LabelSet, Metadata, MetricKind, SeriesWriter, Written};
 use crate::attribute::write_value;
@@ -94,20 +93,12 @@ impl Dropped {
     }
 }
 
-/// A request becomes more than can be held.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The converted request exceeds the output limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "request is too large after conversion to Prometheus series; send fewer data points per request"
+)]
 pub struct TooLarge;
-
-impl fmt::Display for TooLarge {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "as Prometheus series it is more than {OUTPUT_BYTES_MAX} bytes: send fewer points at once"
-        )
-    }
-}
-
-impl std::error::Error for TooLarge {}
 
 /// What is remembered of series from one request to the next. They are asked about by their encoded labels.
 pub trait SeriesState {
@@ -130,6 +121,7 @@ impl SeriesState for () {}
 #[derive(Debug, Default)]
 pub struct Converter {
     writer: SeriesWriter,
+    output_limit: Option<usize>,
     dropped: Dropped,
     /// The labels of a data point, and the same encoded.
     set: LabelSet,
@@ -158,6 +150,11 @@ impl Converter {
         Self::default()
     }
 
+    /// Makes [`convert`](Self::convert) fail before its output exceeds `bytes`, instead of [`OUTPUT_BYTES_MAX`].
+    pub fn set_output_limit(&mut self, bytes: usize) {
+        self.output_limit = Some(bytes);
+    }
+
     /// The series of `body`, a checked request of metrics, at `now`, in milliseconds since 1970.
     ///
     /// # Errors
@@ -179,7 +176,11 @@ impl Converter {
                 resource,
                 attributes: resource.attributes().collect(),
             };
-            self.resource(&mut request, now)?;
+            if let Err(error) = self.resource(&mut request, now) {
+                // Free the partial output instead of holding it until the next request.
+                self.writer = SeriesWriter::default();
+                return Err(error);
+            }
         }
         let (body, written) = self.writer.take();
         Ok(Converted {
@@ -303,14 +304,16 @@ impl Converter {
             self.dropped.delta += points;
             return Ok(());
         }
+        // Reading a field of an encoded metric scans all of its points, so read it once.
+        let is_monotonic = metric.is_monotonic();
         for point in metric.points().filter(|point| point.kind() == kind) {
-            self.point(request, metric, &name, point)?;
+            self.point(request, is_monotonic, &name, point)?;
         }
         if request.options.metadata && points > 0 {
             self.writer.metadata(&Metadata {
                 family: &name,
                 kind: match kind {
-                    Kind::Sum if metric.is_monotonic() => MetricKind::Counter,
+                    Kind::Sum if is_monotonic => MetricKind::Counter,
                     Kind::Gauge | Kind::Sum => MetricKind::Gauge,
                     Kind::Histogram | Kind::ExponentialHistogram => MetricKind::Histogram,
                     Kind::Summary => MetricKind::Summary,
@@ -382,7 +385,8 @@ impl Converter {
         self.labels.clear();
         // A settled set has no name twice.
         let _ = self.set.encode(&mut self.labels);
-        match self.writer.len() + self.labels.len() > OUTPUT_BYTES_MAX {
+        match self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)
+        {
             true => Err(TooLarge),
             false => Ok(()),
         }

@@ -12,30 +12,43 @@ use crate::{
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Reads spans of the second version, one after the other.
+/// Passes each v2 span, or the reason why it is invalid, to `handle`.
 pub(super) fn v2(
     body: &[u8],
     elements: &mut Elements,
-    mut take: impl FnMut(ZipkinSpan),
+    handle: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
-    all(body, |parser| {
-        take(span(parser, elements)?);
-        Ok(())
-    })
+    each_span(body, elements, span, handle)
 }
 
-/// Reads spans of the first version, one after the other.
-pub(super) fn v1(body: &[u8], elements: &mut Elements, mut take: impl FnMut(V1Span)) -> Result<()> {
-    all(body, |parser| {
-        take(v1_span(parser, elements)?);
-        Ok(())
-    })
+/// Passes each v1 span, or the reason why it is invalid, to `handle`.
+pub(super) fn v1(
+    body: &[u8],
+    elements: &mut Elements,
+    handle: impl FnMut(Result<V1Span>) -> Result<()>,
+) -> Result<()> {
+    each_span(body, elements, v1_span, handle)
 }
 
-fn all(body: &[u8], take: impl FnMut(&mut Parser<'_>) -> Result<()>) -> Result<()> {
+fn each_span<S>(
+    body: &[u8],
+    elements: &mut Elements,
+    parse: fn(&mut Parser<'_>, &mut Elements) -> Result<S>,
+    mut handle: impl FnMut(Result<S>) -> Result<()>,
+) -> Result<()> {
     let text = String::from_utf8_lossy(body);
     let mut parser = Parser::new(text.as_bytes())?;
-    list(&mut parser, take)?;
+    list(&mut parser, |parser| {
+        let start = parser.clone();
+        elements.release();
+        let span = parse(parser, elements);
+        if span.is_err() {
+            // Parsing can resume after the span as long as it is well-formed JSON.
+            *parser = start;
+            parser.skip()?;
+        }
+        handle(span)
+    })?;
     Ok(parser.end()?)
 }
 

@@ -16,12 +16,13 @@ type Result<T> = std::result::Result<T, FormatError>;
 pub(super) fn v2(
     body: &[u8],
     elements: &mut Elements,
-    mut take: impl FnMut(ZipkinSpan),
+    mut take: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
     let mut fields = Fields::new(body);
     for field in fields.by_ref() {
         if let (1, Value::Bytes(message)) = (field.number, field.value) {
-            take(span(message, elements)?);
+            elements.release();
+            take(span(message, elements))?;
         }
     }
     Ok(fields.finish()?)

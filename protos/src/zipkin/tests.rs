@@ -319,6 +319,25 @@ fn what_is_no_list_of_spans_is_refused_with_its_place() {
     assert_eq!(error.unwrap_err().to_string(), "more than 3 elements");
 }
 
+#[test]
+fn invalid_spans_are_skipped_and_counted() {
+    let body = br#"[{"traceId": "1", "id": "2"}, {"traceId": "xyz", "tags": {}}, 5, {"traceId": "1", "id": "3"}]"#;
+    for format in [Format::V1Json, Format::V2Json] {
+        let translated = super::translate(format, body, OPTIONS, &Budget::default()).unwrap();
+        assert_eq!(crate::count_items(Signal::Traces, &translated.body), 2);
+        assert_eq!(translated.dropped, 2);
+        let small = Budget {
+            heap: 100,
+            ..Budget::default()
+        };
+        assert!(
+            super::translate(format, body, OPTIONS, &small)
+                .unwrap_err()
+                .is_memory_limit()
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 

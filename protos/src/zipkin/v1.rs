@@ -48,7 +48,7 @@ fn kind(annotation: &str) -> Option<SpanKind> {
 }
 
 impl V1Span {
-    pub(super) fn add_to(mut self, spans: &mut Spans, options: Options) {
+    pub(super) fn add_to(mut self, spans: &mut Spans, options: Options) -> Result<(), FormatError> {
         self.annotations.retain(|(_, value, _)| !value.is_empty());
         let resource = resource(&self.endpoint());
         let kinds = self
@@ -103,7 +103,7 @@ impl V1Span {
             status,
             ..Span::default()
         };
-        spans.add(&resource, &InstrumentationScope::default(), &span);
+        spans.add(&resource, &InstrumentationScope::default(), &span)
     }
 
     /// Beginning and end: those of the span, or of its annotations.
@@ -200,11 +200,11 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
 pub(super) fn thrift(
     body: &[u8],
     elements: &mut Elements,
-    mut take: impl FnMut(V1Span),
+    mut take: impl FnMut(V1Span) -> Result<(), FormatError>,
 ) -> Result<(), FormatError> {
     Reader::new(Protocol::Binary, body).structs(|reader| {
-        take(span(reader, elements)?);
-        Ok(())
+        elements.release();
+        take(span(reader, elements)?)
     })
 }
 

@@ -5,7 +5,7 @@ use super::{Converter, Request, TooLarge};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
-use crate::{DataPoint, Metric, MetricKind as Kind};
+use crate::{DataPoint, MetricKind as Kind};
 
 /// The flag that says that there was no value.
 const NO_VALUE: u32 = 1;
@@ -45,7 +45,7 @@ impl Converter {
     pub(super) fn point(
         &mut self,
         request: &mut Request<'_, '_>,
-        metric: Metric<'_>,
+        is_monotonic: bool,
         name: &str,
         point: DataPoint<'_>,
     ) -> Result<(), TooLarge> {
@@ -62,7 +62,7 @@ impl Converter {
         let times = Times::of(point);
         match point.kind() {
             Kind::Gauge => self.number(request, name, value(point), times.without_start(), &[]),
-            Kind::Sum if !metric.is_monotonic() => {
+            Kind::Sum if !is_monotonic => {
                 self.number(request, name, value(point), times.without_start(), &[])
             }
             Kind::Sum => {
