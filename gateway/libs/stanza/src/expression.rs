@@ -2,10 +2,12 @@
 //!
 //! The language is that of `expr`, which the Collector uses, as far as it is of use for log lines.
 
+mod collections;
 mod functions;
 mod lexer;
 mod parser;
 mod run;
+mod time;
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -13,7 +15,8 @@ use ottl::Compile;
 use regex::Regex;
 
 use crate::{Entry, Value, field::Root};
-use functions::{Function, Predicate};
+use collections::Predicate;
+use functions::Function;
 
 /// An expression that was read.
 #[derive(Clone, Debug)]
@@ -30,6 +33,21 @@ enum Node {
     Root(Root),
     /// What a predicate is asked about.
     Element,
+    /// `#index` in a predicate.
+    Index,
+    /// `#acc` in `reduce`.
+    Accumulator,
+    Timestamp,
+    Severity,
+    SeverityText,
+    /// `let name = value; body`.
+    Let(Box<Self>, Box<Self>),
+    /// A `let` variable, by the number of bindings declared after it.
+    Variable(usize),
+    /// A chain of comparisons such as `1 < x <= 5`.
+    Chain(Box<Self>, Vec<(Operator, Self)>),
+    /// A method of a time or duration. The first argument is the receiver.
+    Method(time::Method, Vec<Self>),
     Array(Vec<Self>),
     Object(Vec<(Self, Self)>),
     /// A value in another. It is nothing where there is none if `is_optional`.
@@ -52,8 +70,8 @@ enum Node {
     MatchesSome(Box<Self>, Box<Self>, Compile),
     Choice(Box<Self>, Box<Self>, Box<Self>),
     Call(&'static Function, Vec<Self>),
-    /// A function that asks something about each element of a list.
-    Each(Predicate, Box<Self>, Option<Box<Self>>),
+    /// A function that evaluates a predicate for each element of an array. The arguments start with the predicate.
+    Each(Predicate, Box<Self>, Vec<Self>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +118,10 @@ impl Expression {
     /// # Errors
     /// If a value is of a kind with which it can do nothing.
     pub(crate) fn value<'e>(&'e self, entry: &'e Entry) -> Result<Cow<'e, Value>, String> {
-        let value = self.root.value(&run::Scope::of(entry));
+        let mut value = self.root.value(&run::Scope::of(entry));
+        if let Ok(Cow::Owned(value)) = &mut value {
+            time::stringify(value);
+        }
         value.map_err(|why| format!("the expression {:?} fails: {why}", self.source))
     }
 
@@ -194,6 +215,123 @@ mod tests {
         }
     }
 
+    fn assert_values(cases: &[(&str, Value)]) {
+        let mut entry = entry();
+        entry.timestamp = Some(1_767_323_045_500_000_000);
+        for (source, expected) in cases {
+            let expression = Expression::new(source, compile).unwrap();
+            assert_eq!(
+                expression.value(&entry).as_deref(),
+                Ok(expected),
+                "{source}"
+            );
+        }
+    }
+
+    #[test]
+    fn statements_and_comments_are_supported() {
+        assert_values(&[
+            ("let a = 2; let b = a * 3; a + b", json!(8)),
+            (
+                "let n = 1; map(body.list, let m = # + n; m * 2)",
+                json!([4, 6, 8]),
+            ),
+            (
+                "if body.n > 9 { 'a' } else if body.n > 4 { 'b' } else { 'c' }",
+                json!("b"),
+            ),
+            ("1 /* one */ + 2 // sum\n + 3", json!(6)),
+            ("1 < body.n <= 5", json!(true)),
+            ("1 < body.n < 5", json!(false)),
+            ("body.missing?.a.b", json!(null)),
+            ("0b101 + 0o10 + 0x10", json!(29)),
+            ("severity_text == '' && severity == 0", json!(true)),
+        ]);
+    }
+
+    #[test]
+    fn times_and_durations_are_supported() {
+        assert_values(&[
+            (
+                "timestamp > date('2026-01-02') + duration('3h')",
+                json!(true),
+            ),
+            (
+                "timestamp == date('2026-01-02T04:04:05.5+01:00')",
+                json!(true),
+            ),
+            ("now() - duration('1h') < now()", json!(true)),
+            (
+                "(timestamp - date('02/01/2026', '02/01/2006')).Minutes() > 184",
+                json!(true),
+            ),
+            (
+                "[timestamp.Year(), timestamp.Hour(), timestamp.Unix()]",
+                json!([2026, 3, 1_767_323_045]),
+            ),
+            (
+                "timestamp.Format('Jan _2 15:04:05.000 Z07:00')",
+                json!("Jan  2 03:04:05.500 Z"),
+            ),
+            ("timestamp.In(timezone('UTC')).Weekday()", json!(5)),
+            ("duration('90s') * 2 == duration('3m')", json!(true)),
+            ("string(duration('3661.5s'))", json!("1h1m1.5s")),
+            (
+                "[timestamp, duration('1500us')]",
+                json!(["2026-01-02T03:04:05.5Z", "1.5ms"]),
+            ),
+        ]);
+        let unset = Expression::new("timestamp.IsZero()", compile).unwrap();
+        assert_eq!(unset.is_true(&entry()), Ok(true));
+    }
+
+    #[test]
+    fn builtins_match_expr() {
+        assert_values(&[
+            (
+                "[get(attributes, 'level'), get(body.list, 9), get(nil, 'a')]",
+                json!(["Warn", null, null]),
+            ),
+            (
+                "[toBase64('hi'), fromBase64('aGk=')]",
+                json!(["aGk=", "hi"]),
+            ),
+            ("sort(concat([3], body.list), 'desc')", json!([3, 3, 2, 1])),
+            ("sortBy(['bb', 'a'], len(#))", json!(["a", "bb"])),
+            (
+                "[splitAfter('a,b,', ','), split('a,b,c', ',', 2), split('ab', '')]",
+                json!([["a,", "b,", ""], ["a", "b,c"], ["a", "b"]]),
+            ),
+            ("replace('aaa', 'a', 'b', 2)", json!("bba")),
+            ("toPairs(resource)", json!([["env", "prod"]])),
+            ("fromPairs([['a', 1]])", json!({"a": 1})),
+            (
+                "[[1, [2]], 2, 3] | flatten() | uniq() | reverse() | take(2)",
+                json!([3, 2]),
+            ),
+            (
+                "[mean(body.list), median([4, 1, 2, 3]), sum(body.list, # * 2)]",
+                json!([2.0, 2.5, 12]),
+            ),
+            ("reduce(body.list, #acc + # * #index, 10)", json!(18)),
+            (
+                "[findIndex(body.list, # > 1), findLast(body.list, # < 3), findLastIndex(body.list, # > 5)]",
+                json!([1, 2, null]),
+            ),
+            ("groupBy(body.list, # % 2)", json!({"1": [1, 3], "0": [2]})),
+            ("any([1, 'a'], # > 0)", json!(true)),
+            (
+                "[bitand(6, 3), bitshl(1, 4), bitnot(0)]",
+                json!([2, 16, -1]),
+            ),
+            (
+                "toJSON({b: 1, a: 2})",
+                json!("{\n  \"a\": 2,\n  \"b\": 1\n}"),
+            ),
+            (r#"fromJSON(`"\ud83d"`)"#, json!("\u{fffd}")),
+        ]);
+    }
+
     #[test]
     fn what_cannot_be_used_is_named() {
         for (source, words) in [
@@ -204,7 +342,9 @@ mod tests {
             ("lowercase(body)", "lowercase"),
             ("body.a b", "\"b\""),
             ("(1", ")"),
-            ("timestamp == 1", "timestamp"),
+            ("bdy == 1", "bdy"),
+            ("now().Tomorrow()", "Tomorrow"),
+            ("1 /* open", "comment"),
             (&"(".repeat(5000), "nested"),
         ] {
             let error = Expression::new(source, compile).unwrap_err();

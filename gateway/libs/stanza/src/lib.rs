@@ -35,3 +35,8 @@ pub use serde_json::{Map, Value};
 
 /// The attribute with the path of a file.
 pub const FILE_PATH: &str = "log.file.path";
+
+/// Parses JSON as Go does, which accepts escapes of lone surrogates.
+fn parse_json(text: &str) -> serde_json::Result<Value> {
+    serde_json::from_str(&protos::lenient::replace_lone_surrogates(text))
+}

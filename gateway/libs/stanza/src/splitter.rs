@@ -38,9 +38,16 @@ pub type Piece = (String, (u64, u64));
 #[derive(Debug, Default)]
 pub struct Splitter {
     text: String,
-    /// Where in the text each line ends, and its number.
+    /// Length of the prefix of `text` that was already returned. It is removed when the next line is added.
+    consumed: usize,
+    /// End offset in `text` and number of each pending line.
     ends: VecDeque<(usize, u64)>,
+    /// Length of the pending text when it was last searched in full without finding an entry.
+    searched: usize,
 }
+
+/// Number of trailing lines that are searched for a boundary after each new line.
+const RECENT_LINES: usize = 4;
 
 impl Split {
     fn trimmed<'t>(&self, text: &'t str) -> &'t str {
@@ -60,7 +67,8 @@ impl Split {
         match &self.boundary {
             Boundary::Line => {
                 let end = text.find('\n');
-                let end = end.map(|end| ((0, end), end + 1));
+                let without_cr = |end: usize| end - usize::from(text[..end].ends_with('\r'));
+                let end = end.map(|end| ((0, without_cr(end)), end + 1));
                 end.or((is_all && !text.is_empty()).then_some(((0, text.len()), text.len())))
             }
             Boundary::Start(pattern) => {
@@ -102,6 +110,11 @@ impl Split {
 impl Splitter {
     /// Adds a line, which has a number that is greater than that of the one before.
     pub fn push(&mut self, line: &str, number: u64) {
+        if self.consumed > 0 {
+            let consumed = std::mem::take(&mut self.consumed);
+            self.text.drain(..consumed);
+            self.ends.iter_mut().for_each(|(end, _)| *end -= consumed);
+        }
         self.text.push_str(line);
         self.text.push('\n');
         self.ends.push_back((self.text.len(), number));
@@ -115,38 +128,59 @@ impl Splitter {
 
     /// The next entry; the rest is one if `is_all`.
     pub fn next(&mut self, split: &Split, is_all: bool) -> Option<Piece> {
+        if !is_all && !self.may_have_entry(split) {
+            return None;
+        }
         loop {
-            let first = split.first(&self.text, is_all);
+            let pending = &self.text[self.consumed..];
+            let first = split.first(pending, is_all);
             let ((start, end), next) = match first {
                 Some(first) if first.0.1 - first.0.0 <= split.bytes_max => first,
-                None if self.text.len() <= split.bytes_max => return None,
+                None if pending.len() <= split.bytes_max => {
+                    self.searched = pending.len();
+                    return None;
+                }
                 _ => {
                     let start = first.map_or(0, |((start, _), _)| start);
-                    let most = start + split.bytes_max.max(4);
-                    let end = (start..=most.min(self.text.len())).rev();
-                    let end = end.into_iter().find(|at| self.text.is_char_boundary(*at))?;
+                    let end = pending.floor_char_boundary(start + split.bytes_max.max(4));
                     ((start, end), end)
                 }
             };
-            let text = split.trimmed(&self.text[start..end]).to_owned();
-            let lines = self.cut(next);
-            // What is left of a line may be its end alone.
+            let text = split.trimmed(&pending[start..end]).to_owned();
+            let lines = self.cut(self.consumed + next);
+            // Skip the rest of the line if it is only whitespace.
             if let Some((end, number)) = self.ends.front().copied()
                 && lines.is_some_and(|(_, last)| last == number)
-                && self.text[..end].trim().is_empty()
+                && self.text[self.consumed..end].trim_start().is_empty()
             {
                 self.cut(end);
             }
             if !text.is_empty() {
                 return Some((text, lines?));
             }
-            if self.text.is_empty() {
+            if self.consumed == self.text.len() {
                 return None;
             }
         }
     }
 
-    /// Takes text away from the beginning, and says of which lines it was.
+    /// A cheap test that avoids searching a long entry again after every line, which would be quadratic.
+    ///
+    /// A match that spans more than [`RECENT_LINES`] lines is found by the full search that runs whenever the pending text has
+    /// doubled, or when it is flushed.
+    fn may_have_entry(&self, split: &Split) -> bool {
+        let (Boundary::Start(pattern) | Boundary::End(pattern)) = &split.boundary else {
+            return true;
+        };
+        let pending = self.text.len() - self.consumed;
+        if pending >= 2 * self.searched || pending > split.bytes_max {
+            return true;
+        }
+        let recent = self.ends.iter().rev().nth(RECENT_LINES);
+        recent.is_none_or(|(start, _)| pattern.is_match_at(&self.text, *start))
+    }
+
+    /// Consumes the text up to offset `length`, and returns the numbers of its first and last line.
     fn cut(&mut self, length: usize) -> Option<(u64, u64)> {
         let (_, first) = *self.ends.front()?;
         let mut last = first;
@@ -161,8 +195,8 @@ impl Splitter {
                 break;
             }
         }
-        self.text.drain(..length);
-        self.ends.iter_mut().for_each(|(end, _)| *end -= length);
+        self.consumed = length;
+        self.searched = 0;
         Some((first, last))
     }
 }
@@ -265,5 +299,47 @@ mod tests {
         let (found, rest) = pieces(&split(start("^LOG")), &["LOG 12345678", "0123456789", "x"]);
         assert_eq!(found, made(&[("LOG 12345678\n0123456", 1, 2)]));
         assert_eq!(rest, made(&[("789\nx", 2, 3)]));
+    }
+
+    #[test]
+    fn carriage_returns_are_visible_to_patterns() {
+        let lines = ["a\r", "END\r", "b\r", "END\r"];
+        let (found, _) = pieces(&split(end(r"END\r\n")), &lines);
+        assert_eq!(found, made(&[("a\r\nEND", 1, 2), ("b\r\nEND", 3, 4)]));
+        let kept = Split {
+            keeps_trailing: true,
+            ..split(Boundary::Line)
+        };
+        assert_eq!(pieces(&kept, &["a \r"]).0, made(&[("a ", 1, 1)]));
+    }
+
+    #[test]
+    fn long_entries_are_searched_a_logarithmic_number_of_times() {
+        let split = Split {
+            bytes_max: 1 << 20,
+            ..split(start(r"^\S"))
+        };
+        let mut splitter = Splitter::default();
+        let mut searches = 0;
+        for number in 1..=4096 {
+            splitter.push(if number == 1 { "first" } else { " more" }, number);
+            searches += usize::from(splitter.may_have_entry(&split));
+            assert_eq!(splitter.next(&split, false), None);
+        }
+        assert!(searches < 20, "{searches}");
+        splitter.push("second", 4097);
+        assert_eq!(splitter.next(&split, false).unwrap().1, (1, 4096));
+    }
+
+    #[test]
+    fn matches_across_many_lines_are_found() {
+        let split = Split {
+            bytes_max: 1000,
+            ..split(end(r"(?s)<.*?>"))
+        };
+        let lines = ["<", "1", "2", "3", "4", "5", "6", "7", "8", ">", "x"];
+        let (found, rest) = pieces(&split, &lines);
+        let expected = [("<\n1\n2\n3\n4\n5\n6\n7\n8\n>", 1, 10), ("x", 11, 11)];
+        assert_eq!([found, rest].concat(), made(&expected));
     }
 }

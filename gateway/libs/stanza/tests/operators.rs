@@ -389,7 +389,7 @@ fn lines_of_containers_are_put_together() {
     assert_eq!(state.take_failures(), []);
     let bodies: Vec<&Value> = found.iter().map(|entry| &entry.body).collect();
     let expected = [
-        "INFO: log line here",
+        "INFO: log line here\n",
         "standalone crio line",
         "partial line finished",
         "",
@@ -406,7 +406,7 @@ fn lines_of_containers_are_put_together() {
     });
     assert_eq!(found[0].resource, resource);
     let attributes = json!({
-        "log.file.path": POD, "time": "2023-06-22T10:27:25.813799277Z", "log.iostream": "stdout", "logtag": "F"
+        "log.file.path": POD, "log.iostream": "stdout", "logtag": "F"
     });
     assert_eq!(found[1].attributes, attributes);
 }
@@ -442,7 +442,7 @@ fn a_line_of_one_stream_does_not_go_on_in_the_other() {
         "other",
         "one line",
         "short, and without an end",
-        &(long + "end"),
+        &(long + "end\n"),
     ];
     assert_eq!(found.collect::<Vec<_>>(), expected);
 }
@@ -724,4 +724,25 @@ fn entries_become_records() {
         body,
         protos::otlp::common::v1::any_value::Value::BytesValue(vec![0xff, b'A'])
     );
+}
+
+#[test]
+fn recombine_flushes_only_above_max_log_size() {
+    let settings = json!({"is_last_entry": "body == 'end'", "max_log_size": 4});
+    let (entries, _) = recombine(settings, &["1234", "end", "12345", "", "end"]);
+    let bodies: Vec<&str> = entries.iter().map(|(body, ..)| &**body).collect();
+    assert_eq!(bodies, ["1234\nend", "12345", "end"]);
+}
+
+#[test]
+fn json_operators_accept_lone_surrogates() {
+    let line = json!(r#"{"log":"cut \ud83d","stream":"stdout","time":"2026-01-07T10:00:00Z"}"#);
+    let (parsed, _) = run(
+        json!({"type": "json_parser"}),
+        entry(line.clone(), json!({})),
+    );
+    assert_eq!(parsed.unwrap().attributes["log"], "cut \u{fffd}");
+    let container = json!({"type": "container", "add_metadata_from_filepath": false});
+    let (parsed, _) = run(container, entry(line, json!({})));
+    assert_eq!(parsed.unwrap().body, "cut \u{fffd}");
 }

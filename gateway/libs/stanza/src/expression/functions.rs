@@ -2,9 +2,12 @@
 
 use std::borrow::Cow;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+
 use super::{
-    Node,
-    run::{Scope, compare, int, number, text, truth},
+    collections::{self, PREDICATES, list},
+    run::{compare, int, number, text},
+    time,
 };
 use crate::Value;
 
@@ -17,7 +20,7 @@ pub(super) struct Function {
     pub(super) run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
 }
 
-const fn function(
+pub(super) const fn function(
     name: &'static str,
     arguments: (usize, usize),
     run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
@@ -29,35 +32,23 @@ const fn function(
     }
 }
 
-/// Functions that ask something about each element of a list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Predicate {
-    All,
-    Any,
-    One,
-    None,
-    Filter,
-    Map,
-    Count,
-    Find,
-}
-
-pub(super) const PREDICATES: [(&str, Predicate); 8] = [
-    ("all", Predicate::All),
-    ("any", Predicate::Any),
-    ("one", Predicate::One),
-    ("none", Predicate::None),
-    ("filter", Predicate::Filter),
-    ("map", Predicate::Map),
-    ("count", Predicate::Count),
-    ("find", Predicate::Find),
-];
-
 static FUNCTIONS: &[Function] = &[
     function("abs", (1, 1), |values| match values[0].as_i64() {
         Some(whole) => Ok(whole.wrapping_abs().into()),
         None => Ok(number(&values[0])?.abs().into()),
     }),
+    function("bitand", (2, 2), |values| bitwise(values, |a, b| a & b)),
+    function("bitnand", (2, 2), |values| bitwise(values, |a, b| a & !b)),
+    function("bitnot", (1, 1), |values| Ok((!int(&values[0])?).into())),
+    function("bitor", (2, 2), |values| bitwise(values, |a, b| a | b)),
+    function("bitshl", (2, 2), |values| shift(values, i64::unbounded_shl)),
+    function("bitshr", (2, 2), |values| shift(values, i64::unbounded_shr)),
+    function("bitushr", (2, 2), |values| {
+        shift(values, |a, b| {
+            a.cast_unsigned().unbounded_shr(b).cast_signed()
+        })
+    }),
+    function("bitxor", (2, 2), |values| bitwise(values, |a, b| a ^ b)),
     function("ceil", (1, 1), |values| {
         Ok(number(&values[0])?.ceil().into())
     }),
@@ -77,8 +68,14 @@ static FUNCTIONS: &[Function] = &[
     function("floor", (1, 1), |values| {
         Ok(number(&values[0])?.floor().into())
     }),
+    function("fromBase64", (1, 1), |values| {
+        let bytes = STANDARD
+            .decode(text(&values[0])?)
+            .map_err(|error| format!("invalid base64: {error}"))?;
+        Ok(String::from_utf8_lossy(&bytes).into())
+    }),
     function("fromJSON", (1, 1), |values| {
-        serde_json::from_str(text(&values[0])?).map_err(|error| error.to_string())
+        crate::parse_json(text(&values[0])?).map_err(|error| error.to_string())
     }),
     function("hasPrefix", (2, 2), |values| {
         Ok(text(&values[0])?.starts_with(text(&values[1])?).into())
@@ -136,18 +133,17 @@ static FUNCTIONS: &[Function] = &[
             )),
         }
     }),
-    function("replace", (3, 3), |values| {
+    function("replace", (3, 4), |values| {
+        let (from, to) = (text(&values[1])?, text(&values[2])?);
         Ok(text(&values[0])?
-            .replace(text(&values[1])?, text(&values[2])?)
+            .replacen(from, to, limit(values.get(3))?)
             .into())
     }),
     function("round", (1, 1), |values| {
         Ok(number(&values[0])?.round().into())
     }),
-    function("split", (2, 2), |values| {
-        let parts = text(&values[0])?.split(text(&values[1])?);
-        Ok(parts.collect::<Vec<_>>().into())
-    }),
+    function("split", (2, 3), |values| split(values, false)),
+    function("splitAfter", (2, 3), |values| split(values, true)),
     function("string", (1, 1), |values| {
         Ok(match &*values[0] {
             Value::String(text) => text.clone(),
@@ -157,23 +153,20 @@ static FUNCTIONS: &[Function] = &[
                 Some(double) => double.to_string(),
                 None => number.to_string(),
             },
-            other => other.to_string(),
+            other => time::display(other).unwrap_or_else(|| other.to_string()),
         }
         .into())
     }),
-    function("sum", (1, 1), |values| {
-        let values = list(&values[0])?;
-        let whole: Option<Vec<i64>> = values.iter().map(Value::as_i64).collect();
-        if let Some(whole) = whole {
-            return Ok(whole
-                .iter()
-                .fold(0_i64, |sum, next| sum.wrapping_add(*next))
-                .into());
-        }
-        let numbers = values.iter().map(number).collect::<Result<Vec<_>, _>>()?;
-        Ok(numbers.iter().sum::<f64>().into())
+    function("toBase64", (1, 1), |values| {
+        Ok(STANDARD.encode(text(&values[0])?).into())
     }),
-    function("toJSON", (1, 1), |values| Ok(values[0].to_string().into())),
+    function("toJSON", (1, 1), |values| {
+        // expr indents the output and sorts the keys.
+        let mut value = values[0].clone().into_owned();
+        time::stringify(&mut value);
+        value.sort_all_objects();
+        Ok(format!("{value:#}").into())
+    }),
     function("trim", (1, 2), |values| {
         trimmed(values, str::trim, |text, letters| {
             text.trim_matches(|letter| letters.contains(letter))
@@ -218,18 +211,54 @@ const REPEATED_BYTES_MAX: usize = 1 << 20;
 /// # Errors
 /// If there is none.
 pub(super) fn find(name: &str) -> Result<&'static Function, String> {
-    let found = FUNCTIONS.iter().find(|function| function.name == name);
+    let all = || {
+        FUNCTIONS
+            .iter()
+            .chain(collections::FUNCTIONS)
+            .chain(time::FUNCTIONS)
+    };
+    let found = all().find(|function| function.name == name);
     found.ok_or_else(|| {
-        let names = FUNCTIONS.iter().map(|function| function.name);
+        let names = all().map(|function| function.name);
         let names: Vec<&str> = names.chain(PREDICATES.map(|(name, _)| name)).collect();
         format!("there is no function {name}, only {}", names.join(", "))
     })
 }
 
-fn list(value: &Value) -> Result<&Vec<Value>, String> {
-    value
-        .as_array()
-        .ok_or_else(|| format!("{value} is no list"))
+fn bitwise(values: &[Cow<'_, Value>], apply: fn(i64, i64) -> i64) -> Result<Value, String> {
+    Ok(apply(int(&values[0])?, int(&values[1])?).into())
+}
+
+fn shift(values: &[Cow<'_, Value>], apply: fn(i64, u32) -> i64) -> Result<Value, String> {
+    let bits = u32::try_from(int(&values[1])?)
+        .map_err(|_| format!("invalid shift count {}", values[1]))?;
+    Ok(apply(int(&values[0])?, bits).into())
+}
+
+/// An optional count. As in Go, a negative one means no limit.
+fn limit(value: Option<&Cow<'_, Value>>) -> Result<usize, String> {
+    let count = value.map_or(Ok(-1), |value| int(value))?;
+    Ok(usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+/// Splits like Go's `strings.SplitN` and `strings.SplitAfterN`.
+fn split(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, String> {
+    let (all, separator, limit) = (text(&values[0])?, text(&values[1])?, limit(values.get(2))?);
+    let mut parts = Vec::new();
+    if limit == 0 || all.is_empty() && separator.is_empty() {
+        return Ok(parts.into());
+    }
+    // An empty separator matches between characters, but not at either end.
+    let matches = all.match_indices(separator).map(|(at, _)| at);
+    let matches = matches.filter(|at| !separator.is_empty() || (1..all.len()).contains(at));
+    let mut start = 0;
+    for at in matches.take(limit - 1) {
+        let end = at + separator.len();
+        parts.push(&all[start..if keeps_separator { end } else { at }]);
+        start = end;
+    }
+    parts.push(&all[start..]);
+    Ok(parts.into())
 }
 
 fn place(found: Option<usize>) -> Value {
@@ -271,43 +300,4 @@ fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, String> {
         }
     }
     found.cloned().ok_or_else(|| "the list is empty".to_owned())
-}
-
-/// Asks a question about each element of a list; without one the elements themselves are the answers.
-pub(super) fn each(
-    predicate: Predicate,
-    of: &Value,
-    question: Option<&Node>,
-    scope: &Scope<'_>,
-) -> Result<Value, String> {
-    let values = list(of)?;
-    let answer = |value: &Value| match question {
-        Some(question) => question.owned(&scope.about(value)),
-        None => Ok(value.clone()),
-    };
-    if predicate == Predicate::Map {
-        return Ok(values
-            .iter()
-            .map(answer)
-            .collect::<Result<Vec<_>, _>>()?
-            .into());
-    }
-    let mut found = Vec::new();
-    for value in values {
-        if truth(&answer(value)?)? {
-            found.push(value);
-        }
-    }
-    Ok(match predicate {
-        Predicate::All => (found.len() == values.len()).into(),
-        Predicate::Any => (!found.is_empty()).into(),
-        Predicate::One => (found.len() == 1).into(),
-        Predicate::None => found.is_empty().into(),
-        Predicate::Count => found.len().into(),
-        Predicate::Find => found
-            .first()
-            .map(|value| (*value).clone())
-            .unwrap_or_default(),
-        Predicate::Filter | Predicate::Map => found.into_iter().cloned().collect::<Vec<_>>().into(),
-    })
 }

@@ -11,9 +11,10 @@ pub(super) enum Token {
 }
 
 /// Longer signs before their beginnings.
-const SIGNS: [&str; 33] = [
-    "?.", "??", "..", "**", "==", "!=", "<=", ">=", "&&", "||", "(", ")", "[", "]", "{", "}", ",",
-    ".", ":", "?", "+", "-", "*", "/", "%", "^", "<", ">", "!", "|", "#", ";", "=",
+const SIGNS: [&str; 35] = [
+    "#index", "#acc", "?.", "??", "..", "**", "==", "!=", "<=", ">=", "&&", "||", "(", ")", "[",
+    "]", "{", "}", ",", ".", ":", "?", "+", "-", "*", "/", "%", "^", "<", ">", "!", "|", "#", ";",
+    "=",
 ];
 
 /// Takes a text apart.
@@ -25,6 +26,14 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
     let mut rest = source;
     loop {
         rest = rest.trim_start();
+        if let Some(comment) = rest.strip_prefix("//") {
+            rest = comment.split_once('\n').map_or("", |(_, rest)| rest);
+            continue;
+        }
+        if let Some(comment) = rest.strip_prefix("/*") {
+            (_, rest) = comment.split_once("*/").ok_or("unclosed comment")?;
+            continue;
+        }
         let Some(first) = rest.chars().next() else {
             return Ok(tokens);
         };
@@ -52,10 +61,13 @@ fn name(text: &str) -> (Token, usize) {
 
 fn number(text: &str) -> Result<(Token, usize), String> {
     let wrong = |text: &str| format!("{text:?} is no number");
-    if let Some(digits) = text.strip_prefix("0x") {
-        let length = digits.find(|digit: char| !digit.is_ascii_hexdigit());
+    for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
+        let Some(digits) = text.strip_prefix(prefix) else {
+            continue;
+        };
+        let length = digits.find(|digit: char| !digit.is_digit(radix));
         let digits = &digits[..length.unwrap_or(digits.len())];
-        let value = i64::from_str_radix(digits, 16).map_err(|_| wrong(text))?;
+        let value = i64::from_str_radix(digits, radix).map_err(|_| wrong(text))?;
         return Ok((Token::Int(value), digits.len() + 2));
     }
     let mut length = 0;

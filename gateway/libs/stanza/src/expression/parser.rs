@@ -4,8 +4,10 @@ use ottl::Compile;
 
 use super::{
     Node, Operator,
-    functions::{self, PREDICATES},
+    collections::PREDICATES,
+    functions,
     lexer::{Token, tokens},
+    time,
 };
 use crate::{Map, Value, field::Root};
 
@@ -56,6 +58,8 @@ struct Parser {
     depth: usize,
     /// Whether it is inside a question about elements, and how many of them.
     predicates: usize,
+    /// Names of the `let` variables in scope, outermost first.
+    variables: Vec<String>,
     compile: Compile,
 }
 
@@ -68,6 +72,7 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
         at: 0,
         depth: 0,
         predicates: 0,
+        variables: Vec::new(),
         compile,
     };
     let node = parser.expression()?;
@@ -114,9 +119,80 @@ impl Parser {
             return Err(format!("it is nested in more than {NESTING_MAX} levels"));
         }
         self.depth += 1;
-        let node = self.choice();
+        let node = if self.takes("let") {
+            self.declaration()
+        } else if self.takes("if") {
+            self.conditional()
+        } else {
+            self.choice()
+        };
         self.depth -= 1;
         node
+    }
+
+    /// Parses `name = value; body`, after `let`.
+    fn declaration(&mut self) -> Result<Node, String> {
+        let Some(Token::Name(name)) = self.peek().cloned() else {
+            return Err("expected a variable name after \"let\"".to_owned());
+        };
+        self.at += 1;
+        self.needs("=")?;
+        let value = self.expression()?;
+        self.needs(";")?;
+        self.variables.push(name);
+        let body = self.expression();
+        self.variables.pop();
+        Ok(Node::Let(Box::new(value), Box::new(body?)))
+    }
+
+    /// Parses `condition { a } else { b }`, after `if`.
+    fn conditional(&mut self) -> Result<Node, String> {
+        let condition = self.expression()?;
+        let then = self.block()?;
+        self.needs("else")?;
+        let otherwise = match self.peek() {
+            Some(Token::Name(name)) if name == "if" => self.expression()?,
+            _ => self.block()?,
+        };
+        Ok(Node::Choice(
+            Box::new(condition),
+            Box::new(then),
+            Box::new(otherwise),
+        ))
+    }
+
+    fn block(&mut self) -> Result<Node, String> {
+        self.needs("{")?;
+        let node = self.expression()?;
+        self.needs("}")?;
+        Ok(node)
+    }
+
+    /// Consumes `<`, `<=`, `>` or `>=`.
+    fn ordering(&mut self) -> Option<Operator> {
+        let mut orderings = OPERATORS
+            .iter()
+            .filter(|(sign, ..)| sign.starts_with(['<', '>']));
+        orderings
+            .find(|(sign, ..)| self.takes(sign))
+            .map(|(_, operator, _)| *operator)
+    }
+
+    fn variable(&self, name: &str) -> Result<Node, String> {
+        if let Some(index) = self.variables.iter().rev().position(|known| known == name) {
+            return Ok(Node::Variable(index));
+        }
+        Ok(match name {
+            "true" => Node::Literal(true.into()),
+            "false" => Node::Literal(false.into()),
+            "nil" => Node::Literal(Value::Null),
+            "timestamp" => Node::Timestamp,
+            "severity" => Node::Severity,
+            "severity_text" => Node::SeverityText,
+            _ => Node::Root(Root::named(name).ok_or_else(|| {
+                format!("unknown variable {name:?}: expected body, attributes, resource, timestamp, severity or severity_text")
+            })?),
+        })
     }
 
     fn choice(&mut self) -> Result<Node, String> {
@@ -171,6 +247,13 @@ impl Parser {
                 (_, Some((_, Operator::Power, _))) => {
                     let right = self.binary(strength)?;
                     Node::Binary(Operator::Power, Box::new(left), Box::new(right))
+                }
+                (sign, Some((_, operator, _))) if sign.starts_with(['<', '>']) => {
+                    let mut links = vec![(*operator, self.binary(strength + 1)?)];
+                    while let Some(operator) = self.ordering() {
+                        links.push((operator, self.binary(strength + 1)?));
+                    }
+                    Node::Chain(Box::new(left), links)
                 }
                 (_, Some((_, operator, _))) => {
                     let right = self.binary(strength + 1)?;
@@ -228,13 +311,22 @@ impl Parser {
     }
 
     fn members(&mut self, mut node: Node) -> Result<Node, String> {
+        // After `?.`, a nil value short-circuits the rest of the chain.
+        let mut is_optional = false;
         loop {
-            let is_optional = self.takes("?.");
-            if (is_optional && !matches!(self.peek(), Some(Token::Sign("[")))) || self.takes(".") {
+            let has_dot = self.takes("?.");
+            is_optional |= has_dot;
+            if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.takes(".") {
                 let Some(Token::Name(name)) = self.peek().cloned() else {
                     return Err("a name is missing behind a dot".to_owned());
                 };
                 self.at += 1;
+                if self.takes("(") {
+                    let mut arguments = vec![node];
+                    arguments.extend(self.list(")", Self::expression)?);
+                    node = Node::Method(time::method(&name, arguments.len() - 1)?, arguments);
+                    continue;
+                }
                 node = Node::Member {
                     of: Box::new(node),
                     name: Box::new(Node::Literal(name.into())),
@@ -279,17 +371,7 @@ impl Parser {
             Token::Int(number) => Node::Literal(number.into()),
             Token::Double(number) => Node::Literal(number.into()),
             Token::Name(name) if self.takes("(") => self.call(&name, None)?,
-            Token::Name(name) => match (name.as_str(), Root::named(&name)) {
-                ("true", _) => Node::Literal(true.into()),
-                ("false", _) => Node::Literal(false.into()),
-                ("nil", _) => Node::Literal(Value::Null),
-                (_, Some(root)) => Node::Root(root),
-                _ => {
-                    return Err(format!(
-                        "there is no {name:?}, only body, attributes and resource"
-                    ));
-                }
-            },
+            Token::Name(name) => self.variable(&name)?,
             Token::Sign("(") => {
                 let node = self.expression()?;
                 self.needs(")")?;
@@ -298,6 +380,8 @@ impl Parser {
             Token::Sign("[") => Node::Array(self.list("]", Self::expression)?),
             Token::Sign("{") => Node::Object(self.list("}", Self::pair)?),
             Token::Sign("#") if self.predicates > 0 => Node::Element,
+            Token::Sign("#index") if self.predicates > 0 => Node::Index,
+            Token::Sign("#acc") if self.predicates > 0 => Node::Accumulator,
             // `.name` is short for `#.name`.
             Token::Sign(".") if self.predicates > 0 => {
                 self.at -= 1;
@@ -351,7 +435,7 @@ impl Parser {
                 None => (self.expression()?, false),
             };
             if self.takes(")") {
-                return Ok(Node::Each(*predicate, Box::new(list), None));
+                return Ok(Node::Each(*predicate, Box::new(list), Vec::new()));
             }
             if !is_piped {
                 self.needs(",")?;
@@ -359,9 +443,12 @@ impl Parser {
             self.predicates += 1;
             let question = self.question();
             self.predicates -= 1;
-            let question = Some(Box::new(question?));
+            let mut arguments = vec![question?];
+            if predicate.has_extra_argument() && self.takes(",") {
+                arguments.push(self.expression()?);
+            }
             self.needs(")")?;
-            return Ok(Node::Each(*predicate, Box::new(list), question));
+            return Ok(Node::Each(*predicate, Box::new(list), arguments));
         }
         let function = functions::find(name)?;
         let mut arguments: Vec<Node> = first.into_iter().collect();
@@ -378,12 +465,10 @@ impl Parser {
 
     /// What is asked about each element, which may stand in braces.
     fn question(&mut self) -> Result<Node, String> {
-        if !self.takes("{") {
-            return self.expression();
+        match self.peek() {
+            Some(Token::Sign("{")) => self.block(),
+            _ => self.expression(),
         }
-        let question = self.expression()?;
-        self.needs("}")?;
-        Ok(question)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use super::{Node, Operator, functions, parser::object};
+use super::{Node, Operator, collections, parser::object, time};
 use crate::{Entry, Value};
 
 /// Elements that a range may have.
@@ -14,6 +14,15 @@ pub(super) struct Scope<'e> {
     entry: &'e Entry,
     /// The element that a predicate is asked about.
     element: Option<&'e Value>,
+    index: usize,
+    accumulator: Option<&'e Value>,
+    /// The innermost `let` variable.
+    variable: Option<&'e Binding<'e>>,
+}
+
+struct Binding<'e> {
+    value: &'e Value,
+    outer: Option<&'e Binding<'e>>,
 }
 
 impl<'e> Scope<'e> {
@@ -21,11 +30,22 @@ impl<'e> Scope<'e> {
         Self {
             entry,
             element: None,
+            index: 0,
+            accumulator: None,
+            variable: None,
         }
     }
 
-    pub(super) fn about(self, element: &'e Value) -> Self {
+    pub(super) fn accumulating(self, accumulator: &'e Value) -> Self {
         Self {
+            accumulator: Some(accumulator),
+            ..self
+        }
+    }
+
+    pub(super) fn about(self, index: usize, element: &'e Value) -> Self {
+        Self {
+            index,
             element: Some(element),
             ..self
         }
@@ -46,6 +66,50 @@ impl Node {
             Self::Literal(value) => Ok(Cow::Borrowed(value)),
             Self::Root(root) => Ok(Cow::Borrowed(root.of(scope.entry))),
             Self::Element => Ok(scope.element.map_or(Cow::Owned(NULL), Cow::Borrowed)),
+            Self::Index => new(scope.index),
+            Self::Accumulator => Ok(scope.accumulator.map_or(Cow::Owned(NULL), Cow::Borrowed)),
+            Self::Timestamp => new(time::of_entry(scope.entry.timestamp)),
+            Self::Severity => new(scope.entry.severity.0),
+            Self::SeverityText => new(&*scope.entry.severity_text),
+            Self::Let(value, body) => {
+                let value = value.value(scope)?;
+                let binding = Binding {
+                    value: &value,
+                    outer: scope.variable,
+                };
+                new(body.owned(&Scope {
+                    variable: Some(&binding),
+                    ..*scope
+                })?)
+            }
+            Self::Variable(index) => {
+                let mut bindings = std::iter::successors(scope.variable, |binding| binding.outer);
+                Ok(bindings
+                    .nth(*index)
+                    .map_or(Cow::Owned(NULL), |binding| Cow::Borrowed(binding.value)))
+            }
+            Self::Chain(first, links) => {
+                let mut left = first.value(scope)?;
+                for (operator, right) in links {
+                    let right = right.value(scope)?;
+                    let order = compare(&left, &right)?;
+                    let holds = match operator {
+                        Operator::Less => order.is_lt(),
+                        Operator::LessOrEqual => order.is_le(),
+                        Operator::Greater => order.is_gt(),
+                        _ => order.is_ge(),
+                    };
+                    if !holds {
+                        return new(false);
+                    }
+                    left = right;
+                }
+                new(true)
+            }
+            Self::Method(method, nodes) => {
+                let values = nodes.iter().map(|node| node.value(scope));
+                new(method(&values.collect::<Result<Vec<_>, _>>()?)?)
+            }
             Self::Array(nodes) => {
                 let values = nodes.iter().map(|node| node.owned(scope));
                 new(values.collect::<Result<Vec<_>, _>>()?)
@@ -97,8 +161,8 @@ impl Node {
                 made.map(Cow::Owned)
                     .map_err(|why| format!("{}: {why}", function.name))
             }
-            Self::Each(predicate, list, question) => {
-                functions::each(*predicate, &*list.value(scope)?, question.as_deref(), scope)
+            Self::Each(predicate, list, arguments) => {
+                collections::each(*predicate, &*list.value(scope)?, arguments, scope)
                     .map(Cow::Owned)
             }
             Self::Binary(operator, one, other) => binary(*operator, one, other, scope),
@@ -126,10 +190,6 @@ fn binary<'e>(operator: Operator, one: &'e Node, other: &'e Node, scope: &Scope<
     match operator {
         Operator::Equal => new(equal(left, right)),
         Operator::Unequal => new(!equal(left, right)),
-        Operator::Less => new(compare(left, right)?.is_lt()),
-        Operator::LessOrEqual => new(compare(left, right)?.is_le()),
-        Operator::Greater => new(compare(left, right)?.is_gt()),
-        Operator::GreaterOrEqual => new(compare(left, right)?.is_ge()),
         Operator::In => match right {
             Value::Null => new(false),
             Value::Array(values) => new(values.iter().any(|value| equal(left, value))),
@@ -154,6 +214,9 @@ fn binary<'e>(operator: Operator, one: &'e Node, other: &'e Node, scope: &Scope<
 fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Found<'e> {
     if let (Operator::Plus, Value::String(one), Value::String(other)) = (operator, left, right) {
         return new(format!("{one}{other}"));
+    }
+    if let Some(result) = time::calculate(operator, left, right) {
+        return new(result?);
     }
     if let (Some(one), Some(other)) = (left.as_i64(), right.as_i64()) {
         let whole = match operator {
@@ -180,7 +243,7 @@ fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Found<'e> {
 }
 
 /// What has a name in an object, or an index in a list.
-fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Found<'e> {
+pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Found<'e> {
     let found = match (&*of, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
         (Value::Object(_), name) => text(name)?.to_owned(),
@@ -236,7 +299,7 @@ pub(super) fn equal(one: &Value, other: &Value) -> bool {
         (Value::Number(left), Value::Number(right)) => {
             left == right || left.as_f64() == right.as_f64()
         }
-        _ => one == other,
+        _ => time::compare(one, other).map_or_else(|| one == other, Ordering::is_eq),
     }
 }
 
@@ -247,7 +310,7 @@ pub(super) fn compare(one: &Value, other: &Value) -> Result<Ordering, String> {
             _ => left.as_f64().partial_cmp(&right.as_f64()),
         },
         (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
-        _ => None,
+        _ => time::compare(one, other),
     };
     order.ok_or_else(|| format!("{one} and {other} cannot be compared"))
 }

@@ -55,11 +55,7 @@ impl Container {
         };
         entry.timestamp = Some(time(&line.time)?);
         entry.goes_on = Some(line.goes_on);
-        let attributes = [
-            ("time", Some(line.time)),
-            (STREAM, Some(line.stream)),
-            ("logtag", line.tag),
-        ];
+        let attributes = [(STREAM, Some(line.stream)), ("logtag", line.tag)];
         for (name, value) in attributes {
             if let Some(value) = value {
                 entry.set_attribute(name, value);
@@ -101,7 +97,7 @@ fn cri(text: &str) -> Option<Line> {
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
 fn docker(text: &str) -> Result<Line, String> {
-    let fields: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let fields: Value = crate::parse_json(text).map_err(|error| error.to_string())?;
     let Value::Object(mut fields) = fields else {
         return Err("a line of Docker's is no object".to_owned());
     };
@@ -109,12 +105,9 @@ fn docker(text: &str) -> Result<Line, String> {
         Some(Value::String(text)) => Ok(text),
         _ => Err(format!("a line of Docker's has no text called {name}")),
     };
-    let (mut text, stream, time) = (field("log")?, field("stream")?, field("time")?);
+    let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
     let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
-    // The end of the line is no part of what it says.
-    if text.ends_with('\n') {
-        text.pop();
-    }
+    // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(Line {
         goes_on,
         time,

@@ -109,7 +109,7 @@ pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, String> {
         settings,
         Box::new(move |text, _| {
             let mut value: Value =
-                serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+                crate::parse_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
             if !value.is_object() {
                 return Err("invalid JSON: it is no object".to_owned());
             }
@@ -142,7 +142,8 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
     parser(
         settings,
         Box::new(move |text, _| {
-            let values: Result<Vec<Value>, _> = serde_json::from_str(text);
+            let values: Result<Vec<Value>, _> =
+                crate::parse_json(text).and_then(serde_json::from_value);
             let values = values.map_err(|error| format!("failed to parse entry: {error}"))?;
             // What is in a value is not taken apart.
             let values = values.into_iter().map(|value| match value {

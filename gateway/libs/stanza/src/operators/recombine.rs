@@ -112,7 +112,10 @@ impl Recombine {
         }
         let mut batch = match state.held.remove(&key) {
             Some(mut batch) => {
-                batch.text.push_str(&self.between);
+                // The Collector adds no separator after empty leading parts.
+                if !batch.text.is_empty() {
+                    batch.text.push_str(&self.between);
+                }
                 batch.text.push_str(&text);
                 batch.parts += 1;
                 let lines = (batch.entry.lines.0, entry.lines.1);
@@ -136,11 +139,11 @@ impl Recombine {
             }
         };
         batch.is_recognised |= is_first || is_last;
-        let is_above = |count: usize, most: usize| most > 0 && count >= most;
+        let reaches = |count: usize, most: usize| most > 0 && count >= most;
         let is_whole = is_last
-            || is_above(batch.text.len(), self.bytes_max)
-            || is_above(batch.parts, self.parts_max)
-            || !batch.is_recognised && is_above(batch.parts, self.unmatched_max);
+            || self.bytes_max > 0 && batch.text.len() > self.bytes_max
+            || reaches(batch.parts, self.parts_max)
+            || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
         match is_whole {
             true => pipeline.send_on(place, batch.entry(), state),
             false => {
@@ -153,7 +156,9 @@ impl Recombine {
     /// Lets all go if parts come from too many places.
     fn make_room(&self, pipeline: &Pipeline, place: usize, state: &mut State) {
         let range = (place, String::new())..(place + 1, String::new());
-        if state.held.range(range.clone()).count() < self.sources_max {
+        if state.held.len() < self.sources_max
+            || state.held.range(range.clone()).count() < self.sources_max
+        {
             return;
         }
         let held: Vec<_> = state

@@ -42,6 +42,9 @@ pub struct Frames {
     may_go_on: bool,
     /// How many bytes the last message might have whose end was cut off.
     cut: Option<usize>,
+    /// Whether the previous message used octet counting. A length prefix is then trusted even if no priority follows, so a
+    /// malformed message does not swallow the next one.
+    is_counting: bool,
 }
 
 /// What is passed by.
@@ -74,6 +77,7 @@ impl Frames {
             passing: Passing::Nothing,
             may_go_on: false,
             cut: None,
+            is_counting: false,
         }
     }
 
@@ -114,12 +118,16 @@ impl Frames {
         self.start += between.take_while(|byte| is_end(**byte)).count();
         match self.length(self.start) {
             Length::Open => None,
-            Length::None => self.line(has_more),
+            Length::None => {
+                self.is_counting &= self.start == self.buffer.len();
+                self.line(has_more)
+            }
             Length::Is(length, digits) => {
                 let start = self.start + digits + 1;
                 let taken = length.min(self.framing.message_bytes_max);
                 self.buffer.get(start..start + taken)?;
                 self.start = start + taken;
+                self.is_counting = true;
                 if length > taken {
                     self.passing = Passing::Bytes(length - taken);
                     self.cut = Some(taken);
@@ -152,7 +160,7 @@ impl Frames {
         match bytes.get(digits..).unwrap_or_default() {
             [] | [b' '] => Length::Open,
             // A line may begin with a number, too; a raw one need not begin with a priority.
-            [b' ', next, ..] if *next == b'<' || self.framing.is_raw => {
+            [b' ', next, ..] if *next == b'<' || self.framing.is_raw || self.is_counting => {
                 let digits_of = bytes[..digits].iter();
                 let length = digits_of.fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
                 Length::Is(length, digits)
@@ -304,6 +312,7 @@ mod tests {
             ),
             // Half a message, and some without a priority.
             ("9 <1>a", &["<1>a"]),
+            ("4 <1>a8 nonsense4 <2>b", &["<1>a", "nonsense", "<2>b"]),
             ("4 <1>ax", &["<1>a", "x"]),
             ("junk\n<1>a\n", &["junk", "<1>a"]),
             ("Jan  7 10:00:00 a\n  b\n", &["Jan  7 10:00:00 a", "  b"]),

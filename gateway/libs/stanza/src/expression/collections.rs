@@ -1,0 +1,258 @@
+//! Expression functions on arrays and maps.
+
+use std::{borrow::Cow, cmp::Ordering, collections::HashSet};
+
+use super::{
+    Node,
+    functions::{Function, function},
+    run::{Scope, compare, int, member, number, text, truth},
+};
+use crate::{Map, Value};
+
+/// A function that evaluates a predicate for each element of an array.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Predicate {
+    All,
+    Any,
+    One,
+    None,
+    Filter,
+    Map,
+    Count,
+    Find,
+    FindIndex,
+    FindLast,
+    FindLastIndex,
+    GroupBy,
+    Reduce,
+    SortBy,
+    Sum,
+}
+
+pub(super) const PREDICATES: [(&str, Predicate); 15] = [
+    ("all", Predicate::All),
+    ("any", Predicate::Any),
+    ("one", Predicate::One),
+    ("none", Predicate::None),
+    ("filter", Predicate::Filter),
+    ("map", Predicate::Map),
+    ("count", Predicate::Count),
+    ("find", Predicate::Find),
+    ("findIndex", Predicate::FindIndex),
+    ("findLast", Predicate::FindLast),
+    ("findLastIndex", Predicate::FindLastIndex),
+    ("groupBy", Predicate::GroupBy),
+    ("reduce", Predicate::Reduce),
+    ("sortBy", Predicate::SortBy),
+    ("sum", Predicate::Sum),
+];
+
+impl Predicate {
+    /// Whether an initial value or a sort order may follow the predicate.
+    pub(super) fn has_extra_argument(self) -> bool {
+        matches!(self, Self::Reduce | Self::SortBy)
+    }
+}
+
+pub(super) static FUNCTIONS: &[Function] = &[
+    function("concat", (1, 64), |values| {
+        let arrays = values.iter().map(|value| list(value).cloned());
+        Ok(arrays.collect::<Result<Vec<_>, _>>()?.concat().into())
+    }),
+    function("flatten", (1, 1), |values| {
+        Ok(leaves(list(&values[0])?).into_iter().cloned().collect())
+    }),
+    function("fromPairs", (1, 1), |values| {
+        let pairs = list(&values[0])?.iter().map(|pair| match &list(pair)?[..] {
+            [name, value] => Ok((key(name), value.clone())),
+            _ => Err(format!("expected a key and a value, got {pair}")),
+        });
+        Ok(pairs.collect::<Result<Map<_, _>, String>>()?.into())
+    }),
+    function("get", (2, 2), |values| {
+        let found = member(Cow::Borrowed(&*values[0]), &values[1], true);
+        Ok(found.map(Cow::into_owned).unwrap_or_default())
+    }),
+    function("mean", (1, 64), |values| {
+        let numbers = numbers(values)?;
+        Ok((numbers.iter().sum::<f64>() / numbers.len().max(1) as f64).into())
+    }),
+    function("median", (1, 64), |values| {
+        let mut numbers = numbers(values)?;
+        numbers.sort_by(f64::total_cmp);
+        Ok(match numbers.len() {
+            0 => 0.0,
+            len => f64::midpoint(numbers[(len - 1) / 2], numbers[len / 2]),
+        }
+        .into())
+    }),
+    function("reverse", (1, 1), |values| {
+        Ok(list(&values[0])?.iter().rev().cloned().collect())
+    }),
+    function("sort", (1, 2), |values| {
+        let elements = list(&values[0])?;
+        sort(elements, elements, values.get(1).map(|order| &**order))
+    }),
+    function("take", (2, 2), |values| {
+        let count =
+            usize::try_from(int(&values[1])?).map_err(|_| "the count must not be negative")?;
+        Ok(list(&values[0])?.iter().take(count).cloned().collect())
+    }),
+    function("toPairs", (1, 1), |values| {
+        let map = values[0]
+            .as_object()
+            .ok_or_else(|| format!("expected a map, got {}", values[0]))?;
+        Ok(map
+            .iter()
+            .map(|(key, value)| vec![Value::from(&**key), value.clone()])
+            .collect())
+    }),
+    function("uniq", (1, 1), |values| {
+        let mut seen = HashSet::new();
+        Ok(list(&values[0])?
+            .iter()
+            .filter(|value| seen.insert(*value))
+            .cloned()
+            .collect())
+    }),
+];
+
+pub(super) fn list(value: &Value) -> Result<&Vec<Value>, String> {
+    value
+        .as_array()
+        .ok_or_else(|| format!("expected an array, got {value}"))
+}
+
+/// Converts a value to a map key. Keys must be strings in a log record.
+fn key(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The elements of nested arrays, in order.
+fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
+    let mut pending: Vec<&Value> = values.into_iter().collect();
+    pending.reverse();
+    let mut leaves = Vec::new();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::Array(inner) => pending.extend(inner.iter().rev()),
+            leaf => leaves.push(leaf),
+        }
+    }
+    leaves
+}
+
+fn numbers(values: &[Cow<'_, Value>]) -> Result<Vec<f64>, String> {
+    leaves(values.iter().map(|value| &**value))
+        .into_iter()
+        .map(number)
+        .collect()
+}
+
+fn sum(values: &[Value]) -> Result<Value, String> {
+    let integers = values
+        .iter()
+        .try_fold(0_i64, |sum, value| Some(sum.wrapping_add(value.as_i64()?)));
+    match integers {
+        Some(sum) => Ok(sum.into()),
+        None => Ok(values.iter().map(number).sum::<Result<f64, _>>()?.into()),
+    }
+}
+
+/// Sorts `values` by the corresponding `keys`.
+fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value, String> {
+    let direction = match order.map_or(Ok("asc"), text)? {
+        "asc" => std::convert::identity,
+        "desc" => Ordering::reverse,
+        other => {
+            return Err(format!(
+                "invalid order {other:?}: expected \"asc\" or \"desc\""
+            ));
+        }
+    };
+    for key in keys {
+        compare(&keys[0], key)?;
+    }
+    // Comparing integers exactly and mixed numbers as floats would not be a total order.
+    let has_floats = keys.iter().any(Value::is_f64);
+    let mut pairs: Vec<_> = keys.iter().zip(values).collect();
+    pairs.sort_by(|(one, _), (other, _)| {
+        let order = if has_floats {
+            one.as_f64().partial_cmp(&other.as_f64())
+        } else {
+            compare(one, other).ok()
+        };
+        direction(order.unwrap_or(Ordering::Equal))
+    });
+    Ok(pairs.into_iter().map(|(_, value)| value.clone()).collect())
+}
+
+/// Evaluates a predicate function. Without a predicate in `arguments`, each element is its own result.
+pub(super) fn each(
+    predicate: Predicate,
+    array: &Value,
+    arguments: &[Node],
+    scope: &Scope<'_>,
+) -> Result<Value, String> {
+    let values = list(array)?;
+    let extra = arguments.get(1).map(|node| node.owned(scope)).transpose()?;
+    let evaluate = |scope: Scope<'_>, index: usize| match arguments.first() {
+        Some(node) => node.owned(&scope.about(index, &values[index])),
+        None => Ok(values[index].clone()),
+    };
+    let results = || {
+        (0..values.len())
+            .map(|index| evaluate(*scope, index))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    // Lazy, so that a search stops at its first match.
+    let indexes = |wanted: bool| {
+        (0..values.len()).filter_map(move |index| {
+            let holds = evaluate(*scope, index).and_then(|result| truth(&result));
+            holds
+                .map(|holds| (holds == wanted).then_some(index))
+                .transpose()
+        })
+    };
+    let matches = || indexes(true).collect::<Result<Vec<_>, _>>();
+    let element = |index: usize| values[index].clone();
+    Ok(match predicate {
+        Predicate::All => indexes(false).next().transpose()?.is_none().into(),
+        Predicate::Any => indexes(true).next().transpose()?.is_some().into(),
+        Predicate::None => indexes(true).next().transpose()?.is_none().into(),
+        Predicate::One => (matches()?.len() == 1).into(),
+        Predicate::Count => matches()?.len().into(),
+        Predicate::Filter => matches()?.into_iter().map(element).collect(),
+        Predicate::Find => indexes(true).next().transpose()?.map(element).into(),
+        Predicate::FindIndex => indexes(true).next().transpose()?.into(),
+        Predicate::FindLast => indexes(true).next_back().transpose()?.map(element).into(),
+        Predicate::FindLastIndex => indexes(true).next_back().transpose()?.into(),
+        Predicate::Map => results()?.into(),
+        Predicate::Sum => sum(&results()?)?,
+        Predicate::SortBy => sort(values, &results()?, extra.as_ref())?,
+        Predicate::GroupBy => {
+            let mut groups = Map::new();
+            for (result, value) in results()?.iter().zip(values) {
+                if let Value::Array(group) = groups
+                    .entry(key(result))
+                    .or_insert(Value::Array(Vec::new()))
+                {
+                    group.push(value.clone());
+                }
+            }
+            groups.into()
+        }
+        Predicate::Reduce => {
+            let start = usize::from(extra.is_none());
+            let mut accumulator = extra
+                .or_else(|| values.first().cloned())
+                .ok_or("cannot reduce an empty array without an initial value")?;
+            for index in start..values.len() {
+                accumulator = evaluate(scope.accumulating(&accumulator), index)?;
+            }
+            accumulator
+        }
+    })
+}
