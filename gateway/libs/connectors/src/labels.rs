@@ -43,6 +43,24 @@ impl<'a> Labels<'a> {
         }
     }
 
+    /// Adds attributes sorted by key, so that their order on the wire does not affect series identity.
+    pub(crate) fn add_sorted<'s>(&mut self, attributes: impl Iterator<Item = &'s Attribute<'a>>)
+    where
+        'a: 's,
+    {
+        let mut added: Vec<_> = attributes.map(|it| (it.key, Some(&it.value))).collect();
+        added.sort_by_key(|(name, _)| *name);
+        added.dedup_by_key(|(name, _)| *name);
+        for (existing, _) in &self.0 {
+            if let Ok(index) = added.binary_search_by_key(existing, |(name, _)| *name) {
+                added[index].1 = None;
+            }
+        }
+        let added = added.into_iter();
+        self.0
+            .extend(added.filter_map(|(name, value)| Some((name, value?.clone()))));
+    }
+
     pub(crate) fn add_text(&mut self, name: &'a str, text: &'a str) {
         self.add(name, AttributeValue::Text(text));
     }
@@ -60,12 +78,7 @@ impl<'a> Labels<'a> {
                     }
                 }
                 Dimension::Glob(pattern) => {
-                    let start = self.len();
-                    for attribute in attributes.filter(|it| matches(pattern, it.key)) {
-                        self.add(attribute.key, attribute.value.clone());
-                    }
-                    // Senders differ in the order of attributes, and that makes no other series.
-                    self.0[start..].sort_unstable_by_key(|(name, _)| *name);
+                    self.add_sorted(attributes.filter(|it| matches(pattern, it.key)));
                 }
             }
         }

@@ -113,12 +113,8 @@ impl SpanMetrics {
     fn write_key(&self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
         let keys = &self.settings.resource_keys;
         let counts = |it: &&Attribute<'_>| keys.is_empty() || keys.iter().any(|key| key == it.key);
-        let mut attributes: Vec<_> = attributes.iter().filter(counts).collect();
-        attributes.sort_by_key(|attribute| attribute.key);
         let mut labels = Labels::default();
-        for attribute in attributes {
-            labels.add(attribute.key, attribute.value.clone());
-        }
+        labels.add_sorted(attributes.iter().filter(counts));
         labels.write_key(key);
         if self.room.left == 0 && !self.resources.contains_key(key.as_slice()) {
             OTHERS.clone_into(key);

@@ -13,6 +13,8 @@ pub fn tell_time_by(clock: fn() -> Timestamp) {
     let _ = CLOCK.set(clock);
 }
 
-pub(crate) fn now() -> Timestamp {
+/// Returns the current time.
+#[must_use]
+pub fn now() -> Timestamp {
     CLOCK.get().map_or_else(Timestamp::now, |clock| clock())
 }

@@ -102,8 +102,8 @@ pub(crate) struct Context<'a> {
     pub(crate) cache: Map<'static>,
     /// Metrics that statements have added to the present scope.
     pub(crate) added: VecDeque<Vec<u8>>,
-    /// How many they were.
-    pub(crate) added_count: usize,
+    /// How many more metrics may be added to the current scope.
+    pub(crate) addable: usize,
     pub(crate) client: &'a Client,
     /// To encode values in that are put somewhere else.
     pub(crate) memory: Vec<u8>,
@@ -117,7 +117,7 @@ impl<'a> Context<'a> {
             index: None,
             cache: Map::default(),
             added: VecDeque::new(),
-            added_count: 0,
+            addable: 0,
             client,
             memory: Vec::new(),
         }

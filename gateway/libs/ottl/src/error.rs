@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// What is wrong with a statement or condition, and where.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message} at byte {offset}")]
 pub struct Error {
     /// The byte at which the part begins that is wrong.
     pub offset: usize,
@@ -43,16 +44,9 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} at byte {}", self.message, self.offset)
-    }
-}
-
-impl std::error::Error for Error {}
-
 /// Why a statement could not be applied to an item.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Failure(Cow<'static, str>);
 
 impl Failure {
@@ -66,45 +60,24 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Failure {}
-
 /// The name that is most like `given`, if one is so like it that it can be meant.
 pub(crate) fn nearest<'n>(
     given: &str,
     names: impl IntoIterator<Item = &'n str>,
 ) -> Option<&'n str> {
+    let given = given.to_ascii_lowercase();
     let most = given.len().div_ceil(3).min(3);
     names
         .into_iter()
-        .map(|name| (distance(given, name), name))
+        .map(|name| {
+            (
+                strsim::levenshtein(&given, &name.to_ascii_lowercase()),
+                name,
+            )
+        })
         .filter(|(distance, _)| *distance <= most)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, name)| name)
-}
-
-/// Letters that must be put in, left out or replaced to make one word of the other. Case does not
-/// count.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<u8> = other
-        .bytes()
-        .map(|byte| byte.to_ascii_lowercase())
-        .collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (index, letter) in one.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], index + 1);
-        for (column, wanted) in other.iter().enumerate() {
-            let replaced = diagonal + usize::from(letter.to_ascii_lowercase() != *wanted);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[other.len()]
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ use crate::{Failure, Value};
 pub(crate) use inputs::Inputs;
 pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
+pub use time::parse_duration;
 
 /// Makes a regular expression of a pattern in Go's syntax, or says why it is none.
 pub type Compile = fn(&str) -> Result<Regex, String>;

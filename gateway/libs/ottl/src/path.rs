@@ -190,21 +190,17 @@ impl Path {
         is_wanted: impl Fn(bool) -> bool,
     ) -> Result<(), Failure> {
         if let Some((frame, number)) = self.attributes(context) {
-            let record = context.frame_mut(frame);
-            for (key, value) in entries {
-                if is_wanted(record.attribute(number, &key).is_some()) {
-                    record.set_attribute(number, &key, &value.encoded()?);
-                }
-            }
-            return Ok(());
+            return context
+                .frame_mut(frame)
+                .merge_attributes(number, &entries, is_wanted);
         }
-        let mut map = self.map(context)?;
+        let mut map = crate::value::MapBuilder::from(self.map(context)?);
         for (key, value) in entries {
             if is_wanted(map.get(&key).is_some()) {
                 map.set(key, value);
             }
         }
-        self.set(context, &Value::Map(map))
+        self.set(context, &map.into())
     }
 
     /// Gives those values of the map that it leads to another value for which `change` has one.
@@ -217,14 +213,12 @@ impl Path {
             let attributes = context.frame(frame).attributes(number);
             let changed = attributes.filter_map(|(key, value)| {
                 let value = change(key, &Value::decode(value))?;
-                Some((key.to_owned(), value))
+                Some((key.to_owned().into(), value))
             });
-            let changed: Vec<(String, Value<'_>)> = changed.collect();
-            for (key, value) in changed {
-                let value = value.encoded()?;
-                context.frame_mut(frame).set_attribute(number, &key, &value);
-            }
-            return Ok(());
+            let changed: Vec<_> = changed.collect();
+            return context
+                .frame_mut(frame)
+                .merge_attributes(number, &changed, |_| true);
         }
         let mut map = self.map(context)?;
         for (key, value) in &mut map.0 {

@@ -4,9 +4,11 @@
 
 use std::{borrow::Cow, ops::Range};
 
+use hashbrown::HashMap;
 use protos::{Field, Fields, Value as Wire, write};
 
-use crate::value::{KEY, VALUE, write_attribute, write_key};
+use crate::Failure;
+use crate::value::{KEY, LINEAR_SEARCH_MAX, VALUE, Value, write_attribute, write_key};
 
 /// An encoded message.
 #[derive(Debug, Default)]
@@ -18,6 +20,8 @@ pub(crate) struct Record<'a> {
     parts: Vec<Part>,
     /// The attributes among them, once somebody has asked for one.
     attributes: Option<Attributes>,
+    /// A repeated field whose parts are adjacent, so that lookups of other fields can skip them.
+    children: Option<u32>,
     is_apart: bool,
     is_changed: bool,
 }
@@ -150,6 +154,7 @@ impl<'a> Record<'a> {
         self.new.clear();
         self.parts.clear();
         self.attributes = None;
+        self.children = None;
         (self.is_apart, self.is_changed) = (false, false);
     }
 
@@ -192,8 +197,35 @@ impl<'a> Record<'a> {
                 }
             }
         });
-        let parts = self.parts.iter().filter(move |part| part.number == number);
+        let (before, after) = match self.children {
+            Some(children) if children != number => self.around(children),
+            _ => (&self.parts[..], &[][..]),
+        };
+        let parts = before
+            .iter()
+            .chain(after)
+            .filter(move |part| part.number == number);
         whole.chain(parts.filter_map(move |part| measure(self.raw(part))))
+    }
+
+    /// The parts before and after the adjacent parts of field `number`.
+    fn around(&self, number: u32) -> (&[Part], &[Part]) {
+        let is_child = |part: &Part| part.number == number;
+        let start = self.parts.iter().position(is_child).unwrap_or(0);
+        let end = self.parts.iter().rposition(is_child).map_or(0, |at| at + 1);
+        (&self.parts[..start], &self.parts[end..])
+    }
+
+    /// Makes reading other fields independent of the length of the repeated field `number`.
+    ///
+    /// Statements read fields of a metric or span once per data point or event, which would otherwise be quadratic.
+    pub(crate) fn skip_in_lookups(&mut self, number: u32) {
+        self.take_apart(None);
+        let is_child = |part: &Part| part.number == number;
+        let start = self.parts.iter().position(is_child).unwrap_or(0);
+        self.parts[start..].sort_by_key(|part| !is_child(part));
+        self.children = Some(number);
+        self.locate();
     }
 
     /// The contents of a repeated field.
@@ -396,7 +428,52 @@ impl<'a> Record<'a> {
     /// Gives an attribute a value, whether it was there or not.
     pub(crate) fn set_attribute(&mut self, number: u32, key: &str, value: &[u8]) {
         let attributes = self.find_attributes(number);
-        let found = self.position(attributes, key.as_bytes());
+        self.set_attribute_at(
+            self.position(attributes, key.as_bytes()),
+            number,
+            key,
+            value,
+        );
+    }
+
+    /// Sets each of `entries` for which `is_wanted`, given whether the key exists, returns true.
+    pub(crate) fn merge_attributes(
+        &mut self,
+        number: u32,
+        entries: &[(Cow<'_, str>, Value<'_>)],
+        is_wanted: impl Fn(bool) -> bool,
+    ) -> Result<(), Failure> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let Attributes { start, end, .. } = self.find_attributes(number);
+        let mut index: Option<HashMap<Vec<u8>, usize>> =
+            (entries.len() > LINEAR_SEARCH_MAX).then(|| {
+                // In reverse, so that the first of duplicate keys wins.
+                let positions = (start..end)
+                    .rev()
+                    .filter(|at| self.parts[*at].number == number);
+                positions
+                    .map(|at| (self.attribute_of(&self.parts[at]).0.to_vec(), at))
+                    .collect()
+            });
+        for (key, value) in entries {
+            let attributes = self.find_attributes(number);
+            let found = match &index {
+                Some(index) => index.get(key.as_bytes()).copied(),
+                None => self.position(attributes, key.as_bytes()),
+            };
+            if is_wanted(found.is_some()) {
+                self.set_attribute_at(found, number, key, &value.encoded()?);
+                if let (None, Some(index)) = (found, &mut index) {
+                    index.insert(key.as_bytes().to_vec(), attributes.end);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn set_attribute_at(&mut self, found: Option<usize>, number: u32, key: &str, value: &[u8]) {
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
             return;
         }
@@ -820,5 +897,41 @@ mod tests {
         assert_eq!(record.attribute(3, "a"), Some(&[0x10, 0][..]));
         record.set_text(1, "");
         assert_eq!(record.get(1), None);
+    }
+
+    #[test]
+    fn many_attributes_are_merged_in_place() {
+        let bytes = message();
+        let mut record = Record::new(Cow::Borrowed(&bytes));
+        let keys = ('a'..='z')
+            .chain(['z'])
+            .map(|key| Cow::from(key.to_string()));
+        let entries: Vec<_> = keys.zip((0..).map(Value::Int)).collect();
+        record
+            .merge_attributes(3, &entries, |exists| !exists)
+            .unwrap();
+        assert_eq!(record.attribute(3, "b"), Some(&[0x10, 1][..]));
+        assert_eq!(record.attribute(3, "z"), Some(&[0x18, 25][..]));
+        record.merge_attributes(3, &entries, |_| true).unwrap();
+        assert_eq!(record.attribute(3, "z"), Some(&[0x18, 26][..]));
+        assert_eq!((record.attributes(3).count(), record.number(9)), (26, 7));
+    }
+
+    #[test]
+    fn lookups_skip_children() {
+        let mut bytes = message();
+        for number in [11, 15, 11, 11] {
+            write::bytes(&mut bytes, number, b"x");
+        }
+        let mut record = Record::new(Cow::Borrowed(&bytes));
+        record.skip_in_lookups(11);
+        assert!(!record.is_changed());
+        record.set_varint(12, 1);
+        let (before, after) = record.around(11);
+        assert_eq!((before.len(), after.len()), (4, 2));
+        assert_eq!(
+            (record.text(1), record.text(15), record.all(11).count()),
+            ("name", "x", 3)
+        );
     }
 }

@@ -170,6 +170,14 @@ impl Format {
         Ok(time.unix_nanoseconds())
     }
 
+    /// Parses a time and keeps its time zone. `zone` applies if `text` specifies none.
+    ///
+    /// # Errors
+    /// Fails if `text` does not match the format.
+    pub fn zoned(&self, text: &str, zone: &TimeZone) -> Result<jiff::Zoned, String> {
+        Ok(self.read(text, zone.clone())?.zoned())
+    }
+
     /// A format of `strftime`'s directives.
     ///
     /// # Errors

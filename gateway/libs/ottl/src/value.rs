@@ -1,5 +1,6 @@
 //! Values, with the kinds and the rules that they have in the Collector.
 
+mod builder;
 mod compare;
 mod wire;
 
@@ -7,6 +8,7 @@ use std::borrow::Cow;
 
 use jiff::{Timestamp, tz::TimeZone};
 
+pub(crate) use builder::{LINEAR_SEARCH_MAX, MapBuilder};
 pub(crate) use compare::compare;
 pub(crate) use wire::{KEY, VALUE, write_attribute, write_key};
 
@@ -126,11 +128,11 @@ impl<'v> Map<'v> {
 
 impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for Map<'v> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        let mut map = Self::default();
+        let mut map = MapBuilder::default();
         for (key, value) in entries {
             map.set(key, value.into());
         }
-        map
+        map.finish()
     }
 }
 

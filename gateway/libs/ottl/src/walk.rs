@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::context::{Client, Context, Frame, Level, data_of};
 use crate::output::Output;
 use crate::record::Record;
-use crate::value::Map;
+use crate::value::{LINEAR_SEARCH_MAX, Map};
 
 /// Who looks at the items.
 pub(crate) trait Visitor {
@@ -31,6 +31,11 @@ const IDENTITY: u32 = 1;
 const INNER: u32 = 2;
 const EVENTS: u32 = 11;
 const POINTS: u32 = 1;
+
+/// Statements also run on the metrics that they add, so one that copies every metric would never end. They may add this many
+/// metrics to a scope, plus [`ADDABLE_PER_METRIC`] for each original one.
+const ADDABLE_PER_SCOPE: usize = 10_000;
+const ADDABLE_PER_METRIC: usize = 16;
 
 /// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +185,7 @@ impl<'a> Walk<'a, '_> {
             matches!(field.number, IDENTITY | INNER)
         });
         self.context.frame_mut(inner).reset(identity);
-        self.context.added_count = 0;
+        self.context.addable = ADDABLE_PER_SCOPE;
         found
     }
 
@@ -192,6 +197,7 @@ impl<'a> Walk<'a, '_> {
             Signal::Metrics => Level::Metric,
         };
         if level == Level::Metric {
+            self.context.addable += raw.map_or(0, |_| ADDABLE_PER_METRIC);
             let data = data_of(&content);
             self.context.kind = data.as_ref().map(|(kind, _)| *kind);
             let data = data.map_or_else(Cow::default, |(_, data)| data);
@@ -257,6 +263,9 @@ impl<'a> Walk<'a, '_> {
         level: Level,
     ) -> Result<usize, Failure> {
         let messages = self.context.frame(whole).taken(number);
+        if messages.len() > LINEAR_SEARCH_MAX {
+            self.context.frame_mut(whole).skip_in_lookups(number);
+        }
         let mut left = messages.len();
         let mut changes = Vec::new();
         for (index, message) in messages.into_iter().enumerate() {

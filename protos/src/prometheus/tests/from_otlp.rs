@@ -455,7 +455,7 @@ fn a_small_request_cannot_become_a_huge_one() {
         refused
             .unwrap_err()
             .to_string()
-            .contains("send fewer points")
+            .contains("send fewer data points")
     );
 }
 

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use super::{Function, Inputs, Kind, converter, may, need, written_text};
 use crate::tree::Comparison;
-use crate::value::{Map, compare};
+use crate::value::{Map, MapBuilder, compare};
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
@@ -93,7 +93,7 @@ fn position(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
 fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let (keys, values) = (inputs.texts(1)?, inputs.texts(2)?);
     let (has_keys, has_values) = (inputs.has(1), inputs.has(2));
-    let mut result = Map::default();
+    let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {
         let of = |error: Failure, what: &str| {
             error.within(format!("could not extract {what} from element {index}"))

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::editors::{inputs, target};
 use super::{Function, Kind, editor, may, need, written};
 use crate::Value;
-use crate::value::Map;
+use crate::value::{Map, MapBuilder};
 
 pub(super) const TABLE: &[Function] = &[editor(
     "flatten",
@@ -21,7 +21,7 @@ pub(super) const TABLE: &[Function] = &[editor(
         let inputs = inputs(arguments, context);
         let prefix = inputs.text_or(1, "")?.into_owned();
         let mut flat = Flat {
-            map: Map::default(),
+            map: MapBuilder::default(),
             seen: HashMap::new(),
             depth_max: inputs.int_or(2, i64::MAX)?,
             keeps_all: inputs.bool_or(3, false)?,
@@ -30,7 +30,7 @@ pub(super) const TABLE: &[Function] = &[editor(
             let key = join(&prefix, &key);
             flat.add(key, value, 0);
         }
-        target.set(context, &Value::Map(flat.map))
+        target.set(context, &flat.map.into())
     },
 )
 .checked(|arguments, _| match written(arguments, 2) {
@@ -48,7 +48,7 @@ fn join(prefix: &str, key: &str) -> String {
 }
 
 struct Flat {
-    map: Map<'static>,
+    map: MapBuilder<'static>,
     /// How often a key came again.
     seen: HashMap<String, usize>,
     depth_max: i64,

@@ -1,6 +1,7 @@
 //! `ExtractGrokPatterns`: patterns by their names, `%{IP:client.address}`.
 
 mod patterns;
+mod template;
 
 use std::collections::HashMap;
 
@@ -96,7 +97,8 @@ fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         }
         match grok.fields.get(name) {
             Some((key, kind)) => found.set(key.clone(), kind.read(part)?),
-            None => found.set(name.to_owned(), part.to_owned().into()),
+            // The Collector's spelling of a dot in the name of a capture group.
+            None => found.set(name.replace("___", "."), part.to_owned().into()),
         }
     }
     Ok(found.into())
@@ -209,5 +211,100 @@ impl Expansion<'_> {
         }
         self.out.push_str(rest);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The extracted fields as `key=value`, with `#` after numeric ones.
+    fn fields(pattern: &str, line: &str) -> String {
+        let compile: Compile = |source| {
+            let ascii = source
+                .replace(r"\w", "[[:word:]]")
+                .replace(r"\b", r"(?-u:\b)");
+            Regex::new(&ascii).map_err(|error| error.to_string())
+        };
+        let grok = Grok::new(pattern, true, &[], compile).unwrap();
+        let Some(groups) = grok.regex.captures(line) else {
+            return "no match".to_owned();
+        };
+        let found = grok.regex.capture_names().flatten().filter_map(|name| {
+            let text = groups
+                .name(name)
+                .filter(|found| !found.is_empty())?
+                .as_str();
+            let (key, kind) = &grok.fields[name];
+            let mark = if matches!(kind.read(text).unwrap(), Value::Text(_)) {
+                ""
+            } else {
+                "#"
+            };
+            Some(format!("{key}={text}{mark}"))
+        });
+        found.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn every_builtin_pattern_compiles() {
+        for name in patterns::names() {
+            fields(&format!("%{{{name}:all}}"), "");
+        }
+    }
+
+    #[test]
+    fn basic_patterns_match_like_the_collectors() {
+        for (pattern, line, expected) in [
+            ("%{TIME:t} up", "10:42 up", "t=10:42"),
+            ("month %{MONTHNUM:m}", "month 12", "m=12"),
+            ("month %{MONTHNUM:m}", "month 3", "no match"),
+            ("got %{NUMBER:n}", "got 12. Next", "n=12"),
+            ("%{IPV4:ip}", "node_10.0.0.1", "ip=10.0.0.1"),
+            ("%{IP:ip}/", "at fe80::1/64", "ip=fe80::1"),
+            ("%{TZ:z}", "GET at UTC", "z=UTC"),
+            ("%{HOSTNAME:h}", "a_b c.d", "h=c.d"),
+            ("%{URIPATH:p}", "/a/b/", "p=/a/b"),
+        ] {
+            assert_eq!(fields(pattern, line), expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn log_formats_extract_typed_fields() {
+        for (pattern, line, expected) in [
+            (
+                "%{SYSLOGLINE}",
+                "Oct  6 14:45:33 box -- MARK --",
+                "timestamp=Oct  6 14:45:33 host.name=box message=-- MARK --",
+            ),
+            (
+                "%{SYSLOG5424LINE}",
+                "<13>1 2026-01-02T03:04:05Z web app 7 - - up",
+                "log.syslog.priority=13# system.syslog.version=1 timestamp=2026-01-02T03:04:05Z host.name=web process.command=app process.pid=7# message=up",
+            ),
+            (
+                "%{ELB_URI}",
+                "https://me:secret@shop.test:8443/cart?id=1",
+                "url.scheme=https url.username=me url.domain=shop.test url.port=8443# url.path=/cart url.query=id=1",
+            ),
+            (
+                "%{JAVASTACKTRACEPART}",
+                "\tat a.b.Cart.<init>(Cart.java:12)",
+                "java.log.origin.class.name=a.b.Cart log.origin.function=<init> log.origin.file.name=Cart.java log.origin.file.line=12#",
+            ),
+            (
+                "%{HTTPD_ERRORLOG}",
+                "[Fri Jan 02 03:04:05.1 2026] [core:error] [pid 9] [client 10.0.0.1:5] AH00128: missing",
+                "timestamp=Fri Jan 02 03:04:05.1 2026 apache.error.module=core log.level=error process.pid=9# source.address=10.0.0.1 source.port=5# error.code=AH00128 message=missing",
+            ),
+            (
+                "%{CISCOFW106021}",
+                "Deny UDP reverse path check from 10.0.0.1 to 10.0.0.2 on interface dmz",
+                "cisco.asa.outcome=Deny cisco.asa.network.transport=UDP source.address=10.0.0.1 destination.address=10.0.0.2 observer.egress.interface.name=dmz",
+            ),
+        ] {
+            assert_eq!(fields(pattern, line), expected, "{pattern}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{Function, Inputs, Kind, converter, may, need};
-use crate::value::Map;
+use crate::value::{Map, MapBuilder};
 use crate::{Failure, Value, coerce};
 
 const PREDICATE: &[super::Parameter] = &[
@@ -78,7 +78,7 @@ pub(super) const TABLE: &[Function] = &[
             need("key_mapper", Kind::Lambda(2)),
         ],
         |inputs| {
-            let mut result = Map::default();
+            let mut result = MapBuilder::default();
             for (key, value) in inputs.map(0)?.0 {
                 let arguments = [Value::Text(key), value];
                 let key = inputs.lambda(1)?.call(inputs.scope, &arguments)?;

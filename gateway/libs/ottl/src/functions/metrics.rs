@@ -123,18 +123,12 @@ fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
     }
 }
 
-/// The most metrics that statements may add to one scope: one that copies itself would never end.
-const ADDED_MAX: usize = 10_000;
-
 /// Adds a metric to the present scope. Statements are applied to it, too.
 fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), Failure> {
     use protos::otlp::Message;
-    context.added_count += 1;
-    if context.added_count > ADDED_MAX {
-        return Err(Failure::new(format!(
-            "more than {ADDED_MAX} metrics were added to one scope: the statement needs a condition that the new metric does not meet"
-        )));
-    }
+    context.addable = context.addable.checked_sub(1).ok_or_else(|| {
+        Failure::new("too many metrics were added to one scope; add a condition that the new metric does not match")
+    })?;
     context.added.push_back(metric.encode_to_vec());
     Ok(())
 }

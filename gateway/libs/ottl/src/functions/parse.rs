@@ -9,7 +9,7 @@ pub use csv::split as csv_fields;
 use serde_json::Value as Json;
 
 use super::{Function, Inputs, Kind, converter, may, need, written_text};
-use crate::value::Map;
+use crate::value::{Map, MapBuilder};
 use crate::{Failure, Value};
 
 const DELIMITERS: [super::Parameter; 2] = [
@@ -19,7 +19,8 @@ const DELIMITERS: [super::Parameter; 2] = [
 
 pub(super) const TABLE: &[Function] = &[
     converter("ParseJSON", &[need("target", Kind::Text)], |inputs| {
-        let parsed = serde_json::from_str(&inputs.text(0)?);
+        let parsed =
+            serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
         match parsed.map_err(|error| Failure::new(format!("invalid JSON: {error}")))? {
             json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
             other => {
@@ -120,7 +121,7 @@ fn parse_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
             "splitting source {text:?} into pairs failed: never reached the end of a quoted value"
         ))
     })?;
-    let mut map = Map::default();
+    let mut map = MapBuilder::default();
     for pair in pairs {
         let Some((key, value)) = pair.split_once(&*delimiter) else {
             return Err(Failure::new(format!(

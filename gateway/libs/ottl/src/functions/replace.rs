@@ -7,7 +7,7 @@ use regex::Regex;
 use super::editors::{inputs, target};
 use super::{Argument, Check, Function, Inputs, Kind, Parameter, editor, may, need, written_text};
 use crate::context::Context;
-use crate::value::Map;
+use crate::value::MapBuilder;
 use crate::{Failure, Value};
 
 const TARGET: Parameter = need("target", Kind::Path);
@@ -168,7 +168,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
     let replacement = inputs.text(3)?;
     let pattern = inputs.pattern(2)?;
     let is_keys = &*inputs.text(1)? == "key";
-    let mut result = Map::default();
+    let mut result = MapBuilder::default();
     let mut is_changed = false;
     // What a function cannot convert stays as it is.
     let replaced = |text: &str| match pattern.is_match(text) {
@@ -191,7 +191,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
         }
     }
     match is_changed {
-        true => target.set(context, &Value::Map(result)),
+        true => target.set(context, &result.into()),
         false => Ok(()),
     }
 }

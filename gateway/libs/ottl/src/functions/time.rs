@@ -217,7 +217,8 @@ fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
 }
 
 /// A duration as Go writes it: `1h15m30.5s`.
-fn parse_duration(text: &str) -> Option<i64> {
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<i64> {
     let (sign, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
         None => (1, text.strip_prefix('+').unwrap_or(text)),

@@ -50,13 +50,15 @@ pub(super) const TABLE: &[Function] = &[
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
+            let mut nodes = Vec::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
                     Found::Attribute(node, name) => document.remove_attribute(node, &name),
                     Found::Node(ROOT) => {}
-                    Found::Node(node) => document.detach(node),
+                    Found::Node(node) => nodes.push(node),
                 }
             }
+            document.detach(&nodes);
             Ok(document.text().into())
         },
     )

@@ -58,10 +58,13 @@ fn is_same(left: &Value<'_>, right: &Value<'_>) -> bool {
                     .all(|(one, other)| is_same(one, other))
         }
         (Value::Map(Map(entries)), Value::Map(right)) => {
-            let has = |key: &str, value: &Value<'_>| {
-                right.get(key).is_some_and(|other| is_same(value, other))
-            };
-            entries.len() == right.0.len() && entries.iter().all(|(key, value)| has(key, value))
+            if entries.len() != right.0.len() {
+                return false;
+            }
+            let mut right = super::MapBuilder::from(right.lend());
+            entries
+                .iter()
+                .all(|(key, value)| right.get(key).is_some_and(|other| is_same(value, other)))
         }
         (Value::Messages(_, left), Value::Messages(_, right)) => left == right,
         _ => false,

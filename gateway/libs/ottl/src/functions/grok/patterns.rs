@@ -1,9 +1,24 @@
-//! The patterns that have a name.
+//! The built-in grok patterns: regular expressions for basic values here, and log formats in `formats.txt`.
 
-/// The pattern that a name stands for.
+use std::{collections::HashMap, sync::LazyLock};
+
+static ALL: LazyLock<HashMap<String, String>> = LazyLock::new(|| {
+    let basic = PATTERNS
+        .iter()
+        .map(|(name, pattern)| ((*name).to_owned(), (*pattern).to_owned()));
+    basic
+        .chain(super::template::compile(include_str!("formats.txt")))
+        .collect()
+});
+
+/// Returns the definition of a built-in pattern.
 pub(super) fn get(name: &str) -> Option<&'static str> {
-    let (_, pattern) = PATTERNS.iter().find(|(known, _)| *known == name)?;
-    Some(pattern)
+    ALL.get(name).map(String::as_str)
+}
+
+#[cfg(test)]
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    ALL.keys().map(String::as_str)
 }
 
 const PATTERNS: &[(&str, &str)] = &[
@@ -13,10 +28,7 @@ const PATTERNS: &[(&str, &str)] = &[
     ("SPACE", r"\s*"),
     ("DATA", r".*?"),
     ("GREEDYDATA", r".*"),
-    (
-        "QUOTEDSTRING",
-        r#""(?:\\.|[^\\"])*"|'(?:\\.|[^\\'])*'|`(?:\\.|[^\\`])*`"#,
-    ),
+    ("QUOTEDSTRING", r#""(?:\\.|[^\\"])*"|'(?:\\.|[^\\'])*'"#),
     ("QS", r"%{QUOTEDSTRING}"),
     (
         "UUID",
@@ -24,27 +36,21 @@ const PATTERNS: &[(&str, &str)] = &[
     ),
     (
         "URN",
-        r"urn:[0-9A-Za-z][0-9A-Za-z-]{0,31}:[\w()+,.:=@;$!*'/?#%-]+",
+        r"urn:[0-9A-Za-z][0-9A-Za-z-]{0,31}:[\w()+,.:=@;$!*'/?#-]+",
     ),
     // Numbers.
     ("INT", r"[+-]?[0-9]+"),
-    ("BASE10NUM", r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)"),
+    ("BASE10NUM", r"[+-]?[0-9]+(?:\.[0-9]+)?|\.[0-9]+"),
     ("NUMBER", r"%{BASE10NUM}"),
     ("BASE16NUM", r"[+-]?(?:0x)?[[:xdigit:]]+"),
-    (
-        "BASE16FLOAT",
-        r"\b[+-]?(?:0x)?(?:[[:xdigit:]]+(?:\.[[:xdigit:]]*)?|\.[[:xdigit:]]+)\b",
-    ),
+    ("BASE16FLOAT", r"%{BASE16NUM}(?:\.[[:xdigit:]]*)?"),
     ("POSINT", r"\b[1-9][0-9]*\b"),
     ("NONNEGINT", r"\b[0-9]+\b"),
     ("BOOL", r"true|false"),
     // Users and machines.
     ("USERNAME", r"[a-zA-Z0-9._-]+"),
     ("USER", r"%{USERNAME}"),
-    (
-        "EMAILLOCALPART",
-        r"[a-zA-Z0-9!#$%&'*+/=?^_`{|}~-]+(?:\.[a-zA-Z0-9!#$%&'*+/=?^_`{|}~-]+)*",
-    ),
+    ("EMAILLOCALPART", r"[[:alpha:]][\w+,./:;<=-]+"),
     ("EMAILADDRESS", r"%{EMAILLOCALPART}@%{HOSTNAME}"),
     ("MAC", r"%{CISCOMAC}|%{WINDOWSMAC}|%{COMMONMAC}"),
     ("CISCOMAC", r"(?:[[:xdigit:]]{4}\.){2}[[:xdigit:]]{4}"),
@@ -56,51 +62,51 @@ const PATTERNS: &[(&str, &str)] = &[
     ),
     (
         "IPV4",
-        r"\b(?:(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\.){3}(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\b",
+        r"(?:(?:25[0-5]|2[0-4][0-9]|[01]?[0-9]{1,2})\.){3}(?:25[0-5]|2[0-4][0-9]|[01]?[0-9]{1,2})",
     ),
     ("IP", r"%{IPV6}|%{IPV4}"),
     (
         "HOSTNAME",
-        r"\b[0-9A-Za-z][0-9A-Za-z_-]{0,62}(?:\.[0-9A-Za-z][0-9A-Za-z_-]{0,62})*\.?",
+        r"\b[[:alnum:]][[:alnum:]-]{0,62}(?:\.[[:alnum:]][[:alnum:]-]{0,62})*\.?",
     ),
     ("IPORHOST", r"%{IP}|%{HOSTNAME}"),
     ("HOSTPORT", r"%{IPORHOST}:%{POSINT}"),
     // Paths and addresses.
     ("PATH", r"%{UNIXPATH}|%{WINPATH}"),
-    ("UNIXPATH", r"(?:/[\w%!$@:.,+~-]*)+"),
-    ("TTY", r"/dev/(?:pts|tty(?:[pq])?)(?:\w+)?/?(?:[0-9]+)?"),
-    ("WINPATH", r"(?:[A-Za-z]+:|\\)(?:\\[^\\?*]*)+"),
-    ("URIPROTO", r"[A-Za-z][A-Za-z0-9+.-]*"),
+    ("UNIXPATH", r"(?:/[\w%!$@:.,+~-]+)+"),
+    ("TTY", r"/dev/(?:pts|tty)\w*/?[0-9]+"),
+    ("WINPATH", r"[[:alpha:]]+:(?:\\[^\\?*]+)+"),
+    ("URIPROTO", r"[A-Za-z][A-Za-z0-9+.-]+"),
     ("URIHOST", r"%{IPORHOST}(?::%{POSINT})?"),
-    ("URIPATH", r"(?:/[A-Za-z0-9$.+!*'(){},~:;=@#%&_-]*)+"),
+    ("URIPATH", r"(?:/[A-Za-z0-9$.+!*'(){},~:;=@#%&_-]+)+"),
     ("URIQUERY", r"[A-Za-z0-9$.+!*'|(){},~@#%&/=:;_?\[\]<>-]*"),
     ("URIPARAM", r"\?%{URIQUERY}"),
     ("URIPATHPARAM", r"%{URIPATH}(?:\?%{URIQUERY})?"),
     (
         "URI",
-        r"%{URIPROTO}://(?:%{USER}(?::[^@]*)?@)?(?:%{URIHOST})?(?:%{URIPATH}(?:\?%{URIQUERY})?)?",
+        r"%{URIPROTO}://(?:%{USER}(?::[^@]*)?@)?%{URIHOST}(?:%{URIPATH}(?:\?%{URIQUERY})?)?",
     ),
     // Times.
     (
         "MONTH",
-        r"\b(?i:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:tember)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)\b",
+        r"\b(?:Jan(?:uary)?|Feb(?:ruary)?|Mar(?:ch)?|Apr(?:il)?|May|June?|July?|Aug(?:ust)?|Sep(?:tember)?|Oct(?:ober)?|(?:Nov|Dec)(?:ember)?)\b",
     ),
-    ("MONTHNUM", r"0?[1-9]|1[0-2]"),
+    ("MONTHNUM", r"0[1-9]|1[0-2]"),
     ("MONTHDAY", r"0[1-9]|[12][0-9]|3[01]|[1-9]"),
     (
         "DAY",
-        r"Mon(?:day)?|Tue(?:sday)?|Wed(?:nesday)?|Thu(?:rsday)?|Fri(?:day)?|Sat(?:urday)?|Sun(?:day)?",
+        r"\b(?:(?:Mon|Fri|Sun)(?:day)?|Tue(?:sday)?|Wed(?:nesday)?|Thu(?:rsday)?|Sat(?:urday)?)\b",
     ),
     ("YEAR", r"(?:\d\d){1,2}"),
     ("HOUR", r"2[0123]|[01]?[0-9]"),
     ("MINUTE", r"[0-5][0-9]"),
-    ("SECOND", r"(?:[0-5]?[0-9]|60)(?:[:.,][0-9]+)?"),
-    ("TIME", r"%{HOUR}:%{MINUTE}:%{SECOND}"),
+    ("SECOND", r"(?:[0-5][0-9]|60)(?:[:.,][0-9]+)?"),
+    ("TIME", r"%{HOUR}:%{MINUTE}(?::%{SECOND})?"),
     ("DATE_US", r"%{MONTHNUM}[/-]%{MONTHDAY}[/-]%{YEAR}"),
     ("DATE_EU", r"%{MONTHDAY}[./-]%{MONTHNUM}[./-]%{YEAR}"),
     ("DATE", r"%{DATE_US}|%{DATE_EU}"),
     ("DATESTAMP", r"%{DATE}[- ]%{TIME}"),
-    ("TZ", r"[A-Z]{3}"),
+    ("TZ", r"UTC|[ACEMP][DES]T"),
     ("ISO8601_TIMEZONE", r"Z|[+-]%{HOUR}(?::?%{MINUTE})"),
     ("ISO8601_SECOND", r"%{SECOND}"),
     (
@@ -131,59 +137,43 @@ const PATTERNS: &[(&str, &str)] = &[
     ),
     ("PROG", r"[!-Z\\^-~]+"),
     ("SYSLOGTIMESTAMP", r"%{MONTH}\s+%{MONTHDAY}\s+%{TIME}"),
-    ("SYSLOGPROG", r"%{PROG}(?:\[[0-9]+\])?"),
     ("SYSLOGHOST", r"%{IPORHOST}"),
-    ("SYSLOGFACILITY", r"<[0-9]+\.[0-9]+>"),
+    ("SYSLOGDATE", r"%{SYSLOGTIMESTAMP}|%{TIMESTAMP_ISO8601}"),
     (
         "SYSLOGSENDER",
         r"(?:%{SYSLOGFACILITY}\s+)?%{SYSLOGHOST:host.name}\s+%{SYSLOGPROG}:",
     ),
+    // Tokens of the formats in `formats.txt`.
+    ("BIND9_DNSTYPE", r"[A-Z][A-Z0-9]*"),
+    ("BRO_DATA", r"[^\t]+"),
+    ("CISCOTAG", r"[A-Z0-9]+-[0-9]+-[A-Z0-9_]+"),
+    ("CRON_ACTION", r"[A-Z ]+"),
+    ("EXIM_MSGID", r"(?:[[:alnum:]]{6}-){2}[[:alnum:]]{2}"),
     (
-        "SYSLOGBASE",
-        r"%{SYSLOGTIMESTAMP:timestamp}\s+%{SYSLOGSENDER}",
+        "EXIM_NAMED_FIELDS",
+        r"(?: (?:%{EXIM_FIELD}|%{EXIM_UNKNOWN_FIELD}))*",
     ),
-    ("SYSLOGDATE", r"%{SYSLOGTIMESTAMP}|%{TIMESTAMP_ISO8601}"),
+    ("EXIM_QT", r"(?:[0-9]+[ywdhms])*"),
+    ("EXIM_QUOTED_CONTENT", r#"(?:[^"\\]|\\.)*"#),
+    ("EXIM_STATUS", r"[a-z:]"),
+    ("EXIM_UNKNOWN_FIELD", r"[[:alnum:]]{1,4}=(?:%{QS}|\S+)"),
+    ("IPTABLES4_FRAG", r"(?:\s?(?:CE|[DM]F))*"),
     (
-        "SYSLOGBASE2",
-        r"%{SYSLOGDATE:timestamp}(?:\s+%{SYSLOGSENDER})?",
+        "IPTABLES_TCP_FLAGS",
+        r"(?:(?:FIN|SYN|RST|PSH|ACK|URG|ECE|CWR) )*",
     ),
-    ("SYSLOGLINE", r"%{SYSLOGBASE2}\s+%{GREEDYDATA:message}"),
-    ("HTTPDUSER", r"%{EMAILADDRESS}|%{USER}"),
+    ("JAVACLASS", r"%{JAVAIDENTIFIER}(?:\.%{JAVAIDENTIFIER})*"),
+    ("JAVAFILE", r"[\w$. -]+"),
+    ("JAVAIDENTIFIER", r"[[:alpha:]$_][\w$]*"),
     (
-        "HTTPDREQUEST",
-        r"%{WORD:http.request.method} %{NOTSPACE:url.original}(?: HTTP/%{NUMBER:http.version})?",
+        "MAVEN_VERSION",
+        r"(?:[0-9]+\.){0,2}(?:[0-9]+|\*)(?:[.-](?:SNAPSHOT|RELEASE))?",
     ),
-    (
-        "HTTPDCLIENT",
-        r"%{IPORHOST:source.address} (?:-|%{HTTPDUSER:apache.access.user.identity}) (?:-|%{HTTPDUSER:user.name})",
-    ),
-    (
-        "HTTPDANSWER",
-        r"(?:-|%{INT:http.response.status_code:int}) (?:-|%{INT:http.response.body.size:long})",
-    ),
-    (
-        "COMMONAPACHELOG",
-        r#"%{HTTPDCLIENT} \[%{HTTPDATE:timestamp}\] "(?:%{HTTPDREQUEST}|[^"]*)" %{HTTPDANSWER}"#,
-    ),
-    (
-        "COMBINEDAPACHELOG",
-        r#"%{COMMONAPACHELOG} "(?:-|%{DATA:http.request.referrer})" "(?:-|%{DATA:user_agent.original})""#,
-    ),
-    ("HTTPD_COMMONLOG", r"%{COMMONAPACHELOG}"),
-    ("HTTPD_COMBINEDLOG", r"%{COMBINEDAPACHELOG}"),
+    ("MONGO3_SEVERITY", r"\w"),
+    ("MONGO_WORDDASH", r"\b[\w-]+\b"),
+    ("RAILS3LINES", r"(?:.*\n)*"),
+    ("RCONTROLLER_CLASS", r"[^#]+"),
+    ("RUUID", r"\S{32}"),
+    ("SYSLOG5424PRINTASCII", r"[[:graph:]]+"),
+    ("SYSLOG5424SD", r"\[.*?\]+"),
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_name_only_what_is_there() {
-        for (name, pattern) in PATTERNS {
-            for reference in pattern.split("%{").skip(1) {
-                let end = reference.find(['}', ':']).unwrap();
-                assert!(get(&reference[..end]).is_some(), "{name}");
-            }
-        }
-    }
-}

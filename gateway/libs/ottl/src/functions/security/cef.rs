@@ -1,7 +1,7 @@
 //! ArcSight's Common Event Format: `CEF:0|vendor|product|version|class|name|severity|key=value key=value`.
 
 use crate::Value;
-use crate::value::Map;
+use crate::value::{Map, MapBuilder};
 
 /// The fields of the header behind the version.
 const FIELDS: [&str; 6] = [
@@ -71,13 +71,13 @@ fn extensions(text: &str) -> Map<'static> {
     let starts = text.match_indices(' ').map(|(at, _)| at + 1);
     let keys = std::iter::once(0).chain(starts);
     let keys: Vec<(usize, &str)> = keys.filter_map(|at| Some((at, key_at(at)?))).collect();
-    let mut result = Map::default();
+    let mut result = MapBuilder::default();
     for (index, (at, key)) in keys.iter().enumerate() {
         let end = keys.get(index + 1).map_or(text.len(), |(next, _)| *next);
         let value = text[at + key.len() + 1..end].trim_end_matches(' ');
         result.set((*key).to_owned(), unescape(value).into());
     }
-    result
+    result.finish()
 }
 
 fn unescape(text: &str) -> String {

@@ -1,5 +1,10 @@
 //! A document as a list of nodes that know their parents.
 
+use quick_xml::{
+    Reader,
+    events::{BytesStart, Event},
+};
+
 /// A document.
 #[derive(Debug)]
 pub(super) struct Document {
@@ -62,57 +67,44 @@ impl Document {
         };
         let mut document = Self { nodes: vec![root] };
         let mut open = vec![ROOT];
-        let mut rest = text;
-        while !rest.is_empty() {
+        let mut reader = Reader::from_str(text);
+        // The reader reports character references separately, but they belong to the surrounding text node.
+        let mut escaped = String::new();
+        loop {
             let at = open[open.len() - 1];
-            let Some(tag) = rest.strip_prefix('<') else {
-                let end = rest.find('<').unwrap_or(rest.len());
-                let content = unescape(&rest[..end])?;
-                if at != ROOT || !content.trim().is_empty() {
-                    document.add(at, Kind::Text(content));
+            let event = reader.read_event().map_err(|error| error.to_string())?;
+            match &event {
+                Event::Text(text) => escaped.push_str(&string(text)),
+                Event::GeneralRef(name) => escaped.extend(["&", &string(name), ";"]),
+                _ if escaped.is_empty() => {}
+                _ => {
+                    let content = unescape(&std::mem::take(&mut escaped))?;
+                    if at != ROOT || !content.trim().is_empty() {
+                        document.add(at, Kind::Text(content));
+                    }
                 }
-                rest = &rest[end..];
-                continue;
+            }
+            let kind = match &event {
+                Event::Start(tag) | Event::Empty(tag) => element(tag)?,
+                Event::CData(content) => Kind::Data(string(content)),
+                Event::Comment(content) => Kind::Comment(string(content)),
+                Event::Decl(content) => Kind::Instruction(string(content)),
+                Event::PI(content) => Kind::Instruction(string(content)),
+                Event::DocType(content) => Kind::Notation(format!("DOCTYPE {}", string(content))),
+                Event::Text(_) | Event::GeneralRef(_) => continue,
+                // The reader has checked that the end tag matches an open element.
+                Event::End(_) => {
+                    open.pop();
+                    continue;
+                }
+                Event::Eof => break,
             };
-            let until = |begin: &str, end: &'static str| -> Option<Result<(&str, &str), String>> {
-                let inner = tag.strip_prefix(begin)?;
-                let found = inner.split_once(end);
-                Some(found.ok_or_else(|| format!("unexpected end, `{end}` is missing")))
-            };
-            if let Some(found) = until("!--", "-->") {
-                let (content, behind) = found?;
-                document.add(at, Kind::Comment(content.to_owned()));
-                rest = behind;
-            } else if let Some(found) = until("![CDATA[", "]]>") {
-                let (content, behind) = found?;
-                document.add(at, Kind::Data(content.to_owned()));
-                rest = behind;
-            } else if let Some(found) = until("?", "?>") {
-                let (content, behind) = found?;
-                document.add(at, Kind::Instruction(content.to_owned()));
-                rest = behind;
-            } else if let Some(found) = until("!", ">") {
-                let (content, behind) = found?;
-                document.add(at, Kind::Notation(content.to_owned()));
-                rest = behind;
-            } else if let Some(found) = until("/", ">") {
-                let (name, behind) = found?;
-                let opened = document.name(at).unwrap_or_default();
-                if opened != name.trim_end() {
-                    return Err(format!("element <{opened}> closed by </{name}>"));
-                }
-                open.pop();
-                rest = behind;
-            } else {
-                let (kind, is_closed, behind) = start(tag)?;
-                let node = document.add(at, kind);
-                if !is_closed {
-                    open.push(node);
-                }
-                if open.len() > DEPTH_MAX {
-                    return Err(format!("exceeded maximum XML nesting depth of {DEPTH_MAX}"));
-                }
-                rest = behind;
+            let node = document.add(at, kind);
+            if matches!(event, Event::Start(_)) {
+                open.push(node);
+            }
+            if open.len() > DEPTH_MAX {
+                return Err(format!("exceeded maximum XML nesting depth of {DEPTH_MAX}"));
             }
         }
         if let Some(name) = document.name(open[open.len() - 1]) {
@@ -182,9 +174,15 @@ impl Document {
         }
     }
 
-    pub(super) fn detach(&mut self, node: usize) {
-        let parent = self.nodes[node].parent;
-        self.nodes[parent].children.retain(|child| *child != node);
+    /// Removes nodes from their parents, in one pass over the document.
+    pub(super) fn detach(&mut self, nodes: &[usize]) {
+        let mut is_removed = vec![false; self.nodes.len()];
+        for node in nodes {
+            is_removed[*node] = true;
+        }
+        for node in &mut self.nodes {
+            node.children.retain(|child| !is_removed[*child]);
+        }
     }
 
     pub(super) fn remove_attribute(&mut self, node: usize, name: &str) {
@@ -240,69 +238,35 @@ impl Document {
     }
 }
 
-/// The start of an element, whether it is its end, too, and what is behind it.
-fn start(tag: &str) -> Result<(Kind, bool, &str), String> {
-    let is_name = |letter: char| letter.is_alphanumeric() || "_:.-".contains(letter);
-    let name_of = |text: &str| text.find(|letter| !is_name(letter)).unwrap_or(text.len());
-    let (name, mut rest) = tag.split_at(name_of(tag));
-    if name.is_empty() {
+fn string(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn element(tag: &BytesStart<'_>) -> Result<Kind, String> {
+    let name = string(tag.name().as_ref());
+    // The reader accepts any name, so it would take `a < b > c` for a tag.
+    let is_valid = |character: char| character.is_alphanumeric() || "_:.-".contains(character);
+    if name.is_empty() || !name.chars().all(is_valid) {
         return Err("expected element name after <".to_owned());
     }
     let mut attributes = Vec::new();
-    loop {
-        rest = rest.trim_start();
-        let (behind, is_closed) = match rest.strip_prefix("/>") {
-            Some(behind) => (Some(behind), true),
-            None => (rest.strip_prefix('>'), false),
-        };
-        if let Some(behind) = behind {
-            let name = name.to_owned();
-            return Ok((Kind::Element { name, attributes }, is_closed, behind));
-        }
-        let (attribute, behind) = rest.split_at(name_of(rest));
-        let wrong = || format!("<{name}> has an attribute without a value in quotes");
-        let value = behind
-            .trim_start()
-            .strip_prefix('=')
-            .ok_or_else(wrong)?
-            .trim_start();
-        let quote = value
-            .chars()
-            .next()
-            .filter(|quote| matches!(quote, '"' | '\''));
-        let quote = quote.filter(|_| !attribute.is_empty()).ok_or_else(wrong)?;
-        let (value, behind) = value[1..].split_once(quote).ok_or_else(wrong)?;
-        attributes.push((attribute.to_owned(), unescape(value)?));
-        rest = behind;
+    // Go accepts duplicate attributes.
+    for attribute in tag.attributes().with_checks(false) {
+        let attribute =
+            attribute.map_err(|error| format!("invalid attribute in <{name}>: {error}"))?;
+        attributes.push((
+            string(attribute.key.as_ref()),
+            unescape(&string(&attribute.value))?,
+        ));
     }
+    Ok(Kind::Element { name, attributes })
 }
 
-/// The text that `&lt;` and the like stand for.
 fn unescape(text: &str) -> Result<String, String> {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, behind)) = rest.split_once('&') {
-        out.push_str(before);
-        let wrong = || "invalid character entity".to_owned();
-        let (name, behind) = behind.split_once(';').ok_or_else(wrong)?;
-        let number = |digits: &str, radix| u32::from_str_radix(digits, radix).ok();
-        let letter = match name {
-            "lt" => Some('<'),
-            "gt" => Some('>'),
-            "amp" => Some('&'),
-            "quot" => Some('"'),
-            "apos" => Some('\''),
-            name => match (name.strip_prefix("#x"), name.strip_prefix('#')) {
-                (Some(digits), _) => number(digits, 16).and_then(char::from_u32),
-                (None, Some(digits)) => number(digits, 10).and_then(char::from_u32),
-                (None, None) => None,
-            },
-        };
-        out.push(letter.ok_or_else(|| format!("invalid character entity &{name};"))?);
-        rest = behind;
-    }
-    out.push_str(rest);
-    Ok(out)
+    let unescaped = quick_xml::escape::unescape(text);
+    Ok(unescaped
+        .map_err(|error| format!("invalid character entity: {error}"))?
+        .into_owned())
 }
 
 /// Appends a text with what Go escapes in XML.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::document::{Document, Kind, ROOT};
 use crate::Value;
-use crate::value::Map;
+use crate::value::{Map, MapBuilder};
 
 /// Each element as a map of its tag, its text, its attributes and its children.
 pub(super) fn whole(text: &str) -> Result<Value<'static>, String> {
@@ -64,7 +64,7 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
     for (name, _) in &elements {
         *counts.entry(name).or_default() += 1;
     }
-    let mut map = Map::default();
+    let mut map = MapBuilder::default();
     for (name, child) in &elements {
         if document.node(*child).children.is_empty() {
             continue;
@@ -79,7 +79,7 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
             if map.get(name).is_none() {
                 map.set((*name).to_owned(), Value::List(Vec::new()));
             }
-            if let Some(Value::List(values)) = map.get_mut(name)
+            if let Some(Value::List(values)) = map.get(name)
                 && !is_empty
             {
                 values.push(value);
@@ -88,7 +88,7 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
             map.set((*name).to_owned(), value);
         }
     }
-    map
+    map.finish()
 }
 
 /// The text of an element that holds no others.
