@@ -21,10 +21,10 @@ mod keeper;
 mod key;
 mod member;
 mod ring;
-mod seal;
+mod crypto;
 mod transport;
 mod view;
-mod window;
+mod replay_window;
 
 pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, Work};
 pub use cluster::{Cluster, Error, LEAVE_NOTICE, Options};
@@ -33,7 +33,7 @@ pub use keeper::Health;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
 pub use member::{Claim, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
-pub use seal::{
+pub use crypto::{
     CLOCK_TOLERANCE, MESSAGE_BYTES_MAX, Opener, Rejected, SAFE_DATAGRAM_BYTES_MAX, SESSIONS_MAX,
     Sealer,
 };

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::{
     Letter,
     key::KeyRing,
-    seal::{DATAGRAM_BYTES_MAX, Opener, Rejected, Sealer},
+    crypto::{DATAGRAM_BYTES_MAX, Opener, Rejected, Sealer},
 };
 
 /// Opens sockets for gossip.

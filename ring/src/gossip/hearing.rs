@@ -12,7 +12,7 @@ use super::{
     record::{Id, Known, NAME_BYTES_MAX, Tag},
     telling::sum,
 };
-use crate::seal::SAFE_MESSAGE_BYTES_MAX;
+use crate::crypto::SAFE_MESSAGE_BYTES_MAX;
 
 /// All members that are known.
 const KNOWN_MAX: usize = 8192;

@@ -12,7 +12,7 @@ use super::{
     message::{Head, Part, Place, Row, Slice},
     record::Tag,
 };
-use crate::seal::SAFE_MESSAGE_BYTES_MAX;
+use crate::crypto::SAFE_MESSAGE_BYTES_MAX;
 
 /// Members of a slice, at most, on average.
 const SLICE_MEMBERS: usize = 32;

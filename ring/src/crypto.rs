@@ -20,7 +20,7 @@ use chacha20poly1305::{XNonce, aead::Aead, aead::Payload};
 
 use crate::{
     key::{KeyRing, Prepared},
-    window::Window,
+    replay_window::Window,
 };
 
 /// How far the clock of a sender not heard before may be off. Clocks that are kept by NTP differ by
