@@ -87,11 +87,11 @@ impl Pins {
     /// Better pins than those of `ring`, where its members do as much as `work` says, by their names. None
     /// if no member does much more than the others, or nothing can be done about it.
     pub fn improved(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
-        let mut scales = Scales::new(ring, work)?;
+        let mut table = LoadTable::new(ring, work)?;
         let mut owners = ring.pins().owners.clone();
         let mut is_better = false;
         for _ in 0..PINNED_AT_ONCE {
-            let Some((key, to)) = scales.shift() else {
+            let Some((key, to)) = table.shift() else {
                 break;
             };
             match ring.home(key) == Some(to) {
@@ -102,7 +102,7 @@ impl Pins {
         }
         if owners.len() > PINS_MAX {
             // What is not heavy any more goes home.
-            owners.retain(|key, _| scales.costs.contains_key(key));
+            owners.retain(|key, _| table.costs.contains_key(key));
         }
         let pins = Self {
             version: ring.pins().version + 1,
@@ -113,7 +113,7 @@ impl Pins {
 }
 
 /// What members do, and what can be taken from them.
-struct Scales {
+struct LoadTable {
     /// Bytes a second of each member of the ring.
     loads: Vec<u64>,
     mean: u64,
@@ -121,7 +121,7 @@ struct Scales {
     costs: BTreeMap<RingKey, (u64, usize)>,
 }
 
-impl Scales {
+impl LoadTable {
     /// None if the members do about the same.
     fn new(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
         let of = ring.members().iter().map(|name| work.get(&**name).copied());

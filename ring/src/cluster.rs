@@ -1,5 +1,4 @@
-//! A member's place in the cluster: joins, tells the others what it does, sees who they are, and
-//! leaves.
+//! This member's handle on the cluster: join, publish state, watch the other members, leave.
 
 use std::{
     fmt,
@@ -8,91 +7,99 @@ use std::{
     time::Duration,
 };
 
+use chitchat::{Chitchat, NodeState};
 use tokio::{
     sync::watch,
-    task::{AbortHandle, JoinSet},
-    time::{Instant, sleep},
+    task::JoinHandle,
+    time::{Instant, MissedTickBehavior, interval, sleep},
 };
 
 use crate::{
-    Claim, Gossip, Health, Id, Load, NAME_BYTES_MAX, Pins, State, Transport, View, Work,
-    keeper::{Keeper, generation},
+    Claim, Health, Load, Pins, State, Transport, View, Work,
+    inbound::InboundFilter,
+    liveness::LivenessTracker,
     member::{
         self, CERTIFICATE, CLAIM, CONFIGURATION, LOAD, PEER, PINS, STATE, VERSION, WORK, hex,
     },
-    view::Missed,
+    supervisor::{Supervisor, highest_generation},
+    view::MissingMembers,
 };
 
-/// How long the start watches out for another living member with the same name. To be seen alive
-/// takes a member some gossip.
-const NAME_WATCH: Duration = Duration::from_secs(3);
+/// Maximum length of a member's name: twice the DNS limit.
+pub const NAME_BYTES_MAX: usize = 512;
 
-/// How often views are made, at most: the load of members changes all the time.
-const VIEW_INTERVAL: Duration = Duration::from_millis(250);
-
-/// How long a member that leaves goes on gossiping, so that everybody knows it before it is silent.
+/// How long a leaving member keeps gossiping, so that all peers learn of it before it goes silent.
 pub const LEAVE_NOTICE: Duration = Duration::from_secs(2);
 
-/// Members tell how loaded they are less often the more there are, so that a member hears of no more than so many a
-/// second.
+/// How long a joining member checks for a live member with the same name.
+const NAME_CHECK: Duration = Duration::from_secs(3);
+const NAME_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often the view is rebuilt.
+const VIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Cluster-wide rate of load updates. Members of a larger cluster publish their load less often.
 const LOADS_PER_SECOND: usize = 20;
 
-/// How a member joins.
+/// Settings for joining a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The name of the cluster: members of another one are refused.
+    /// The cluster's name. Members of other clusters are ignored.
     pub cluster: String,
-    /// The member's own name, which must not change across restarts and which no other has.
+    /// This member's name, which must be unique and stable across restarts.
     pub name: String,
-    /// Where it listens for gossip.
+    /// The address to listen on for gossip.
     pub listen: SocketAddr,
-    /// Where the others reach it, if that is another address.
+    /// The gossip address that peers use, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
-    /// Addresses at which members may be.
+    /// Seed addresses.
     pub join: Vec<SocketAddr>,
-    /// Where it takes data from its peers.
+    /// The address on which this member accepts data from peers.
     pub peer: Option<SocketAddr>,
-    /// The SHA-256 of the certificate that it shows there and to its peers.
+    /// The SHA-256 fingerprint of the certificate that it presents to peers.
     pub certificate: Option<[u8; 32]>,
-    /// The version of the program.
+    /// The Corten version.
     pub version: String,
 }
 
-/// Why a member cannot join.
+/// The reason a member cannot join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The address for gossip cannot be used.
+    /// The gossip address cannot be bound.
     Listen(String),
-    /// The name has so many bytes, which is more than [`NAME_BYTES_MAX`].
+    /// The name has this many bytes, which exceeds [`NAME_BYTES_MAX`].
     LongName(usize),
-    /// A living member has the same name.
+    /// A live member has the same name.
     DuplicateName {
         /// The name.
         name: String,
-        /// The other's address.
+        /// The other member's address.
         other: SocketAddr,
     },
 }
 
-/// A member that has joined. Dropping it makes it silent; [`Cluster::leave`] says goodbye.
+/// A member that has joined. Dropping it looks like a crash to peers; use [`Cluster::leave`] for a
+/// graceful exit.
 pub struct Cluster {
-    keeper: Arc<Keeper>,
+    gossip: Arc<Supervisor>,
     views: watch::Receiver<Arc<View>>,
-    /// When it was last told how loaded the member is.
-    load_told: Mutex<Option<Instant>>,
-    gossip: AbortHandle,
-    /// End with it.
-    _tasks: JoinSet<()>,
+    load_published_at: Mutex<Option<Instant>>,
+    task: JoinHandle<()>,
+}
+
+struct ViewBuilder {
+    liveness: LivenessTracker,
+    missing: MissingMembers,
 }
 
 // === impl Cluster ===
 
 impl Cluster {
-    /// Joins. Takes as long as it needs to see whether the name is taken, three seconds; the member
-    /// is [`State::Joining`] until it says otherwise.
+    /// Joins the cluster in the state [`State::Joining`]. Takes three seconds to check that the
+    /// name is not in use.
     ///
     /// # Errors
-    /// [`Error`].
+    /// If the name is too long or in use, or the address cannot be bound.
     pub async fn join(
         options: Options,
         transport: &(impl Transport + Clone),
@@ -100,102 +107,126 @@ impl Cluster {
         if options.name.len() > NAME_BYTES_MAX {
             return Err(Error::LongName(options.name.len()));
         }
-        let socket = transport.open(options.listen).await;
-        let socket = socket.map_err(|error| Error::Listen(format!("{error:#}")))?;
-        let keeper = Arc::new(Keeper::new(beginning(&options), options.listen));
-        let mut tasks = JoinSet::new();
-        let gossip = tasks.spawn(keeper.clone().run(Arc::new(transport.clone()), socket));
-        if let Some(other) = namesake(&keeper).await {
+        let listen_error = |error: anyhow::Error| Error::Listen(format!("{error:#}"));
+        let transport = InboundFilter::new(transport.clone(), &options.cluster);
+        let gossip = Supervisor::start(options.clone(), transport, initial_values(&options)).await;
+        let gossip = Arc::new(gossip.map_err(listen_error)?);
+        for seed in &options.join {
+            gossip.gossip_with(*seed);
+        }
+        if let Some(other) = find_duplicate(&gossip).await {
+            gossip.stop().await;
             let name = options.name;
             return Err(Error::DuplicateName { name, other });
         }
-        keeper.with(|gossip| gossip.outnumber(Instant::now()));
-        let mut missed = Missed::new();
-        let view = keeper.with(|gossip| View::new(gossip, &mut missed));
-        let (sender, views) = watch::channel(Arc::new(view));
-        tasks.spawn(follow(keeper.clone(), sender, missed));
+        gossip.transport().stop_recording_senders();
+        let mut builder = ViewBuilder {
+            liveness: LivenessTracker::new(),
+            missing: MissingMembers::new(),
+        };
+        // The highest generation of a name wins, and the clock may have been ahead at an earlier start.
+        let is_outranked = |chitchat: &mut Chitchat| {
+            highest_generation(chitchat) > chitchat.self_chitchat_id().generation_id
+        };
+        if gossip.with(is_outranked).await {
+            // Record the live peers first, so that they stay in the view across the restart.
+            builder.build(&gossip).await;
+            gossip.stop().await;
+            gossip.restart().await.map_err(listen_error)?;
+        }
+        let (sender, views) = watch::channel(Arc::new(builder.build(&gossip).await));
         Ok(Self {
-            keeper,
-            views,
-            load_told: Mutex::default(),
+            task: tokio::spawn(publish_views(gossip.clone(), builder, sender)),
             gossip,
-            _tasks: tasks,
+            views,
+            load_published_at: Mutex::default(),
         })
     }
 
-    /// The cluster as this member sees it, now and later.
+    /// Subscribes to this member's view of the cluster.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.views.clone()
     }
 
-    /// How its gossip goes.
+    /// Returns the status of this member's gossip.
     pub fn health(&self) -> Health {
-        self.keeper.health()
+        self.gossip.health()
     }
 
-    /// Tells the others what this member does.
+    /// Publishes this member's lifecycle state.
     pub async fn set_state(&self, state: State) {
-        self.say(STATE, &state.to_string());
+        self.set(STATE, &state.to_string()).await;
     }
 
-    /// Tells the others which configuration this member runs.
+    /// Publishes the hash of this member's configuration.
     pub async fn set_configuration(&self, hash: &str) {
-        self.say(CONFIGURATION, hash);
+        self.set(CONFIGURATION, hash).await;
     }
 
-    /// Tells the others how loaded this member is, unless they have heard of it a short time ago and there are many.
+    /// Publishes this member's load. In a large cluster, frequent updates are skipped.
     pub async fn set_load(&self, load: Load) {
         let members = self.views.borrow().members().count();
-        let pause = Duration::from_secs((members / LOADS_PER_SECOND) as u64);
-        let now = Instant::now();
-        let is_due = {
-            let mut told = self
-                .load_told
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            let is_due = told.is_none_or(|at| now - at >= pause);
-            *told = if is_due { Some(now) } else { *told };
-            is_due
-        };
-        if is_due {
-            self.say(LOAD, &load.to_string());
+        let interval = Duration::from_secs((members / LOADS_PER_SECOND) as u64);
+        {
+            let published_at = self.load_published_at.lock();
+            let mut published_at = published_at.unwrap_or_else(PoisonError::into_inner);
+            if published_at.is_some_and(|at| at.elapsed() < interval) {
+                return;
+            }
+            *published_at = Some(Instant::now());
         }
+        self.set(LOAD, &load.to_string()).await;
     }
 
-    /// Tells the others what this member does of what is shared out.
+    /// Publishes the throughput of this member's shard.
     pub async fn set_work(&self, work: &Work) {
-        self.say(WORK, &work.to_string());
+        self.set(WORK, &work.to_string()).await;
     }
 
-    /// Pins keys, unless better pins are known by now.
+    /// Publishes pins, unless this member has already published newer ones.
     pub async fn pin(&self, pins: &Pins) {
-        self.keeper.with(|gossip| tell(gossip, pins));
+        let publish = |chitchat: &mut Chitchat| publish_pins(chitchat.self_node_state(), pins);
+        self.gossip.with(publish).await;
     }
 
-    /// Tells the others what this member works on of what belongs to `subject`; `None` takes it back.
+    /// Publishes which keys of `subject` this member handles. `None` withdraws the claim.
     pub async fn set_claim(&self, subject: &str, claim: Option<Claim>) {
-        let claim = claim.map(|claim| claim.to_string());
         let key = format!("{CLAIM}{subject}");
-        let now = Instant::now();
-        self.keeper
-            .with(|gossip| gossip.say(&key, claim.as_deref(), now));
+        let update = |chitchat: &mut Chitchat| {
+            let state = chitchat.self_node_state();
+            match claim {
+                Some(claim) => state.set(&key, claim),
+                None if state.contains_key(&key) => state.delete(&key),
+                None => {}
+            }
+        };
+        self.gossip.with(update).await;
     }
 
-    fn say(&self, key: &str, value: &str) {
-        let now = Instant::now();
-        self.keeper.with(|gossip| gossip.say(key, Some(value), now));
+    async fn set(&self, key: &str, value: &str) {
+        let set = |chitchat: &mut Chitchat| chitchat.self_node_state().set(key, value);
+        self.gossip.with(set).await;
     }
 
-    /// Gossips with whoever is at this address, so that the two get to know each other.
+    /// Starts a gossip handshake with `address`, which joins the two members' clusters.
     pub fn greet(&self, address: SocketAddr) {
-        self.keeper.with(|gossip| gossip.greet(address));
+        self.gossip.gossip_with(address);
     }
 
-    /// Says that it leaves, sees to it that the others hear it, and ends. Takes [`LEAVE_NOTICE`].
+    /// Announces that this member is leaving, and stops gossiping after [`LEAVE_NOTICE`]. The last
+    /// view remains available.
     pub async fn leave(&self) {
         self.set_state(State::Leaving).await;
         sleep(LEAVE_NOTICE).await;
-        self.gossip.abort();
+        self.task.abort();
+        self.gossip.stop().await;
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // chitchat stops when the task releases the last reference to its handle.
+        self.task.abort();
     }
 }
 
@@ -205,71 +236,91 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// Makes views, for as long as somebody looks.
-async fn follow(keeper: Arc<Keeper>, views: watch::Sender<Arc<View>>, mut missed: Missed) {
-    let mut ticks = tokio::time::interval(VIEW_INTERVAL);
-    while !views.is_closed() {
-        ticks.tick().await;
-        let view = keeper.with(|gossip| {
-            let view = View::new(gossip, &mut missed);
-            if view.tells_pins() {
-                tell(gossip, view.pins());
+impl ViewBuilder {
+    async fn build(&mut self, gossip: &Supervisor) -> View {
+        let build = |chitchat: &mut Chitchat| {
+            gossip.measure_digest(chitchat);
+            let processes = self.liveness.update(chitchat);
+            let view = View::new(chitchat.self_chitchat_id(), processes, &mut self.missing);
+            if view.publishes_pins() {
+                publish_pins(chitchat.self_node_state(), view.pins());
             }
             view
-        });
-        views.send_if_modified(|present| {
-            let is_new = **present != view;
-            if is_new {
-                *present = Arc::new(view);
+        };
+        gossip.with(build).await
+    }
+}
+
+/// Publishes each change of the view. While gossip is down, the last view stays in effect.
+async fn publish_views(
+    gossip: Arc<Supervisor>,
+    mut builder: ViewBuilder,
+    views: watch::Sender<Arc<View>>,
+) {
+    let mut ticks = interval(VIEW_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let failure = tokio::select! {
+            reason = gossip.terminated() => Some(reason),
+            _ = ticks.tick() => None,
+        };
+        if let Some(reason) = failure {
+            gossip.recover(reason).await;
+        }
+        let view = builder.build(&gossip).await;
+        views.send_if_modified(|current| {
+            let has_changed = **current != view;
+            if has_changed {
+                *current = Arc::new(view);
             }
-            is_new
+            has_changed
         });
     }
 }
 
-/// Tells the others what is pinned, unless this member has told them better.
-fn tell(gossip: &mut Gossip, pins: &Pins) {
-    if *pins > member::pins(gossip.record()) {
-        gossip.say(PINS, Some(&pins.to_string()), Instant::now());
+fn publish_pins(state: &mut NodeState, pins: &Pins) {
+    if *pins > member::pins(state) {
+        state.set(PINS, pins);
     }
 }
 
-/// The address of a living member with our name, if one answers.
-async fn namesake(keeper: &Keeper) -> Option<SocketAddr> {
-    let began = Instant::now();
-    while began.elapsed() < NAME_WATCH {
-        sleep(NAME_WATCH / 30).await;
-        let other = keeper.with(|gossip| gossip.namesake(Instant::now()));
-        if other.is_some() {
-            return other;
+/// Returns the address of a live member that has this member's name.
+///
+/// Peers relay the last heartbeats of a process that has just crashed, so it can appear alive. It
+/// counts as a duplicate only if it also sends a message itself.
+async fn find_duplicate(gossip: &Supervisor) -> Option<SocketAddr> {
+    let suspects = |chitchat: &mut Chitchat| -> Vec<SocketAddr> {
+        let me = chitchat.self_chitchat_id();
+        let same_name = chitchat.live_nodes().filter(|id| id.node_id == me.node_id);
+        same_name
+            .filter(|id| chitchat.node_state(id).map(member::state) != Some(State::Leaving))
+            .map(|id| id.gossip_advertise_addr)
+            .filter(|address| *address != me.gossip_advertise_addr)
+            .collect()
+    };
+    let started = Instant::now();
+    while started.elapsed() < NAME_CHECK {
+        sleep(NAME_CHECK_INTERVAL).await;
+        for address in gossip.with(suspects).await {
+            if gossip.transport().has_received_from(address) {
+                return Some(address);
+            }
+            gossip.gossip_with(address);
         }
     }
     None
 }
 
-/// The gossip of a member that has said what does not change.
-fn beginning(options: &Options) -> Gossip {
-    let me = Id {
-        name: options.name.clone(),
-        generation: generation(),
-        address: options.advertise.unwrap_or(options.listen),
-    };
-    let now = Instant::now();
-    let (cluster, join) = (&options.cluster, options.join.clone());
-    let mut gossip = Gossip::new(cluster, me, join, rand::random(), now);
-    let peer = options.peer.map(|peer| peer.to_string());
-    let certificate = options.certificate.as_ref().map(hex);
-    for (key, value) in [
+/// The key `gossip` is reserved: it makes some older releases use a different protocol.
+fn initial_values(options: &Options) -> Vec<(String, String)> {
+    let values = [
         (STATE, Some(State::Joining.to_string())),
         (VERSION, Some(options.version.clone())),
-        (PEER, peer),
-        (CERTIFICATE, certificate),
-    ] {
-        if let Some(value) = value {
-            gossip.say(key, Some(&value), now);
-        }
-    }
-    gossip
+        (PEER, options.peer.map(|peer| peer.to_string())),
+        (CERTIFICATE, options.certificate.as_ref().map(hex)),
+    ];
+    let present = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
+    values.into_iter().filter_map(present).collect()
 }
 
 // === impl Error ===
@@ -280,12 +331,12 @@ impl fmt::Display for Error {
             Self::Listen(reason) => formatter.write_str(reason),
             Self::LongName(bytes) => write!(
                 formatter,
-                "the node's name has {bytes} bytes, and may have {NAME_BYTES_MAX}: give it a shorter one"
+                "the node name is {bytes} bytes long; the maximum is {NAME_BYTES_MAX}"
             ),
             Self::DuplicateName { name, other } => write!(
                 formatter,
-                "the cluster has a member {name:?} already, at {other}: give each node a name of \
-                 its own, or wait until the other is gone"
+                "the cluster already has a member named {name:?} at {other}; give each node a \
+                 unique name, or wait until that member has stopped"
             ),
         }
     }

@@ -19,23 +19,23 @@ use std::{collections::HashMap, fmt, time::Duration};
 use chacha20poly1305::{XNonce, aead::Aead, aead::Payload};
 
 use crate::{
-    key::{KeyRing, Prepared},
-    replay_window::Window,
+    key::{KeyRing, PreparedKey},
+    replay_window::ReplayWindow,
 };
 
 /// How far the clock of a sender not heard before may be off. Clocks that are kept by NTP differ by
 /// much less, and within this time a recorded datagram of a session nobody remembers can be replayed.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(30);
 
-/// The longest message.
-pub const MESSAGE_BYTES_MAX: usize = 65_507;
+/// Maximum message size: the largest chitchat message plus its trailer.
+pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// The longest datagram that passes every network in one piece: what IPv6 promises is 1,280 bytes with its heads, and
 /// tunnels take some. Networks that cut up longer ones often drop the pieces.
 pub const SAFE_DATAGRAM_BYTES_MAX: usize = 1200;
 
 /// The longest message that fits into such a datagram.
-pub(crate) const SAFE_MESSAGE_BYTES_MAX: usize = SAFE_DATAGRAM_BYTES_MAX - HEAD - TAG;
+pub(crate) const SAFE_MESSAGE_BYTES_MAX: usize = SAFE_DATAGRAM_BYTES_MAX - HEADER - TAG;
 
 /// Senders that are remembered. A restart of a member makes a new one; beyond that, who was silent
 /// for longest is forgotten.
@@ -48,36 +48,36 @@ pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_507;
 const PARTS_MAX: usize = MESSAGE_BYTES_MAX.div_ceil(SAFE_MESSAGE_BYTES_MAX);
 
 const VERSION: u8 = 1;
-const HEAD: usize = 39;
+const HEADER: usize = 39;
 const TAG: usize = 16;
 
 /// Bytes of a message in the longest datagram.
-const PART_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEAD - TAG;
+const PART_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER - TAG;
 
 type Session = [u8; 16];
 
 /// Seals the messages of one start of a process.
-pub struct Sealer {
+pub struct Encryptor {
     session: Session,
     number: u64,
 }
 
 /// Opens what the other members have sealed.
 #[derive(Default)]
-pub struct Opener {
+pub struct Decryptor {
     senders: HashMap<Session, Sender>,
     incomplete: u64,
 }
 
 /// What is remembered of a sender.
 struct Sender {
-    window: Window,
-    heard_at: Duration,
+    window: ReplayWindow,
+    last_seen: Duration,
     /// The message of which parts have come last, and not all.
-    begun: Option<Begun>,
+    partial: Option<PartialMessage>,
 }
 
-struct Begun {
+struct PartialMessage {
     /// The number of the message's first datagram.
     first: u64,
     parts: Vec<Option<Vec<u8>>>,
@@ -100,7 +100,7 @@ pub enum Rejected {
 }
 
 /// What a datagram says before its sealed bytes.
-struct Head {
+struct Header {
     session: Session,
     number: u64,
     clock: Duration,
@@ -110,7 +110,7 @@ struct Head {
 
 // === impl Sealer ===
 
-impl Sealer {
+impl Encryptor {
     /// A sealer with a session of its own.
     pub fn new() -> Self {
         Self {
@@ -163,12 +163,12 @@ impl Sealer {
 
     fn seal_part(
         &mut self,
-        key: &Prepared,
+        key: &PreparedKey,
         clock: Duration,
         place: [u8; 2],
         bytes: &[u8],
     ) -> Option<Vec<u8>> {
-        let mut datagram = Vec::with_capacity(HEAD + bytes.len() + TAG);
+        let mut datagram = Vec::with_capacity(HEADER + bytes.len() + TAG);
         datagram.push(VERSION);
         datagram.extend(key.id);
         datagram.extend(self.session);
@@ -187,7 +187,7 @@ impl Sealer {
     }
 }
 
-impl Default for Sealer {
+impl Default for Encryptor {
     fn default() -> Self {
         Self::new()
     }
@@ -195,7 +195,7 @@ impl Default for Sealer {
 
 // === impl Opener ===
 
-impl Opener {
+impl Decryptor {
     /// The message that a datagram completes, if it does. `clock` is the time since 1970.
     ///
     /// # Errors
@@ -207,20 +207,21 @@ impl Opener {
         clock: Duration,
         datagram: &[u8],
     ) -> Result<Option<Vec<u8>>, Rejected> {
-        let (head, bytes) = unseal(keys, datagram).ok_or(Rejected::Unauthenticated)?;
-        if head.parts == 0 || usize::from(head.parts) > PARTS_MAX || head.part >= head.parts {
+        let (header, bytes) = unseal(keys, datagram).ok_or(Rejected::Unauthenticated)?;
+        if header.parts == 0 || usize::from(header.parts) > PARTS_MAX || header.part >= header.parts
+        {
             return Err(Rejected::Malformed);
         }
-        let sender = self.sender(&head, clock)?;
-        if !sender.window.take(head.number) {
+        let sender = self.sender(&header, clock)?;
+        if !sender.window.insert(header.number) {
             return Err(Rejected::Replayed);
         }
-        sender.heard_at = clock;
-        if head.parts == 1 {
+        sender.last_seen = clock;
+        if header.parts == 1 {
             return Ok(Some(bytes));
         }
-        let (message, is_given_up) = sender.join(&head, bytes);
-        self.incomplete += u64::from(is_given_up);
+        let (message, is_abandoned) = sender.join(&header, bytes);
+        self.incomplete += u64::from(is_abandoned);
         Ok(message)
     }
 
@@ -229,28 +230,31 @@ impl Opener {
         self.incomplete
     }
 
-    fn sender(&mut self, head: &Head, clock: Duration) -> Result<&mut Sender, Rejected> {
-        if !self.senders.contains_key(&head.session) {
-            let off = clock.abs_diff(head.clock);
+    fn sender(&mut self, header: &Header, clock: Duration) -> Result<&mut Sender, Rejected> {
+        if !self.senders.contains_key(&header.session) {
+            let off = clock.abs_diff(header.clock);
             if off > CLOCK_TOLERANCE {
                 return Err(Rejected::Clock { off });
             }
             if self.senders.len() >= SESSIONS_MAX {
-                self.forget_one();
+                self.evict_oldest();
             }
         }
-        Ok(self.senders.entry(head.session).or_insert_with(|| Sender {
-            window: Window::default(),
-            heard_at: clock,
-            begun: None,
-        }))
+        Ok(self
+            .senders
+            .entry(header.session)
+            .or_insert_with(|| Sender {
+                window: ReplayWindow::default(),
+                last_seen: clock,
+                partial: None,
+            }))
     }
 
-    fn forget_one(&mut self) {
+    fn evict_oldest(&mut self) {
         let silent = self
             .senders
             .iter()
-            .min_by_key(|(_, sender)| sender.heard_at);
+            .min_by_key(|(_, sender)| sender.last_seen);
         if let Some(session) = silent.map(|(session, _)| *session) {
             self.senders.remove(&session);
         }
@@ -260,30 +264,42 @@ impl Opener {
 impl Sender {
     /// Puts a part to the others of its message, and gives the message if that was the last. A message is given up when
     /// a part of another one comes; whether it was is the other answer.
-    fn join(&mut self, head: &Head, bytes: Vec<u8>) -> (Option<Vec<u8>>, bool) {
-        let Some(first) = head.number.checked_sub(u64::from(head.part)) else {
+    fn join(&mut self, header: &Header, bytes: Vec<u8>) -> (Option<Vec<u8>>, bool) {
+        let Some(first) = header.number.checked_sub(u64::from(header.part)) else {
             return (None, false);
         };
-        if self.begun.as_ref().is_some_and(|begun| begun.first > first) {
+        if self
+            .partial
+            .as_ref()
+            .is_some_and(|partial| partial.first > first)
+        {
             return (None, false);
         }
-        let count = usize::from(head.parts);
-        let is_same = |begun: &Begun| begun.first == first && begun.parts.len() == count;
-        let is_given_up = self.begun.as_ref().is_some_and(|begun| !is_same(begun));
-        if is_given_up {
-            self.begun = None;
+        let count = usize::from(header.parts);
+        let is_same =
+            |partial: &PartialMessage| partial.first == first && partial.parts.len() == count;
+        let is_abandoned = self
+            .partial
+            .as_ref()
+            .is_some_and(|partial| !is_same(partial));
+        if is_abandoned {
+            self.partial = None;
         }
-        let begun = self.begun.get_or_insert_with(|| Begun {
+        let partial = self.partial.get_or_insert_with(|| PartialMessage {
             first,
             parts: vec![None; count],
         });
-        begun.parts[usize::from(head.part)] = Some(bytes);
-        if begun.parts.iter().any(Option::is_none) {
-            return (None, is_given_up);
+        partial.parts[usize::from(header.part)] = Some(bytes);
+        if partial.parts.iter().any(Option::is_none) {
+            return (None, is_abandoned);
         }
-        let parts = self.begun.take().into_iter().flat_map(|begun| begun.parts);
+        let parts = self
+            .partial
+            .take()
+            .into_iter()
+            .flat_map(|partial| partial.parts);
         let message = parts.flatten().collect::<Vec<_>>().concat();
-        (Some(message), is_given_up)
+        (Some(message), is_abandoned)
     }
 }
 
@@ -294,28 +310,28 @@ fn nonce(datagram: &[u8]) -> XNonce {
     nonce
 }
 
-fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Head, Vec<u8>)> {
-    if datagram.len() < HEAD + TAG || datagram[0] != VERSION {
+fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Header, Vec<u8>)> {
+    if datagram.len() < HEADER + TAG || datagram[0] != VERSION {
         return None;
     }
-    let (head, sealed) = datagram.split_at(HEAD);
-    let id = head[1..5].try_into().ok()?;
+    let (header, sealed) = datagram.split_at(HEADER);
+    let id = header[1..5].try_into().ok()?;
     let payload = || Payload {
         msg: sealed,
-        aad: head,
+        aad: header,
     };
     let bytes = keys
         .with_id(id)
-        .find_map(|key| key.cipher.decrypt(&nonce(head), payload()).ok())?;
-    let number = |at: usize| head[at..at + 8].try_into().ok().map(u64::from_be_bytes);
-    let head = Head {
-        session: head[5..21].try_into().ok()?,
+        .find_map(|key| key.cipher.decrypt(&nonce(header), payload()).ok())?;
+    let number = |at: usize| header[at..at + 8].try_into().ok().map(u64::from_be_bytes);
+    let header = Header {
+        session: header[5..21].try_into().ok()?,
         number: number(21)?,
         clock: Duration::from_millis(number(29)?),
-        part: head[37],
-        parts: head[38],
+        part: header[37],
+        parts: header[38],
     };
-    Some((head, bytes))
+    Some((header, bytes))
 }
 
 // === impl Rejected ===
@@ -347,8 +363,8 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(1_700_000_000);
 
-    fn one(sealer: &mut Sealer, keys: &KeyRing, message: &[u8]) -> Vec<u8> {
-        let mut datagrams = sealer.seal(keys, NOW, message).unwrap();
+    fn one(encryptor: &mut Encryptor, keys: &KeyRing, message: &[u8]) -> Vec<u8> {
+        let mut datagrams = encryptor.seal(keys, NOW, message).unwrap();
         assert_eq!(datagrams.len(), 1);
         datagrams.remove(0)
     }
@@ -356,7 +372,7 @@ mod tests {
     #[test]
     fn a_message_arrives_once_and_only_whole() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut sealer, mut opener) = (Sealer::new(), Opener::default());
+        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
         let (short, long) = (SAFE_MESSAGE_BYTES_MAX, PART_BYTES_MAX);
         for size in [0, 1, short, short + 1, long, long + 1, MESSAGE_BYTES_MAX] {
             let message: Vec<u8> = (0..size).map(|at| at as u8).collect();
@@ -365,8 +381,8 @@ mod tests {
                 (true, long, DATAGRAM_BYTES_MAX),
             ] {
                 let datagrams = match is_long {
-                    true => sealer.seal_long(&keys, NOW, &message),
-                    false => sealer.seal(&keys, NOW, &message),
+                    true => encryptor.seal_long(&keys, NOW, &message),
+                    false => encryptor.seal(&keys, NOW, &message),
                 };
                 let datagrams = datagrams.unwrap();
                 assert!(datagrams.iter().all(|one| one.len() <= datagram_max));
@@ -375,28 +391,28 @@ mod tests {
                 let mut opened: Vec<_> = datagrams
                     .iter()
                     .rev()
-                    .map(|datagram| opener.open(&keys, NOW, datagram).unwrap())
+                    .map(|datagram| decryptor.open(&keys, NOW, datagram).unwrap())
                     .collect();
                 assert_eq!(opened.pop(), Some(Some(message.clone())));
                 assert_eq!(opened.iter().flatten().count(), 0);
                 for datagram in &datagrams {
-                    let again = opener.open(&keys, NOW, datagram);
+                    let again = decryptor.open(&keys, NOW, datagram);
                     assert_eq!(again, Err(Rejected::Replayed));
                 }
             }
         }
-        assert_eq!(opener.incomplete(), 0);
+        assert_eq!(decryptor.incomplete(), 0);
         let too_long = vec![0; MESSAGE_BYTES_MAX + 1];
-        assert!(sealer.seal(&keys, NOW, &too_long).is_none());
+        assert!(encryptor.seal(&keys, NOW, &too_long).is_none());
     }
 
     #[test]
     fn parts_of_two_messages_make_none() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut sealer, mut opener) = (Sealer::new(), Opener::default());
-        let mut seal = |byte| sealer.seal(&keys, NOW, &[byte; 3000]).unwrap();
+        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
+        let mut seal = |byte| encryptor.seal(&keys, NOW, &[byte; 3000]).unwrap();
         let (one, two) = (seal(1), seal(2));
-        let mut open = |datagram: &Vec<u8>| opener.open(&keys, NOW, datagram).unwrap();
+        let mut open = |datagram: &Vec<u8>| decryptor.open(&keys, NOW, datagram).unwrap();
         assert_eq!(
             [&one[0], &one[1], &two[2]].map(&mut open),
             [None, None, None]
@@ -404,7 +420,7 @@ mod tests {
         // What comes too late of the first one does not disturb the second.
         assert_eq!([&two[0], &one[2]].map(&mut open), [None, None]);
         assert_eq!(open(&two[1]), Some(vec![2; 3000]));
-        assert_eq!(opener.incomplete(), 1);
+        assert_eq!(decryptor.incomplete(), 1);
     }
 
     #[test]
@@ -422,51 +438,51 @@ mod tests {
         ];
         for pair in stages.windows(2) {
             for (from, to) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
-                let datagram = one(&mut Sealer::new(), from, b"hello");
-                let opened = Opener::default().open(to, NOW, &datagram);
+                let datagram = one(&mut Encryptor::new(), from, b"hello");
+                let opened = Decryptor::default().open(to, NOW, &datagram);
                 assert_eq!(opened, Ok(Some(b"hello".to_vec())));
             }
         }
-        let datagram = one(&mut Sealer::new(), &stages[0], b"hello");
-        let opened = Opener::default().open(&stages[3], NOW, &datagram);
+        let datagram = one(&mut Encryptor::new(), &stages[0], b"hello");
+        let opened = Decryptor::default().open(&stages[3], NOW, &datagram);
         assert_eq!(opened, Err(Rejected::Unauthenticated));
     }
 
     #[test]
     fn a_clock_counts_only_at_first_sight() {
         let keys = KeyRing::of(&Key::generate());
-        let (mut sealer, mut opener) = (Sealer::new(), Opener::default());
-        let datagram = one(&mut sealer, &keys, b"");
+        let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
+        let datagram = one(&mut encryptor, &keys, b"");
         let late = NOW + CLOCK_TOLERANCE + Duration::from_secs(1);
         let off = late - NOW;
         assert_eq!(
-            opener.open(&keys, late, &datagram),
+            decryptor.open(&keys, late, &datagram),
             Err(Rejected::Clock { off })
         );
-        assert!(opener.senders.is_empty());
-        opener.open(&keys, NOW, &datagram).unwrap();
+        assert!(decryptor.senders.is_empty());
+        decryptor.open(&keys, NOW, &datagram).unwrap();
         // A clock that steps by five minutes does not cut off who is known.
-        let next = one(&mut sealer, &keys, b"");
+        let next = one(&mut encryptor, &keys, b"");
         let stepped = NOW + Duration::from_secs(300);
-        assert!(opener.open(&keys, stepped, &next).is_ok());
+        assert!(decryptor.open(&keys, stepped, &next).is_ok());
     }
 
     #[test]
     fn memory_is_bounded_and_the_most_silent_is_forgotten() {
         let keys = KeyRing::of(&Key::generate());
-        let mut opener = Opener::default();
-        let first = one(&mut Sealer::new(), &keys, b"");
-        opener.open(&keys, NOW, &first).unwrap();
+        let mut decryptor = Decryptor::default();
+        let first = one(&mut Encryptor::new(), &keys, b"");
+        decryptor.open(&keys, NOW, &first).unwrap();
         for _ in 0..SESSIONS_MAX {
-            let datagram = one(&mut Sealer::new(), &keys, b"");
+            let datagram = one(&mut Encryptor::new(), &keys, b"");
             let later = NOW + Duration::from_secs(1);
-            opener.open(&keys, later, &datagram).unwrap();
+            decryptor.open(&keys, later, &datagram).unwrap();
         }
-        assert_eq!(opener.senders.len(), SESSIONS_MAX);
+        assert_eq!(decryptor.senders.len(), SESSIONS_MAX);
         // What was forgotten can be replayed as long as its clock is within the tolerance.
-        assert!(opener.open(&keys, NOW, &first).is_ok());
+        assert!(decryptor.open(&keys, NOW, &first).is_ok());
         assert!(
-            opener
+            decryptor
                 .open(&keys, NOW + CLOCK_TOLERANCE * 2, &first)
                 .is_err()
         );
@@ -476,17 +492,17 @@ mod tests {
         #[test]
         fn a_changed_bit_is_noticed(at in 0_usize..60, bit in 0_u8..8) {
             let keys = KeyRing::of(&Key::generate());
-            let mut datagram = one(&mut Sealer::new(), &keys, b"hello");
+            let mut datagram = one(&mut Encryptor::new(), &keys, b"hello");
             let at = at % datagram.len();
             datagram[at] ^= 1 << bit;
-            let opened = Opener::default().open(&keys, NOW, &datagram);
+            let opened = Decryptor::default().open(&keys, NOW, &datagram);
             prop_assert_eq!(opened, Err(Rejected::Unauthenticated));
         }
 
         #[test]
         fn noise_is_dropped(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let keys = KeyRing::of(&Key::generate());
-            let opened = Opener::default().open(&keys, NOW, &bytes);
+            let opened = Decryptor::default().open(&keys, NOW, &bytes);
             prop_assert_eq!(opened, Err(Rejected::Unauthenticated));
         }
     }

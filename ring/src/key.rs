@@ -39,12 +39,12 @@ pub enum KeyError {
 /// The keys of a cluster. The first seals what is sent; what was sealed with any is accepted.
 #[derive(Clone)]
 pub struct KeyRing {
-    keys: Vec<Prepared>,
+    keys: Vec<PreparedKey>,
 }
 
 /// A key, ready for use.
 #[derive(Clone)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedKey {
     pub(crate) id: KeyId,
     pub(crate) cipher: XChaCha20Poly1305,
 }
@@ -72,12 +72,12 @@ impl Key {
         bytes.try_into().ok().map(Self)
     }
 
-    fn prepare(&self) -> Prepared {
+    fn prepare(&self) -> PreparedKey {
         let sum = Sha256::new()
             .chain_update("corten gossip key\0")
             .chain_update(self.0)
             .finalize();
-        Prepared {
+        PreparedKey {
             id: [sum[0], sum[1], sum[2], sum[3]],
             cipher: XChaCha20Poly1305::new(&self.0.into()),
         }
@@ -124,13 +124,13 @@ impl KeyRing {
         Ok(Self { keys })
     }
 
-    pub(crate) fn sealing(&self) -> &Prepared {
+    pub(crate) fn sealing(&self) -> &PreparedKey {
         // A ring has a key: both ways to make one see to it.
         &self.keys[0]
     }
 
     /// The keys with this id: one, unless two happen to share it.
-    pub(crate) fn with_id(&self, id: KeyId) -> impl Iterator<Item = &Prepared> {
+    pub(crate) fn with_id(&self, id: KeyId) -> impl Iterator<Item = &PreparedKey> {
         self.keys.iter().filter(move |key| key.id == id)
     }
 }

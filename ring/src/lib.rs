@@ -1,41 +1,47 @@
-//! Who is in the cluster, and who owns what.
+//! Cluster membership and key ownership.
 //!
 //! ```text
-//! datagrams -> seal (authentic, fresh, whole) -> Gossip -> View -> Ring -> owner of a key
+//! UDP datagrams -> decrypt and reassemble -> chitchat -> View -> Ring (hashring) -> owner of a key
 //! ```
 //!
-//! Members find each other by gossip ([`Cluster`]), which shows each of them a [`View`]; of the
-//! active members of a view a [`Ring`] is made, and the same members and [`Pins`] give the same owners on
-//! every node and in every version. What is not a socket or a clock is a pure function of its input.
+//! Members discover each other by gossip ([`Cluster`]), which gives each of them a [`View`]. The
+//! active members of a view form a [`Ring`]. The same members and [`Pins`] give the same owners on
+//! every node and in every version.
 //!
-//! The surprising decision: no message is longer than a datagram that passes every network, however many members there
-//! are. Where each message names all of them, a cluster falls apart on networks that drop pieces of datagrams, and
-//! costs each member more the larger it is.
+//! chitchat never sees the network directly. Its decoder trusts its input, so [`EncryptedUdp`]
+//! authenticates every datagram first. Its messages list all members and quickly exceed the MTU, so
+//! the transport also splits them into datagrams that need no IP fragmentation.
 
 #![deny(missing_docs)]
 
 mod balance;
 mod cluster;
-mod gossip;
-mod keeper;
-mod key;
-mod member;
-mod ring;
+mod codec;
 mod crypto;
+mod deprecated;
+mod inbound;
+mod key;
+mod liveness;
+mod member;
+mod replay_window;
+mod ring;
+mod supervisor;
 mod transport;
 mod view;
-mod replay_window;
 
 pub use balance::{HEAVY_MAX, HEAVY_PART, PINS_MAX, Pins, Work};
-pub use cluster::{Cluster, Error, LEAVE_NOTICE, Options};
-pub use gossip::{GOSSIP_INTERVAL, Gossip, Id, Letter, NAME_BYTES_MAX, Record, SILENCE_MAX, Seen};
-pub use keeper::Health;
+pub use chitchat::transport::{Socket, Transport};
+pub use cluster::{Cluster, Error, LEAVE_NOTICE, NAME_BYTES_MAX, Options};
+pub use codec::{EncodedMessage, MessageCodec};
+pub use crypto::{
+    CLOCK_TOLERANCE, Decryptor, Encryptor, MESSAGE_BYTES_MAX, Rejected, SAFE_DATAGRAM_BYTES_MAX,
+    SESSIONS_MAX,
+};
+pub use deprecated::*;
 pub use key::{KEYS_MAX, Key, KeyError, KeyRing};
+pub use liveness::SILENCE_MAX;
 pub use member::{Claim, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
-pub use crypto::{
-    CLOCK_TOLERANCE, MESSAGE_BYTES_MAX, Opener, Rejected, SAFE_DATAGRAM_BYTES_MAX, SESSIONS_MAX,
-    Sealer,
-};
-pub use transport::{Counts, SealedUdp, Socket, Transport};
-pub use view::{MEMBERS_MAX, View};
+pub use supervisor::{GOSSIP_INTERVAL, Health};
+pub use transport::{Counts, EncryptedUdp};
+pub use view::{MEMBERS_MAX, MEMBERS_SUPPORTED, View};

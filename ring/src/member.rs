@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr};
 
-use crate::{Id, Pins, Record, RingKey, Work};
+use chitchat::{ChitchatId, NodeState};
+
+use crate::{Pins, RingKey, Work};
 
 /// A member of the cluster, as it has said of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,33 +91,29 @@ pub(crate) const PINS_BYTES_MAX: usize = 8192;
 impl Member {
     /// Reads what is gossiped of a member. What cannot be read counts as not said: it may come from a
     /// newer version.
-    pub(crate) fn read(id: &Id, record: &Record) -> Self {
-        let value = |key| {
-            record
-                .get(key)
-                .filter(|value| value.len() <= VALUE_BYTES_MAX)
-        };
+    pub(crate) fn read(id: &ChitchatId, node: &NodeState) -> Self {
+        let value = |key| node.get(key).filter(|value| value.len() <= VALUE_BYTES_MAX);
         let text = |key| value(key).unwrap_or_default().to_owned();
         fn parsed<T: FromStr>(value: Option<&str>) -> Option<T> {
             value?.parse().ok()
         }
         Self {
-            name: id.name.clone(),
-            generation: id.generation,
-            gossip: id.address,
+            name: id.node_id.to_string(),
+            generation: id.generation_id,
+            gossip: id.gossip_advertise_addr,
             peer: parsed(value(PEER)),
             certificate: value(CERTIFICATE).and_then(read_hex),
-            state: parsed(value(STATE)).unwrap_or_default(),
+            state: state(node),
             version: text(VERSION),
             configuration: text(CONFIGURATION),
             load: parsed(value(LOAD)).unwrap_or_default(),
             work: parsed(value(WORK)).unwrap_or_default(),
-            pins: pins(record),
-            claims: record
-                .values()
-                .filter_map(|(key, said)| {
+            pins: pins(node),
+            claims: node
+                .key_values()
+                .filter_map(|(key, claim)| {
                     let subject = key.strip_prefix(CLAIM)?;
-                    Some((subject.to_owned(), said.parse().ok()?))
+                    Some((subject.to_owned(), claim.parse().ok()?))
                 })
                 .take(CLAIMS_MAX)
                 .collect(),
@@ -123,10 +121,16 @@ impl Member {
     }
 }
 
-/// What a record says of pinned keys.
-pub(crate) fn pins(record: &Record) -> Pins {
-    let said = record.get(PINS).filter(|said| said.len() <= PINS_BYTES_MAX);
-    said.and_then(|said| said.parse().ok()).unwrap_or_default()
+/// The lifecycle state that a member has published.
+pub(crate) fn state(node: &NodeState) -> State {
+    let state = node.get(STATE).and_then(|text| text.parse().ok());
+    state.unwrap_or_default()
+}
+
+/// The pins that a member has published.
+pub(crate) fn pins(node: &NodeState) -> Pins {
+    let text = node.get(PINS).filter(|text| text.len() <= PINS_BYTES_MAX);
+    text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 // === impl Claim ===
@@ -240,18 +244,14 @@ impl FromStr for Load {
 mod tests {
     use super::*;
 
-    fn id() -> Id {
-        Id {
-            name: "a".to_owned(),
-            generation: 7,
-            address: ([127, 0, 0, 1], 7946).into(),
-        }
+    fn id() -> ChitchatId {
+        ChitchatId::new("a".to_owned(), 7, ([127, 0, 0, 1], 7946).into())
     }
 
     #[test]
     fn what_is_said_is_read_and_what_is_not_understood_is_left_out() {
         let id = id();
-        let mut state = Record::default();
+        let mut state = NodeState::for_test();
         let nothing = Member::read(&id, &state);
         assert_eq!((nothing.state, nothing.peer), (State::Joining, None));
         let load = Load {
@@ -289,9 +289,9 @@ mod tests {
         // One key twice and another one not at all is seen, although the number is right.
         let wrong = Claim::of(keys[1..].iter().chain(&keys[1..2]).copied());
         assert!(wrong.keys == all.keys && wrong != all);
-        let mut state = Record::default();
-        state.set(&format!("{CLAIM}a.b"), all);
-        state.set(&format!("{CLAIM}c.d"), "rubbish");
+        let mut state = NodeState::for_test();
+        state.set(format!("{CLAIM}a.b"), all);
+        state.set(format!("{CLAIM}c.d"), "rubbish");
         let id = id();
         let claims = Member::read(&id, &state).claims;
         assert_eq!(claims, BTreeMap::from([("a.b".to_owned(), all)]));

@@ -5,16 +5,16 @@ const WIDTH: u64 = 128;
 
 /// The numbers of one sender.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Window {
+pub(crate) struct ReplayWindow {
     /// The highest number plus one, so that nothing at all is 0.
     next: u64,
     /// Bit `i` says that `next - 1 - i` was seen.
     seen: u128,
 }
 
-impl Window {
+impl ReplayWindow {
     /// Whether the number is new; it is not from then on.
-    pub(crate) fn take(&mut self, number: u64) -> bool {
+    pub(crate) fn insert(&mut self, number: u64) -> bool {
         let Some(next) = number.checked_add(1) else {
             return false;
         };
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn each_number_is_taken_once() {
-        let mut window = Window::default();
+        let mut window = ReplayWindow::default();
         for (number, expected) in [
             (0, true),
             (0, false),
@@ -60,7 +60,7 @@ mod tests {
             (u64::MAX - 1, false),
             (u64::MAX, false),
         ] {
-            assert_eq!(window.take(number), expected, "{number}");
+            assert_eq!(window.insert(number), expected, "{number}");
         }
     }
 
@@ -69,10 +69,10 @@ mod tests {
         fn nothing_is_taken_twice_and_what_is_recent_is_taken(
             numbers in prop::collection::vec(0_u64..600, 1..400)
         ) {
-            let (mut window, mut taken, mut highest) = (Window::default(), HashSet::new(), 0);
+            let (mut window, mut taken, mut highest) = (ReplayWindow::default(), HashSet::new(), 0);
             for number in numbers {
                 let expected = !taken.contains(&number) && number + WIDTH > highest;
-                prop_assert_eq!(window.take(number), expected);
+                prop_assert_eq!(window.insert(number), expected);
                 highest = highest.max(number);
                 if expected {
                     taken.insert(number);

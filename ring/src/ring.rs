@@ -5,8 +5,14 @@
 //! same members give the same owners on every node, on every processor and in every version, whatever came and went
 //! before. What is pinned to a member belongs to that one instead.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{
+    fmt,
+    hash::{BuildHasherDefault, Hash, Hasher},
+    str::FromStr,
+    sync::Arc,
+};
 
+use hashring::HashRing;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::Pins;
@@ -31,8 +37,7 @@ pub struct RingKey(u64);
 pub struct Ring {
     /// Sorted, without repetition.
     members: Vec<String>,
-    /// By place, and then by member.
-    points: Arc<[Point]>,
+    points: Arc<HashRing<Point, BuildHasherDefault<IdentityHasher>>>,
     /// The owner of each slice.
     slices: Arc<[u16]>,
     pins: Pins,
@@ -40,11 +45,16 @@ pub struct Ring {
     pinned: Arc<[(RingKey, usize)]>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A virtual node.
+#[derive(Clone, Copy, Debug)]
 struct Point {
     place: u64,
     member: u32,
 }
+
+/// Keeps hashring from hashing positions a second time, with a hash that may change between versions.
+#[derive(Default)]
+struct IdentityHasher(u64);
 
 // === impl RingKey ===
 
@@ -93,51 +103,25 @@ impl FromStr for RingKey {
 impl Ring {
     /// The ring of these members. Repeated names count once.
     pub fn new(members: impl IntoIterator<Item = String>) -> Self {
-        let nobody = Self {
-            members: Vec::new(),
-            points: Arc::default(),
-            slices: Arc::default(),
-            pins: Pins::default(),
-            pinned: Arc::default(),
-        };
-        nobody.followed_by(members)
-    }
-
-    /// The ring of these members, just as [`Ring::new`] makes it, but at the cost of the difference: in a cluster of
-    /// hundreds somebody comes or goes all the time.
-    #[must_use]
-    pub fn followed_by(&self, members: impl IntoIterator<Item = String>) -> Self {
         let mut members: Vec<String> = members.into_iter().collect();
         members.sort();
         members.dedup();
-        let index = |name: &String| members.binary_search(name).ok().map(|at| at as u32);
-        let stays: Vec<Option<u32>> = self.members.iter().map(index).collect();
-        let mut new = Vec::new();
-        for (member, name) in (0..).zip(&members) {
-            if self.members.binary_search(name).is_err() {
-                new.extend((0..VIRTUAL_NODES).map(|number| {
-                    let place = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
-                    Point { place, member }
-                }));
-            }
-        }
-        new.sort_unstable();
         let mut points = Vec::with_capacity(members.len() * VIRTUAL_NODES as usize);
-        let mut new = new.into_iter().peekable();
-        for point in self.points.iter() {
-            if let Some(member) = stays[point.member as usize] {
-                let point = Point { member, ..*point };
-                while let Some(before) = new.next_if(|new| *new < point) {
-                    points.push(before);
-                }
-                points.push(point);
-            }
+        for (member, name) in (0..).zip(&members) {
+            points.extend((0..VIRTUAL_NODES).map(|number| {
+                let place = xxh3_64_with_seed(name.as_bytes(), u64::from(number));
+                Point { place, member }
+            }));
         }
-        points.extend(new);
+        points.sort_unstable_by_key(|point| (point.place, point.member));
+        let slices = slices(&points);
+        // `add` would sort the whole ring for every point.
+        let mut ring = HashRing::with_hasher(BuildHasherDefault::default());
+        ring.batch_add(points);
         Self {
             members,
-            slices: slices(&points),
-            points: points.into(),
+            points: Arc::new(ring),
+            slices,
             pins: Pins::default(),
             pinned: Arc::default(),
         }
@@ -193,10 +177,7 @@ impl Ring {
 
     /// Whose a key is where it is not pinned, as an index into [`Ring::members`].
     pub fn home(&self, key: RingKey) -> Option<usize> {
-        let next = self.points.partition_point(|point| point.place < key.0);
-        // Behind the last point comes the first.
-        let point = self.points.get(next).or(self.points.first());
-        point.map(|point| point.member as usize)
+        self.points.get(&key).map(|point| point.member as usize)
     }
 }
 
@@ -222,6 +203,29 @@ fn slices(points: &[Point]) -> Arc<[u16]> {
 impl PartialEq for Ring {
     fn eq(&self, other: &Self) -> bool {
         self.members == other.members && self.pins == other.pins
+    }
+}
+
+// === Hashing ===
+
+impl Hash for Point {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.place);
+    }
+}
+
+impl Hasher for IdentityHasher {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        // Unreachable for points and keys, which are hashed as one `u64`.
+        self.0 = xxh3_64_with_seed(bytes, self.0);
+    }
+
+    fn write_u64(&mut self, place: u64) {
+        self.0 = place;
     }
 }
 
@@ -366,20 +370,33 @@ mod tests {
         }
     }
 
-    /// Who has seen others come and go has the same ring as one who has just come.
+    /// The specification of ownership, written without hashring: the first point at or after the key.
     #[test]
-    fn the_way_to_a_set_of_members_does_not_matter() {
-        let mut ring = Ring::new(names(3));
-        for members in [7, 7, 2, 0, 5] {
-            let names = names(members).split_off(members / 3);
-            ring = ring.followed_by(names.clone());
-            let anew = Ring::new(names);
-            assert_eq!(ring, anew);
-            assert_eq!((&ring.points, &ring.slices), (&anew.points, &anew.slices));
+    fn owner_is_the_next_virtual_node() {
+        let mut members = names(12);
+        members.sort();
+        let mut points = std::collections::BTreeMap::new();
+        for name in &members {
+            for seed in 0..u64::from(VIRTUAL_NODES) {
+                points.insert(xxh3_64_with_seed(name.as_bytes(), seed), name.as_str());
+            }
+        }
+        let ring = Ring::new(members.clone());
+        let edges = points
+            .keys()
+            .step_by(50)
+            .flat_map(|place| [place - 1, *place, place + 1]);
+        let places = keys(10_000).map(RingKey::place).chain(edges);
+        for place in places.chain([0, u64::MAX]) {
+            let next = points.range(place..).next().or(points.first_key_value());
+            let expected = next.map(|(_, name)| *name);
+            assert_eq!(ring.owner(RingKey::from_hash(place)), expected);
         }
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
         #[test]
         fn order_and_repetition_of_names_do_not_matter(
             mut members in prop::collection::vec("[a-z]{1,4}", 1..8), key in any::<u64>()

@@ -1,12 +1,12 @@
-//! How messages travel: over UDP, where only sealed datagrams count.
+//! chitchat's transport: encrypted UDP datagrams that need no IP fragmentation.
 
 use std::{
     collections::HashMap,
-    io,
+    fmt, io,
     mem::Discriminant,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, PoisonError, RwLock, RwLockReadGuard,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -14,48 +14,38 @@ use std::{
 
 use anyhow::Context;
 use async_trait::async_trait;
-use tokio::time::Instant;
+use chitchat::ChitchatMessage;
+use socket2::{Domain, Type};
+use tokio::{net::UdpSocket, time::Instant};
 
 use crate::{
-    Letter,
+    MessageCodec, Socket, Transport,
+    crypto::{DATAGRAM_BYTES_MAX, Decryptor, Encryptor, Rejected},
     key::KeyRing,
-    crypto::{DATAGRAM_BYTES_MAX, Opener, Rejected, Sealer},
 };
 
-/// Opens sockets for gossip.
-#[async_trait]
-pub trait Transport: Send + Sync + 'static {
-    /// A socket at this address.
-    async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>>;
-}
+/// Minimum time between two warnings about dropped datagrams, per reason.
+pub(crate) const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where messages of the gossip come and go.
-#[async_trait]
-pub trait Socket: Send + Sync + 'static {
-    /// Sends a message. It may be lost, and come late or twice.
-    async fn send(&mut self, letter: &Letter) -> anyhow::Result<()>;
+/// A message arrives as a burst of up to 58 datagrams, and several peers may respond at once.
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 
-    /// The next message, and where it comes from. Fails only if none can come any more; nothing is lost when it is
-    /// cancelled while it waits.
-    async fn recv(&mut self) -> anyhow::Result<(SocketAddr, Vec<u8>)>;
-}
-
-/// A transport over UDP that seals what it sends and drops what it cannot open.
+/// A UDP transport that encrypts outgoing messages and drops datagrams that fail authentication.
 #[derive(Clone, Debug)]
-pub struct SealedUdp {
+pub struct EncryptedUdp {
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
     keys: RwLock<KeyRing>,
-    meters: Meters,
+    metrics: Metrics,
 }
 
 #[derive(Debug, Default)]
-struct Meters {
-    sent: AtomicU64,
-    received: AtomicU64,
+struct Metrics {
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
     sent_datagrams: AtomicU64,
     received_datagrams: AtomicU64,
     unauthenticated: AtomicU64,
@@ -66,191 +56,216 @@ struct Meters {
     failed: AtomicU64,
 }
 
-/// Datagrams and bytes since the start.
+/// Cumulative counters of a transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Bytes sent.
     pub sent_bytes: u64,
-    /// Bytes received, also of what was dropped.
+    /// Bytes received, including dropped datagrams.
     pub received_bytes: u64,
-    /// Datagrams sent. A message that is longer than a datagram that passes every network has several.
+    /// Datagrams sent. A large message takes several.
     pub sent_datagrams: u64,
-    /// Datagrams received, also those that were dropped.
+    /// Datagrams received, including dropped ones.
     pub received_datagrams: u64,
-    /// Datagrams dropped because they were not sealed with the cluster's key.
+    /// Datagrams dropped because they were not encrypted with a cluster key.
     pub unauthenticated: u64,
-    /// Datagrams dropped because they had come before.
+    /// Datagrams dropped as duplicates.
     pub replayed: u64,
-    /// Datagrams dropped because their sender's clock is too far off.
+    /// Datagrams dropped because of the sender's clock skew.
     pub clock: u64,
-    /// Datagrams dropped because they make no sense to this version.
+    /// Authenticated datagrams or messages that could not be decoded.
     pub malformed: u64,
-    /// Messages dropped because not all of their parts have come.
+    /// Messages dropped because some of their datagrams were lost.
     pub incomplete: u64,
-    /// Messages that the system did not send.
+    /// Messages that could not be sent.
     pub failed: u64,
 }
 
-/// How often it is said that datagrams are dropped, for each reason.
-pub(crate) const WARN_INTERVAL: Duration = Duration::from_secs(60);
-
-struct SealedSocket {
+struct EncryptedSocket {
     shared: Arc<Shared>,
-    /// When it was last said why a datagram was dropped.
-    warned: HashMap<Discriminant<Rejected>, Instant>,
-    socket: tokio::net::UdpSocket,
-    sealer: Sealer,
-    opener: Opener,
+    warned_at: HashMap<Discriminant<Rejected>, Instant>,
+    socket: UdpSocket,
+    is_ipv6: bool,
+    codec: MessageCodec,
+    encryptor: Encryptor,
+    decryptor: Decryptor,
     buffer: Box<[u8]>,
 }
 
-// === impl SealedUdp ===
+// === impl EncryptedUdp ===
 
-impl SealedUdp {
-    /// A transport with these keys.
+impl EncryptedUdp {
+    /// Creates a transport that uses `keys`.
     pub fn new(keys: KeyRing) -> Self {
         let shared = Shared {
             keys: RwLock::new(keys),
-            meters: Meters::default(),
+            metrics: Metrics::default(),
         };
         Self {
             shared: Arc::new(shared),
         }
     }
 
-    /// Uses other keys from now on, also in sockets that are open.
+    /// Replaces the keys, including those of open sockets.
     pub fn set_keys(&self, keys: KeyRing) {
-        *self
-            .shared
-            .keys
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = keys;
+        let current = self.shared.keys.write();
+        *current.unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    /// What was sent, received and dropped.
+    /// Returns the counters of all sockets of this transport.
     pub fn counts(&self) -> Counts {
-        let meters = &self.shared.meters;
-        let load = |meter: &AtomicU64| meter.load(Ordering::Relaxed);
+        let metrics = &self.shared.metrics;
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counts {
-            sent_bytes: load(&meters.sent),
-            received_bytes: load(&meters.received),
-            sent_datagrams: load(&meters.sent_datagrams),
-            received_datagrams: load(&meters.received_datagrams),
-            unauthenticated: load(&meters.unauthenticated),
-            replayed: load(&meters.replayed),
-            clock: load(&meters.clock),
-            malformed: load(&meters.malformed),
-            incomplete: load(&meters.incomplete),
-            failed: load(&meters.failed),
+            sent_bytes: load(&metrics.sent_bytes),
+            received_bytes: load(&metrics.received_bytes),
+            sent_datagrams: load(&metrics.sent_datagrams),
+            received_datagrams: load(&metrics.received_datagrams),
+            unauthenticated: load(&metrics.unauthenticated),
+            replayed: load(&metrics.replayed),
+            clock: load(&metrics.clock),
+            malformed: load(&metrics.malformed),
+            incomplete: load(&metrics.incomplete),
+            failed: load(&metrics.failed),
         }
     }
 }
 
 #[async_trait]
-impl Transport for SealedUdp {
+impl Transport for EncryptedUdp {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let socket = tokio::net::UdpSocket::bind(address)
-            .await
+        let socket = bind(address)
             .with_context(|| format!("cannot listen for gossip on {address} (UDP)"))?;
-        Ok(Box::new(SealedSocket {
+        Ok(Box::new(EncryptedSocket {
             shared: self.shared.clone(),
-            warned: HashMap::new(),
+            warned_at: HashMap::new(),
             socket,
-            sealer: Sealer::new(),
-            opener: Opener::default(),
-            // One byte more than is allowed, so that a longer datagram is not taken for a whole one.
+            is_ipv6: address.is_ipv6(),
+            codec: MessageCodec::default(),
+            encryptor: Encryptor::new(),
+            decryptor: Decryptor::default(),
+            // The extra byte keeps an oversized datagram from being truncated to a valid length.
             buffer: vec![0; DATAGRAM_BYTES_MAX + 1].into(),
         }))
     }
 }
 
-// === impl SealedSocket ===
+/// Binds a UDP socket. `[::]` also accepts IPv4, regardless of the system default.
+fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    if let Err(error) = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES) {
+        tracing::debug!("failed to enlarge the gossip receive buffer: {error}");
+    }
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    UdpSocket::from_std(socket.into())
+}
 
-impl SealedSocket {
-    /// The message that a datagram completes, with the count of why not if it is dropped.
-    fn open(&mut self, length: usize, from: SocketAddr) -> Option<Vec<u8>> {
-        let meters = &self.shared.meters;
-        count(&meters.received, length);
-        count(&meters.received_datagrams, 1);
-        let keys = self
-            .shared
-            .keys
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+impl Shared {
+    fn keys(&self) -> RwLockReadGuard<'_, KeyRing> {
+        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+// === impl EncryptedSocket ===
+
+impl EncryptedSocket {
+    /// Processes the datagram in the buffer, and returns the message that it completes, if any.
+    fn accept(&mut self, length: usize, from: SocketAddr) -> Option<ChitchatMessage> {
+        let metrics = &self.shared.metrics;
+        add(&metrics.received_bytes, length);
+        add(&metrics.received_datagrams, 1);
+        let before = self.decryptor.incomplete();
         let datagram = &self.buffer[..length];
-        let given_up = self.opener.incomplete();
-        let opened = self.opener.open(&keys, clock(), datagram);
-        meters
-            .incomplete
-            .fetch_add(self.opener.incomplete() - given_up, Ordering::Relaxed);
-        match opened {
-            Ok(message) => message,
+        let plaintext = self.decryptor.open(&self.shared.keys(), clock(), datagram);
+        let abandoned = self.decryptor.incomplete() - before;
+        metrics.incomplete.fetch_add(abandoned, Ordering::Relaxed);
+        match plaintext {
+            Ok(bytes) => self.codec.decode(from, bytes?).unwrap_or_else(|error| {
+                let detail = format!("{}: {error:#}", Rejected::Malformed);
+                self.reject(from, Rejected::Malformed, &detail);
+                None
+            }),
             Err(reason) => {
-                let meter = match reason {
-                    Rejected::Unauthenticated => &meters.unauthenticated,
-                    Rejected::Replayed => &meters.replayed,
-                    Rejected::Clock { .. } => &meters.clock,
-                    Rejected::Malformed => &meters.malformed,
-                };
-                count(meter, 1);
-                // Networks repeat datagrams now and then.
-                if reason != Rejected::Replayed {
-                    let kind = std::mem::discriminant(&reason);
-                    let last = self.warned.get(&kind);
-                    if last.is_none_or(|at| at.elapsed() > WARN_INTERVAL) {
-                        self.warned.insert(kind, Instant::now());
-                        tracing::warn!(%from, "a datagram of gossip was dropped: {reason}");
-                    }
-                }
+                self.reject(from, reason, &reason);
                 None
             }
         }
     }
+
+    fn reject(&mut self, from: SocketAddr, reason: Rejected, detail: &dyn fmt::Display) {
+        let metrics = &self.shared.metrics;
+        let counter = match reason {
+            Rejected::Unauthenticated => &metrics.unauthenticated,
+            Rejected::Replayed => &metrics.replayed,
+            Rejected::Clock { .. } => &metrics.clock,
+            Rejected::Malformed => &metrics.malformed,
+        };
+        add(counter, 1);
+        let kind = std::mem::discriminant(&reason);
+        let warned_at = self.warned_at.get(&kind);
+        // Healthy networks duplicate a datagram now and then.
+        if reason != Rejected::Replayed && warned_at.is_none_or(|at| at.elapsed() > WARN_INTERVAL) {
+            self.warned_at.insert(kind, Instant::now());
+            tracing::warn!(%from, "dropped a gossip datagram: {detail}");
+        }
+    }
+
+    async fn transmit(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        let message = self.codec.encode(to, &message);
+        let datagrams = {
+            let keys = self.shared.keys();
+            if message.is_legacy {
+                self.encryptor.seal_long(&keys, clock(), &message.bytes)
+            } else {
+                self.encryptor.seal(&keys, clock(), &message.bytes)
+            }
+        };
+        let to = match to.ip() {
+            IpAddr::V4(ip) if self.is_ipv6 => (ip.to_ipv6_mapped(), to.port()).into(),
+            _ => to,
+        };
+        for datagram in datagrams.context("the message is too large")? {
+            self.socket.send_to(&datagram, to).await?;
+            add(&self.shared.metrics.sent_bytes, datagram.len());
+            add(&self.shared.metrics.sent_datagrams, 1);
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
-impl Socket for SealedSocket {
-    async fn send(&mut self, letter: &Letter) -> anyhow::Result<()> {
-        let datagrams = {
-            let keys = self
-                .shared
-                .keys
-                .read()
-                .unwrap_or_else(PoisonError::into_inner);
-            match letter.is_older {
-                true => self.sealer.seal_long(&keys, clock(), &letter.message),
-                false => self.sealer.seal(&keys, clock(), &letter.message),
-            }
-        };
-        let meters = &self.shared.meters;
-        for datagram in datagrams.context("a gossip message is too long to send")? {
-            if let Err(error) = self.socket.send_to(&datagram, letter.to).await {
-                count(&meters.failed, 1);
-                return Err(error).with_context(|| format!("cannot send gossip to {}", letter.to));
-            }
-            count(&meters.sent, datagram.len());
-            count(&meters.sent_datagrams, 1);
+impl Socket for EncryptedSocket {
+    /// Counts a failure instead of returning it: chitchat would log a warning in every round.
+    async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        if let Err(error) = self.transmit(to, message).await {
+            add(&self.shared.metrics.failed, 1);
+            tracing::debug!(%to, "failed to send gossip: {error:#}");
         }
         Ok(())
     }
 
-    async fn recv(&mut self) -> anyhow::Result<(SocketAddr, Vec<u8>)> {
+    /// This method is cancel safe.
+    async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
-            let (length, from) = match self.socket.recv_from(&mut self.buffer).await {
+            let (length, mut from) = match self.socket.recv_from(&mut self.buffer).await {
                 Ok(received) => received,
-                Err(error) if is_passing(&error) => continue,
-                Err(error) => return Err(error).context("cannot receive gossip any more"),
+                Err(error) if is_transient(&error) => continue,
+                Err(error) => anyhow::bail!("failed to receive gossip: {error}"),
             };
-            if let Some(message) = self.open(length, from) {
+            from.set_ip(from.ip().to_canonical());
+            if let Some(message) = self.accept(length, from) {
                 return Ok((from, message));
             }
         }
     }
 }
 
-/// Whether a later datagram may come all the same: an address that nobody listens on any more is
-/// reported on the next call.
-fn is_passing(error: &io::Error) -> bool {
+/// Whether the socket is still usable. ICMP errors from an earlier send can surface on receive.
+fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind::{
         ConnectionRefused, ConnectionReset, HostUnreachable, Interrupted, NetworkDown,
         NetworkUnreachable, OutOfMemory,
@@ -267,11 +282,11 @@ fn is_passing(error: &io::Error) -> bool {
     )
 }
 
-fn count(meter: &AtomicU64, number: usize) {
-    meter.fetch_add(number as u64, Ordering::Relaxed);
+fn add(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
 }
 
-/// The time since 1970.
+/// The time since the Unix epoch.
 fn clock() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -2,26 +2,31 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use chitchat::ChitchatId;
 use tokio::time::Instant;
 
-use crate::{Claim, Gossip, Id, Member, Pins, Ring, Seen, State, member::STATE};
+use crate::{Claim, Member, Pins, Ring, State, liveness::Observation, member};
 
-/// Members that are looked at: the ring has thousands of points for each; whoever needs more needs several clusters.
+/// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
+/// square of the size, and a message needs more datagrams to arrive.
+pub const MEMBERS_SUPPORTED: usize = 300;
+
+/// Maximum number of members in a view. This bounds the ring, which has thousands of points per member.
 pub const MEMBERS_MAX: usize = 1000;
 
-/// How long a member that is not heard any more is missed, so that a minority knows that it is one.
-const MISSED_FOR: Duration = Duration::from_secs(6 * 3600);
+/// How long a failed member counts as missing, so that the smaller side of a partition can detect it.
+const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
 
-/// Members that are missed: those that were heard last.
-const MISSED_MAX: usize = 1000;
+/// Maximum number of missing members. The most recent ones are retained.
+const MISSING_MAX: usize = 1000;
 
-/// Two starts of a member are two processes if the earlier one is heard so long after the later one was. What is heard
-/// sooner may have been under way.
+/// Two generations of a name conflict if the older one still sends heartbeats this long after the
+/// newer one appeared. Earlier heartbeats may have been in flight.
 const CONFLICT_AFTER: Duration = Duration::from_secs(3);
 
-/// Members that are not heard any more and did not say that they leave, by name, and until when that was
-/// known: the gossip forgets them sooner.
-pub(crate) type Missed = BTreeMap<String, Instant>;
+/// Members that failed without leaving, and when gossip last listed them. They are retained here
+/// because chitchat removes them after two minutes.
+pub(crate) type MissingMembers = BTreeMap<String, Instant>;
 
 /// The cluster as one member sees it. Of several members with one name the one that was started
 /// last counts.
@@ -39,72 +44,74 @@ pub struct View {
 }
 
 impl View {
-    /// What a member sees that knows this, with what its earlier views missed.
-    pub(crate) fn new(gossip: &Gossip, missed: &mut Missed) -> Self {
-        let now = Instant::now();
-        Self::of(gossip.me(), gossip.members(now).collect(), missed, now)
-    }
-
-    fn of(me: &Id, mut seen: Vec<Seen<'_>>, missed: &mut Missed, now: Instant) -> Self {
+    /// Builds the view of `me`, and updates `missing`.
+    pub(crate) fn new(
+        me: &ChitchatId,
+        mut processes: Vec<Observation<'_>>,
+        missing: &mut MissingMembers,
+    ) -> Self {
         let mut view = Self {
-            me: me.name.clone(),
+            me: me.node_id.to_string(),
             members: BTreeMap::new(),
             missing: Vec::new(),
             conflicts: Vec::new(),
             superseded: false,
             left_out: 0,
         };
-        // The order decides who is left out and who wins, so it must be the same everywhere.
-        seen.sort_unstable_by_key(|seen| seen.id);
-        let (alive, silent): (Vec<_>, Vec<_>) = seen.into_iter().partition(|seen| seen.is_alive);
-        for starts in alive.chunk_by(|one, next| one.id.name == next.id.name) {
-            match view.members.len() < MEMBERS_MAX {
-                true => view.take(me, starts),
-                false => view.left_out += 1,
+        // The order decides which members are excluded, so it must be the same on every node.
+        processes.sort_unstable_by_key(|process| process.id);
+        let (alive, dead): (Vec<_>, Vec<_>) =
+            processes.into_iter().partition(|process| process.is_alive);
+        for generations in alive.chunk_by(|one, next| one.id.node_id == next.id.node_id) {
+            if view.members.len() < MEMBERS_MAX {
+                view.insert(me, generations);
+            } else {
+                view.left_out += 1;
             }
         }
-        // Of several starts of one member the last one says whether it has left.
-        for seen in silent {
-            let state = seen.record.get(STATE).map(str::parse);
-            match state {
-                Some(Ok(State::Leaving)) => missed.remove(&seen.id.name),
-                _ => missed.insert(seen.id.name.clone(), now),
-            };
+        // The newest generation of a name determines whether it left or failed.
+        let now = Instant::now();
+        for process in dead {
+            let name: &str = &process.id.node_id;
+            if member::state(process.state) == State::Leaving {
+                missing.remove(name);
+            } else if process.was_alive {
+                missing.insert(name.to_owned(), now);
+            }
         }
-        missed.retain(|name, known| now - *known < MISSED_FOR && !view.members.contains_key(name));
-        if missed.len() > MISSED_MAX {
-            let mut times: Vec<Instant> = missed.values().copied().collect();
+        missing
+            .retain(|name, at| now - *at < MISSING_RETENTION && !view.members.contains_key(name));
+        if missing.len() > MISSING_MAX {
+            let mut times: Vec<Instant> = missing.values().copied().collect();
             times.sort_unstable();
-            let first = times[times.len() - MISSED_MAX];
-            missed.retain(|_, known| *known >= first);
+            let oldest = times[times.len() - MISSING_MAX];
+            missing.retain(|_, at| *at >= oldest);
         }
-        view.missing = missed.keys().cloned().collect();
+        view.missing = missing.keys().cloned().collect();
         view
     }
 
-    /// Takes in who seems alive of one name, in the order of their starts. The last one counts, but one that only joins
-    /// takes nothing from another process: it is refused if that one lives.
-    fn take(&mut self, me: &Id, starts: &[Seen<'_>]) {
-        let mut lives: Vec<&Seen<'_>> = Vec::new();
-        for later in starts {
-            // Who was at the same address before has ended.
-            lives.retain(|seen| seen.id.address != later.id.address);
-            lives.push(later);
+    /// Adds one member, given the live generations of its name in ascending order. The newest wins,
+    /// unless it is still joining: it will be refused if an older one is really alive.
+    fn insert(&mut self, me: &ChitchatId, generations: &[Observation<'_>]) {
+        let mut running: Vec<&Observation<'_>> = Vec::new();
+        for newer in generations {
+            // An older process at the same address must have ended.
+            running
+                .retain(|older| older.id.gossip_advertise_addr != newer.id.gossip_advertise_addr);
+            running.push(newer);
         }
-        let is_other = |pair: &[&Seen<'_>]| {
-            let since = pair[1].known_since + CONFLICT_AFTER;
-            pair[0].heard_at.is_some_and(|at| at > since)
-        };
-        let is_conflict = lives.windows(2).any(is_other);
-        let members = lives.iter().map(|seen| Member::read(seen.id, seen.record));
-        let counts = |one: &Member, other: &Member| {
-            let rank = |member: &Member| (member.state != State::Joining, member.generation);
-            rank(one).cmp(&rank(other))
-        };
-        let Some(member) = members.max_by(counts) else {
+        let is_conflict = running
+            .windows(2)
+            .any(|pair| pair[0].last_heartbeat > pair[1].first_seen + CONFLICT_AFTER);
+        let members = running
+            .iter()
+            .map(|process| Member::read(process.id, process.state));
+        let rank = |member: &Member| (member.state != State::Joining, member.generation);
+        let Some(member) = members.max_by_key(rank) else {
             return;
         };
-        self.superseded |= member.name == me.name && member.generation > me.generation;
+        self.superseded |= member.name == self.me && member.generation > me.generation_id;
         if is_conflict {
             self.conflicts.push(member.name.clone());
         }
@@ -137,17 +144,11 @@ impl View {
         Ring::new(self.active().map(|member| member.name.clone())).pinning(self.pins())
     }
 
-    /// The same, which costs less if the members are mostly those of this ring.
-    pub fn ring_after(&self, ring: &Ring) -> Ring {
-        let names = self.active().map(|member| member.name.clone());
-        ring.followed_by(names).pinning(self.pins())
-    }
-
     /// What is pinned, as the member says who knows best.
     pub fn pins(&self) -> &Pins {
         static NONE: Pins = Pins::NONE;
-        let told = self.members().map(|member| &member.pins);
-        told.max().unwrap_or(&NONE)
+        let published = self.members().map(|member| &member.pins);
+        published.max().unwrap_or(&NONE)
     }
 
     /// Whether this member sees to it that the others do about the same, and pins keys: one does.
@@ -158,7 +159,7 @@ impl View {
     }
 
     /// Whether this member tells what is pinned: two do, so that it is not forgotten when one of them dies.
-    pub(crate) fn tells_pins(&self) -> bool {
+    pub(crate) fn publishes_pins(&self) -> bool {
         self.active().take(2).any(|member| member.name == self.me)
     }
 
@@ -222,50 +223,55 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use chitchat::NodeState;
+
     use super::*;
     use crate::{
-        Record, RingKey,
-        member::{CONFIGURATION, PINS, VERSION, WORK},
+        RingKey,
+        member::{CONFIGURATION, PINS, STATE, VERSION, WORK},
     };
 
-    type Node = (Id, Record);
+    type Node = (ChitchatId, NodeState);
+
+    const NOW: Duration = Duration::from_secs(60);
 
     fn node(name: &str, generation: u64, state: State) -> Node {
-        let mut said = Record::default();
-        said.set(STATE, state);
-        said.set(CONFIGURATION, "same");
-        let id = Id {
-            name: name.to_owned(),
-            generation,
-            address: ([127, 0, 0, 1], 7000 + generation as u16).into(),
-        };
-        (id, said)
+        let mut values = NodeState::for_test();
+        values.set(STATE, state);
+        values.set(CONFIGURATION, "same");
+        let address = ([127, 0, 0, 1], 7000 + generation as u16).into();
+        (
+            ChitchatId::new(name.to_owned(), generation, address),
+            values,
+        )
     }
 
-    /// What `me` sees if all were there long ago.
-    fn seen_by(me: &Id, alive: &[Node], silent: &[Node], missed: &mut Missed) -> View {
-        let now = Instant::now();
-        let seen = |is_alive| {
-            move |(id, record)| Seen {
-                id,
-                record,
-                is_alive,
-                heard_at: Some(now),
-                known_since: now - CONFLICT_AFTER * 2,
-            }
-        };
-        let alive = alive
-            .iter()
-            .map(|(id, record)| (id, record))
-            .map(seen(true));
-        let silent = silent.iter().map(|(id, record)| (id, record));
-        let seen = alive.chain(silent.map(seen(false))).collect();
-        View::of(me, seen, missed, now)
+    /// A process that has been known for a long time.
+    fn observe((id, state): &Node, is_alive: bool) -> Observation<'_> {
+        Observation {
+            id,
+            state,
+            is_alive,
+            was_alive: true,
+            first_seen: Duration::ZERO,
+            last_heartbeat: NOW,
+        }
+    }
+
+    fn seen_by(
+        me: &ChitchatId,
+        alive: &[Node],
+        dead: &[Node],
+        missing: &mut MissingMembers,
+    ) -> View {
+        let alive = alive.iter().map(|node| observe(node, true));
+        let dead = dead.iter().map(|node| observe(node, false));
+        View::new(me, alive.chain(dead).collect(), missing)
     }
 
     fn view(alive: &[Node], silent: &[Node]) -> View {
         let me = node("a", 1, State::Active).0;
-        seen_by(&me, alive, silent, &mut Missed::new())
+        seen_by(&me, alive, silent, &mut MissingMembers::new())
     }
 
     #[test]
@@ -288,36 +294,36 @@ mod tests {
     #[test]
     fn the_first_member_pins_and_the_latest_pins_count() {
         let key = RingKey::of(b"heavy");
-        let said = |name, state, pins: String, work: String| {
-            let (id, mut said) = node(name, 1, state);
-            said.set(PINS, pins);
-            said.set(WORK, work);
-            (id, said)
+        let member = |name, state, pins: String, work: String| {
+            let (id, mut values) = node(name, 1, state);
+            values.set(PINS, pins);
+            values.set(WORK, work);
+            (id, values)
         };
         let members = |owner| {
             [
-                said("a", State::Joining, String::new(), String::new()),
-                said(
+                member("a", State::Joining, String::new(), String::new()),
+                member(
                     "b",
                     State::Active,
                     format!("2\n{key}, b"),
                     format!("100 {key}:50"),
                 ),
-                said(
+                member(
                     "c",
                     State::Active,
                     format!("3\n{key}, {owner}"),
                     "10".to_owned(),
                 ),
-                said("d", State::Active, "rubbish".to_owned(), "10".to_owned()),
+                member("d", State::Active, "rubbish".to_owned(), "10".to_owned()),
             ]
         };
         let of = |me: usize, owner| {
             let members = members(owner);
-            seen_by(&members[me].0, &members, &[], &mut Missed::new())
+            seen_by(&members[me].0, &members, &[], &mut MissingMembers::new())
         };
         assert_eq!(of(0, "c").ring().owner(key), Some("c"));
-        let tells = [0, 1, 2, 3].map(|me| of(me, "c").tells_pins());
+        let tells = [0, 1, 2, 3].map(|me| of(me, "c").publishes_pins());
         assert_eq!(tells, [false, true, true, false]);
         let balances = [0, 1, 2, 3].map(|me| of(me, "c").is_balancer());
         assert_eq!(balances, [false, true, false, false]);
@@ -328,7 +334,7 @@ mod tests {
         // Another version may not know of pins.
         let mut members = members("b");
         members[3].1.set(VERSION, "0.0.1");
-        let view = seen_by(&members[0].0, &members, &[], &mut Missed::new());
+        let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
         assert_eq!(view.improved_pins(), None);
     }
 
@@ -365,20 +371,31 @@ mod tests {
     #[test]
     fn a_start_that_has_just_died_is_no_conflict() {
         let nodes = [node("b", 2, State::Active), node("b", 3, State::Active)];
-        let now = Instant::now();
-        let conflicts = |known_since| {
-            let seen = nodes.iter().map(|(id, record)| Seen {
-                id,
-                record,
-                is_alive: true,
-                heard_at: Some(now),
-                known_since,
+        let conflicts = |first_seen| {
+            let processes = nodes.iter().map(|node| Observation {
+                first_seen,
+                ..observe(node, true)
             });
             let me = node("a", 1, State::Active).0;
-            View::of(&me, seen.collect(), &mut Missed::new(), now).conflicts
+            View::new(&me, processes.collect(), &mut MissingMembers::new()).conflicts
         };
-        assert_eq!(conflicts(now), Vec::<String>::new());
-        assert_eq!(conflicts(now - CONFLICT_AFTER * 2), ["b"]);
+        assert_eq!(conflicts(NOW), Vec::<String>::new());
+        assert_eq!(conflicts(Duration::ZERO), ["b"]);
+    }
+
+    #[test]
+    fn member_that_was_never_alive_is_not_missing() {
+        let (me, new) = (node("a", 1, State::Active), node("b", 1, State::Joining));
+        let new = Observation {
+            was_alive: false,
+            ..observe(&new, false)
+        };
+        let view = View::new(
+            &me.0,
+            vec![observe(&me, true), new],
+            &mut MissingMembers::new(),
+        );
+        assert!(view.missing().is_empty() && !view.is_minority());
     }
 
     #[test]
@@ -408,7 +425,7 @@ mod tests {
     #[test]
     fn who_is_missing_is_missed_until_it_comes_back_or_has_left() {
         let me = node("a", 1, State::Active);
-        let mut missed = Missed::new();
+        let mut missed = MissingMembers::new();
         let mut missing = |alive: &[Node], silent: &[Node]| {
             let alive: Vec<Node> = alive.iter().chain([&me]).cloned().collect();
             let view = seen_by(&me.0, &alive, silent, &mut missed);

@@ -2,9 +2,15 @@
 
 #![cfg(test)]
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
-use ring::{Cluster, Error, Key, KeyRing, Options, SealedUdp, Sealer, State, View};
+use ring::{
+    Claim, Cluster, EncryptedUdp, Encryptor, Error, Key, KeyRing, Options, RingKey, State, View,
+};
 use tokio::net::UdpSocket;
 
 /// How long anything may take here that gossip has to bring about.
@@ -42,7 +48,7 @@ fn names(view: &View) -> Vec<&str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_find_each_other_agree_on_owners_and_leave() {
     let keys = KeyRing::of(&Key::generate());
-    let transports = [SealedUdp::new(keys.clone()), SealedUdp::new(keys)];
+    let transports = [EncryptedUdp::new(keys.clone()), EncryptedUdp::new(keys)];
     let (one, two) = (free_address().await, free_address().await);
     let (a, b) = tokio::join!(
         Cluster::join(options("a", one, &[two]), &transports[0]),
@@ -70,7 +76,7 @@ async fn members_find_each_other_agree_on_owners_and_leave() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_member_of_a_name_is_refused() {
-    let transport = SealedUdp::new(KeyRing::of(&Key::generate()));
+    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
     let (one, two) = (free_address().await, free_address().await);
     let _a = Cluster::join(options("a", one, &[]), &transport)
         .await
@@ -91,8 +97,8 @@ async fn a_second_member_of_a_name_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_has_another_key_stays_outside() {
     let (ours, theirs) = (
-        SealedUdp::new(KeyRing::of(&Key::generate())),
-        SealedUdp::new(KeyRing::of(&Key::generate())),
+        EncryptedUdp::new(KeyRing::of(&Key::generate())),
+        EncryptedUdp::new(KeyRing::of(&Key::generate())),
     );
     let (one, two) = (free_address().await, free_address().await);
     let (a, b) = tokio::join!(
@@ -115,17 +121,17 @@ async fn who_has_another_key_stays_outside() {
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_and_echoes_change_nothing() {
     let keys = KeyRing::of(&Key::generate());
-    let transport = SealedUdp::new(keys.clone());
+    let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
     let a = Cluster::join(options("a", address, &[]), &transport)
         .await
         .unwrap();
     let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let sealed = Sealer::new()
+    let sealed = Encryptor::new()
         .seal(&keys, now.unwrap(), b"not gossip at all")
         .unwrap();
-    let old = Sealer::new()
+    let old = Encryptor::new()
         .seal(&keys, Duration::from_secs(1), b"old")
         .unwrap();
     let hostile: Vec<Vec<u8>> = vec![
@@ -139,10 +145,10 @@ async fn strangers_and_echoes_change_nothing() {
         old[0].clone(),
     ];
     let dropped = || {
-        let (counts, malformed) = (transport.counts(), a.health().malformed);
+        let counts = transport.counts();
         [
             counts.unauthenticated,
-            malformed,
+            counts.malformed,
             counts.replayed,
             counts.clock,
         ]
@@ -162,4 +168,57 @@ async fn strangers_and_echoes_change_nothing() {
     let mut buffer = [0; 64];
     let answer = stranger.try_recv(&mut buffer);
     assert_eq!(answer.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_of_another_cluster_is_counted_and_ignored() {
+    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let (one, two) = (free_address().await, free_address().await);
+    let foreign = Options {
+        cluster: "other".to_owned(),
+        ..options("b", two, &[one])
+    };
+    let (a, b) = tokio::join!(
+        Cluster::join(options("a", one, &[]), &transport),
+        Cluster::join(foreign, &transport),
+    );
+    for cluster in [a.unwrap(), b.unwrap()] {
+        assert_eq!(cluster.views().borrow().members().count(), 1);
+        assert!(cluster.health().foreign > 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_larger_than_a_datagram_is_replicated() {
+    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let (one, two) = (free_address().await, free_address().await);
+    let a = Cluster::join(options("a", one, &[]), &transport)
+        .await
+        .unwrap();
+    for component in 0..200_u8 {
+        let claim = Claim::of([RingKey::of(&[component])]);
+        a.set_claim(&component.to_string(), Some(claim)).await;
+    }
+    a.set_claim("0", None).await;
+    let b = Cluster::join(options("b", two, &[one]), &transport)
+        .await
+        .unwrap();
+    until(&b, "all claims", |view| {
+        view.member("a").is_some_and(|a| a.claims.len() == 199)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_gossip_over_ipv6() {
+    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let ipv6 = |address: SocketAddr| SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
+    let (one, two) = (ipv6(free_address().await), ipv6(free_address().await));
+    let (a, b) = tokio::join!(
+        Cluster::join(options("a", one, &[]), &transport),
+        Cluster::join(options("b", two, &[one]), &transport),
+    );
+    let (a, _b) = (a.unwrap(), b.unwrap());
+    let view = until(&a, "a sees b", |view| names(view) == ["a", "b"]).await;
+    assert_eq!(view.member("b").unwrap().gossip, two);
 }

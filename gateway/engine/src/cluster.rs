@@ -33,7 +33,7 @@ pub use ownership::Ownership;
 pub use parcel::{PeerRequest, Taken};
 pub use peer::{Peer, Standing};
 pub use post::NotTaken;
-pub use ring::{Claim, Load, RingKey, State};
+pub use ring::{Claim, Load, Ring, RingKey, State};
 pub use seeds::Seeds;
 pub use tier::{ClusterNode, Options};
 pub use workload::{LoadMeter, Workload};

@@ -1,4 +1,6 @@
-//! A network that loses, delays, repeats and cuts.
+//! A simulated UDP network that loses, delays, duplicates and partitions.
+//!
+//! It uses the real codec but skips encryption, which is too slow in an unoptimised build.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -8,130 +10,167 @@ use std::{
 };
 
 use async_trait::async_trait;
+use chitchat::ChitchatMessage;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use ring::{Letter, SAFE_DATAGRAM_BYTES_MAX, Socket, Transport};
+use ring::{EncodedMessage, MessageCodec, SAFE_DATAGRAM_BYTES_MAX, Socket, Transport};
 use tokio::sync::mpsc;
 
-/// What a seal takes of a datagram.
-const SEAL_BYTES: usize = 55;
+/// Bytes that encryption adds to a datagram.
+const OVERHEAD_BYTES: usize = 55;
+
+const DELAY_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Clone)]
 pub(crate) struct Network(Arc<Mutex<Links>>);
 
 pub(crate) struct Links {
-    pub(crate) inboxes: HashMap<SocketAddr, mpsc::UnboundedSender<Mail>>,
-    /// Ways on which nothing arrives.
-    pub(crate) cut: HashSet<(SocketAddr, SocketAddr)>,
-    /// The share of datagrams that are lost.
+    inboxes: HashMap<SocketAddr, mpsc::UnboundedSender<Packet>>,
+    /// Source and destination pairs between which nothing is delivered.
+    blocked: HashSet<(SocketAddr, SocketAddr)>,
+    /// Probability that a datagram is lost.
     pub(crate) loss: f64,
-    pub(crate) lost: u64,
-    /// Whether datagrams may be so long that they are cut up on the way.
+    pub(crate) lost_messages: u64,
+    pub(crate) sent_bytes: usize,
+    /// Whether IP fragments are delivered.
     pub(crate) passes_fragments: bool,
-    /// The share of datagrams that come twice.
-    pub(crate) repeats: f64,
-    /// How long a datagram may take.
+    /// Probability that a message is delivered twice.
+    pub(crate) duplication: f64,
     pub(crate) delay_max: Duration,
     random: StdRng,
 }
 
-pub(crate) type Mail = (SocketAddr, Vec<u8>);
+/// A reassembled message.
+#[derive(Clone)]
+pub(crate) struct Packet {
+    pub(crate) from: SocketAddr,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) datagrams: usize,
+}
 
-pub(crate) struct Wire {
+/// A bound address that sends and receives bytes.
+pub(crate) struct Endpoint {
     network: Network,
     address: SocketAddr,
-    inbox: mpsc::UnboundedReceiver<Mail>,
+    inbox: mpsc::UnboundedReceiver<Packet>,
+}
+
+struct SimulatedSocket {
+    endpoint: Endpoint,
+    codec: MessageCodec,
 }
 
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
-        let state = Links {
+        let links = Links {
             inboxes: HashMap::new(),
-            cut: HashSet::new(),
+            blocked: HashSet::new(),
             loss: 0.0,
-            lost: 0,
+            lost_messages: 0,
+            sent_bytes: 0,
             passes_fragments: false,
-            repeats: 0.0,
-            delay_max: Duration::from_millis(30),
+            duplication: 0.0,
+            delay_max: DELAY_MAX,
             random: StdRng::seed_from_u64(seed),
         };
-        Self(Arc::new(Mutex::new(state)))
+        Self(Arc::new(Mutex::new(links)))
     }
 
-    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Links) -> T) -> T {
-        change(&mut self.0.lock().unwrap())
+    pub(crate) fn with<T>(&self, action: impl FnOnce(&mut Links) -> T) -> T {
+        action(&mut self.0.lock().unwrap())
     }
 
-    /// Cuts the ways from all of these to all of those.
-    pub(crate) fn cut(&self, from: &[SocketAddr], to: &[SocketAddr]) {
+    pub(crate) fn bind(&self, address: SocketAddr) -> Endpoint {
+        let (sender, inbox) = mpsc::unbounded_channel();
+        self.with(|links| links.inboxes.insert(address, sender));
+        Endpoint {
+            network: self.clone(),
+            address,
+            inbox,
+        }
+    }
+
+    /// Blocks traffic in one direction.
+    pub(crate) fn block(&self, from: &[SocketAddr], to: &[SocketAddr]) {
         let pairs = from
             .iter()
             .flat_map(|from| to.iter().map(|to| (*from, *to)));
-        self.with(|state| state.cut.extend(pairs));
+        self.with(|links| links.blocked.extend(pairs));
     }
 
     pub(crate) fn heal(&self) {
-        self.with(|state| {
-            state.cut.clear();
-            state.loss = 0.0;
-            state.repeats = 0.0;
-            state.delay_max = Duration::from_millis(30);
+        self.with(|links| {
+            links.blocked.clear();
+            links.loss = 0.0;
+            links.duplication = 0.0;
+            links.delay_max = DELAY_MAX;
         });
+    }
+}
+
+impl Endpoint {
+    pub(crate) fn send(&self, to: SocketAddr, message: EncodedMessage) {
+        let EncodedMessage { bytes, is_legacy } = message;
+        let frames = bytes
+            .len()
+            .div_ceil(SAFE_DATAGRAM_BYTES_MAX - OVERHEAD_BYTES);
+        let packet = Packet {
+            from: self.address,
+            bytes,
+            datagrams: if is_legacy { 1 } else { frames },
+        };
+        self.network.with(|links| {
+            links.sent_bytes += packet.bytes.len() + packet.datagrams * OVERHEAD_BYTES;
+            let arrival = (1.0 - links.loss).powi(frames as i32);
+            let is_lost = !links.random.random_bool(arrival)
+                || links.blocked.contains(&(self.address, to))
+                || (frames > packet.datagrams && !links.passes_fragments);
+            links.lost_messages += u64::from(is_lost);
+            let Some(inbox) = links.inboxes.get(&to).filter(|_| !is_lost) else {
+                return;
+            };
+            for _ in 0..=u8::from(links.random.random_bool(links.duplication)) {
+                let delay = Duration::from_millis(1)..links.delay_max;
+                let delay = links.random.random_range(delay);
+                let (inbox, packet) = (inbox.clone(), packet.clone());
+                tokio::spawn(async move {
+                    tokio::time::sleep(delay).await;
+                    let _ = inbox.send(packet);
+                });
+            }
+        });
+    }
+
+    pub(crate) async fn recv(&mut self) -> Packet {
+        match self.inbox.recv().await {
+            Some(packet) => packet,
+            None => std::future::pending().await,
+        }
     }
 }
 
 #[async_trait]
 impl Transport for Network {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let (sender, inbox) = mpsc::unbounded_channel();
-        self.with(|state| state.inboxes.insert(address, sender));
-        let network = self.clone();
-        Ok(Box::new(Wire {
-            network,
-            address,
-            inbox,
+        Ok(Box::new(SimulatedSocket {
+            endpoint: self.bind(address),
+            codec: MessageCodec::default(),
         }))
     }
 }
 
 #[async_trait]
-impl Socket for Wire {
-    async fn send(&mut self, letter: &Letter) -> anyhow::Result<()> {
-        let mail = (self.address, letter.message.clone());
-        let way = (self.address, letter.to);
-        let room = SAFE_DATAGRAM_BYTES_MAX - SEAL_BYTES;
-        let datagrams = mail.1.len().div_ceil(room) as i32;
-        let arrives = self.network.with(|state| {
-            let loss = 1.0 - (1.0 - state.loss).powi(datagrams);
-            let is_too_long = letter.is_older && datagrams > 1 && !state.passes_fragments;
-            let is_lost = state.random.random_bool(loss) || state.cut.contains(&way);
-            state.lost += u64::from(is_lost);
-            let inbox = state.inboxes.get(&letter.to);
-            let inbox = inbox.filter(|_| !is_lost && !is_too_long)?.clone();
-            let times = 1 + usize::from(state.random.random_bool(state.repeats));
-            let delays = (0..times).map(|_| {
-                state
-                    .random
-                    .random_range(Duration::from_millis(1)..state.delay_max)
-            });
-            Some((inbox, delays.collect::<Vec<_>>()))
-        });
-        for (inbox, delay) in arrives
-            .into_iter()
-            .flat_map(|(inbox, delays)| delays.into_iter().map(move |delay| (inbox.clone(), delay)))
-        {
-            let mail = mail.clone();
-            tokio::spawn(async move {
-                tokio::time::sleep(delay).await;
-                let _ = inbox.send(mail);
-            });
-        }
+impl Socket for SimulatedSocket {
+    async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        self.endpoint.send(to, self.codec.encode(to, &message));
         Ok(())
     }
 
-    async fn recv(&mut self) -> anyhow::Result<Mail> {
-        match self.inbox.recv().await {
-            Some(mail) => Ok(mail),
-            None => std::future::pending().await,
+    async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
+        loop {
+            let packet = self.endpoint.recv().await;
+            if let Some(message) = self.codec.decode(packet.from, packet.bytes)? {
+                return Ok((packet.from, message));
+            }
         }
     }
 }

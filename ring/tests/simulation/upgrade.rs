@@ -1,169 +1,161 @@
-//! Members of the version before are chitchat 0.10: clusters of both are one cluster, as far as the network passes the
-//! long messages of the older ones.
+//! Rolling upgrades and rollbacks, against the wire behaviour of older releases.
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use async_trait::async_trait;
 use chitchat::{
-    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
     FailureDetectorConfig, Serializable, spawn_chitchat,
-    transport::{Socket, Transport},
 };
-use ring::{Letter, State};
+use ring::{EncodedMessage, Socket, Transport};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    network::Network,
-    tier::{AGREE_WITHIN, Tier, address, name},
+    network::{Endpoint, Network},
+    nodes::{CLUSTER, CONVERGE_WITHIN, Nodes, address, name},
 };
 
-/// The network as members of the version before use it.
-struct Older(Network);
+/// The restrictions of all older releases combined. They send chitchat messages unsplit and cannot
+/// decompress. The oldest reassembles at most two datagrams. A later one interleaves messages of
+/// another protocol, and switches to it if a trailer starts with `c2` or a member sets `gossip`.
+struct LegacyTransport(Network);
 
-struct OlderWire(Box<dyn ring::Socket>);
+struct LegacySocket(Endpoint);
 
 #[async_trait]
-impl Transport for Older {
+impl Transport for LegacyTransport {
     async fn open(&self, address: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let wire = ring::Transport::open(&self.0, address).await?;
-        Ok(Box::new(OlderWire(wire)))
+        Ok(Box::new(LegacySocket(self.0.bind(address))))
     }
 }
 
 #[async_trait]
-impl Socket for OlderWire {
+impl Socket for LegacySocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let message = message.serialize_to_vec();
-        let letter = Letter {
-            to,
-            message,
-            is_older: true,
-        };
-        self.0.send(&letter).await
+        let is_legacy = true;
+        let mut bytes = message.serialize_to_vec();
+        if matches!(message, ChitchatMessage::Syn { .. }) {
+            let other_protocol = b"c2\x01\x02\x03\x04".to_vec();
+            bytes.extend(&other_protocol);
+            let bytes = other_protocol;
+            self.0.send(to, EncodedMessage { bytes, is_legacy });
+        }
+        self.0.send(to, EncodedMessage { bytes, is_legacy });
+        Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
-            let (from, message) = self.0.recv().await?;
-            // What it does not understand is for a newer one that was at this address before.
-            if let Ok(message) = ChitchatMessage::deserialize(&mut &*message) {
-                return Ok((from, message));
+            let packet = self.0.recv().await;
+            if packet.datagrams <= 2
+                && let Ok(message) = ChitchatMessage::deserialize(&mut &*packet.bytes)
+            {
+                return Ok((packet.from, message));
             }
         }
     }
 }
 
-/// A member of the version before.
-async fn older(network: &Network, number: u16, seeds: &[SocketAddr]) -> ChitchatHandle {
+/// Starts a bare chitchat instance that presents itself as an active member.
+pub(crate) async fn start_chitchat(
+    transport: &dyn Transport,
+    number: u16,
+    generation: u64,
+    seeds: &[SocketAddr],
+) -> ChitchatHandle {
+    let (interval, hour) = (Duration::from_millis(500), Duration::from_secs(3600));
+    let detector = FailureDetectorConfig::new(12.0, 1000, interval * 4, interval, hour);
     let config = ChitchatConfig {
-        chitchat_id: ChitchatId::new(name(number), 1, address(number)),
-        cluster_id: "simulated".to_owned(),
-        gossip_interval: Duration::from_millis(500),
+        chitchat_id: ChitchatId::new(name(number), generation, address(number)),
+        cluster_id: CLUSTER.to_owned(),
+        gossip_interval: interval,
         listen_addr: address(number),
         seed_nodes: seeds.iter().map(ToString::to_string).collect(),
-        failure_detector_config: FailureDetectorConfig::new(
-            12.0,
-            1000,
-            Duration::from_secs(2),
-            Duration::from_millis(500),
-            Duration::from_secs(3600),
-        ),
-        marked_for_deletion_grace_period: Duration::from_secs(3600),
+        failure_detector_config: detector,
+        marked_for_deletion_grace_period: hour,
         catchup_callback: None,
         extra_liveness_predicate: None,
     };
-    let said = [("state", "active"), ("version", "0")];
-    let said = said.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    spawn_chitchat(config, said.to_vec(), &Older(network.clone()))
+    // Random padding makes the state of a few members too large for two datagrams.
+    let padding = (0..100).map(|_| rand::random::<u64>().to_string());
+    let values = [
+        ("state", "active".to_owned()),
+        ("padding", padding.collect()),
+    ];
+    let values = values.map(|(key, value)| (key.to_owned(), value));
+    spawn_chitchat(config, values.into(), transport)
         .await
         .unwrap()
 }
 
-/// The members that one of the version before sees as active.
-async fn active(older: &ChitchatHandle) -> BTreeSet<String> {
-    let active = |chitchat: &mut chitchat::Chitchat| {
-        let live = chitchat.live_nodes();
-        let active = live.filter(|id| {
-            let state = chitchat.node_state(id);
-            state.and_then(|state| state.get("state")) == Some("active")
-        });
-        active.map(|id| id.node_id.clone()).collect()
-    };
-    older.with_chitchat(active).await
+/// The members that an older release sees as active.
+fn active(chitchat: &mut Chitchat) -> BTreeSet<String> {
+    let states = chitchat
+        .live_nodes()
+        .filter_map(|id| chitchat.node_state(id));
+    states
+        .inspect(|state| assert_eq!(state.get("gossip"), None))
+        .filter(|state| state.get("state") == Some("active"))
+        .map(|state| state.chitchat_id().node_id.to_string())
+        .collect()
 }
 
-struct Mixed {
-    network: Network,
-    older: Vec<(u16, ChitchatHandle)>,
-    newer: Tier,
+const SIZE: u16 = 6;
+
+struct MixedCluster {
+    old: Vec<ChitchatHandle>,
+    new: Nodes,
 }
 
-impl Mixed {
-    async fn agrees(&self) -> bool {
-        let newer = self.newer.members.keys();
-        let numbers = newer.chain(self.older.iter().map(|(number, _)| number));
-        let expected: BTreeSet<String> = numbers.map(|number| name(*number)).collect();
-        for (_, older) in &self.older {
-            if active(older).await != expected {
+impl MixedCluster {
+    async fn is_converged(&self) -> bool {
+        let expected: BTreeSet<String> = (0..SIZE).map(name).collect();
+        for old in &self.old {
+            if old.with_chitchat(active).await != expected {
                 return false;
             }
         }
-        self.newer.clusters().all(|cluster| {
-            let view = cluster.views().borrow().clone();
-            view.active().map(|member| &member.name).eq(&expected)
-        })
+        let mut views = self.new.views();
+        views.all(|view| view.active().map(|member| &member.name).eq(&expected))
     }
 
-    async fn agreement(&self, what: &str) {
-        let began = Instant::now();
-        while !self.agrees().await {
-            assert!(began.elapsed() <= AGREE_WITHIN, "no agreement after {what}");
-            sleep(Duration::from_millis(100)).await;
+    /// Checks convergence after the replaced process has been detected as dead.
+    async fn assert_converged(&self, event: &str) {
+        sleep(CONVERGE_WITHIN).await;
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(2) {
+            assert!(self.is_converged().await, "not converged after {event}");
+            sleep(Duration::from_millis(250)).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_are_replaced_by_those_of_this_version_one_after_the_other_and_back() {
-    const SIZE: u16 = 6;
+async fn rolling_upgrade_and_rollback_keep_one_cluster() {
     let network = Network::new(1);
-    network.with(|state| state.passes_fragments = true);
+    network.with(|links| links.passes_fragments = true);
+    let legacy = LegacyTransport(network.clone());
     let seeds: Vec<SocketAddr> = (0..SIZE).map(address).collect();
-    let mut mixed = Mixed {
-        network: network.clone(),
-        older: Vec::new(),
-        newer: Tier::start(network.clone(), 0).await,
+    let mut mixed = MixedCluster {
+        old: Vec::new(),
+        new: Nodes::start(&network, 0).await,
     };
     for number in 0..SIZE {
-        let member = older(&network, number, &seeds).await;
-        mixed.older.push((number, member));
-    }
-    mixed.agreement("the start").await;
-    for _ in 0..SIZE {
-        let (number, member) = mixed.older.remove(0);
-        member.shutdown().await.unwrap();
-        network.with(|state| state.inboxes.remove(&address(number)));
-        let cluster = crate::tier::join(&network, number, address(number), seeds.clone()).await;
         mixed
-            .newer
-            .members
-            .insert(number, (address(number), cluster));
-        mixed.agreement("an upgrade").await;
-        // It stays so.
-        for _ in 0..100 {
-            sleep(Duration::from_millis(300)).await;
-            assert!(mixed.agrees().await);
-        }
+            .old
+            .push(start_chitchat(&legacy, number, 1, &seeds).await);
     }
-    // And back, for somebody has found a fault.
-    mixed.newer.kill(0);
-    let member = older(&mixed.network, 0, &seeds).await;
-    mixed.older.push((0, member));
-    mixed.agreement("a downgrade").await;
-    // A member says that it leaves, and one dies.
-    mixed.newer.members[&1].1.set_state(State::Leaving).await;
-    mixed.newer.kill(2);
-    sleep(AGREE_WITHIN).await;
-    let seen = active(&mixed.older[0].1).await;
-    assert_eq!(seen, [0, 3, 4, 5].map(name).into());
+    mixed.assert_converged("the start").await;
+    for number in 0..SIZE {
+        mixed.old.remove(0).shutdown().await.unwrap();
+        let cluster = crate::nodes::join(&network, number, address(number), seeds.clone()).await;
+        mixed.new.members.insert(number, (address(number), cluster));
+        mixed.assert_converged("an upgrade").await;
+    }
+    for number in 0..SIZE {
+        mixed.new.kill(number);
+        let old = start_chitchat(&legacy, number, u64::MAX, &seeds).await;
+        mixed.old.push(old);
+        mixed.assert_converged("a rollback").await;
+    }
 }

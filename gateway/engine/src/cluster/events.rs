@@ -98,20 +98,34 @@ pub(super) fn say(before: &View, after: &View) {
              stop one of them, or give them different names (--cluster.node-name)"
         );
     }
-    if news(|view| view.left_out() > 0).0 {
-        tracing::error!(
-            members_max = ring::MEMBERS_MAX,
-            left_out = after.left_out(),
-            "the cluster has too many members, and the last ones by name own nothing: make several \
-             clusters (--cluster.name)"
-        );
-    }
+    log_size(Some(before), after);
     let configurations = after.disagreeing_configurations();
     if !configurations.is_empty() && configurations != before.disagreeing_configurations() {
         tracing::warn!(
             hashes = configurations.join(", "),
             "members run different configurations; what only some of them have is not shared out \
              evenly"
+        );
+    }
+}
+
+/// Logs when the cluster grows beyond the supported size, or beyond the hard limit.
+pub(super) fn log_size(before: Option<&View>, after: &View) {
+    let became = |test: fn(&View) -> bool| test(after) && !before.is_some_and(test);
+    if became(|view| view.members().count() > ring::MEMBERS_SUPPORTED) {
+        tracing::warn!(
+            members = after.members().count(),
+            supported = ring::MEMBERS_SUPPORTED,
+            "the cluster has more nodes than are supported, so gossip may be slow or report live \
+             nodes as failed; split it into several clusters (--cluster.name)"
+        );
+    }
+    if became(|view| view.left_out() > 0) {
+        tracing::error!(
+            members_max = ring::MEMBERS_MAX,
+            left_out = after.left_out(),
+            "the cluster has too many members, and the last ones by name own nothing; split it \
+             into several clusters (--cluster.name)"
         );
     }
 }

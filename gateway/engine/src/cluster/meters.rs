@@ -124,6 +124,11 @@ impl Page<'_> {
             "Whether this node gossips with the others",
             is(gossip.fault.is_none()),
         )?;
+        self.gauge(
+            "corten_cluster_gossip_digest_entries",
+            "Number of live and recently failed processes listed in each gossip message",
+            gossip.digest_entries as f64,
+        )?;
         self.counter(
             "corten_cluster_gossip_restarts",
             "How often the gossip has ended and begun again",
@@ -196,7 +201,7 @@ impl Page<'_> {
                 ("clock", counts.clock),
                 ("foreign", gossip.foreign),
                 ("incomplete", counts.incomplete),
-                ("malformed", counts.malformed + gossip.malformed),
+                ("malformed", counts.malformed),
                 ("replayed", counts.replayed),
                 ("unauthenticated", counts.unauthenticated),
             ],

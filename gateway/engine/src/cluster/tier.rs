@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use ring::{Claim, Cluster, Counts, Health, Load, Member, Ring, RingKey, SealedUdp, State, View};
+use ring::{
+    Claim, Cluster, Counts, EncryptedUdp, Health, Load, Member, Ring, RingKey, State, View,
+};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -23,7 +25,7 @@ use super::{
     audit::{Audit, Finding},
     balance,
     doors::PeerHandlers,
-    events::{Events, say, say_admission},
+    events::{Events, log_size, say, say_admission},
     greet::Greeter,
     meters::Meters,
     ownership::Former,
@@ -102,7 +104,7 @@ pub(super) struct Shared {
     admission: Mutex<Admission>,
     /// By component.
     audits: Mutex<BTreeMap<String, Audit>>,
-    transport: SealedUdp,
+    transport: EncryptedUdp,
     owners: watch::Sender<Arc<Owners>>,
     /// What was before the members last changed.
     former: Mutex<Option<Former>>,
@@ -135,7 +137,7 @@ impl ClusterNode {
         listeners: &Listeners,
         memory: &MemoryBudget,
     ) -> Result<Self, String> {
-        let transport = SealedUdp::new(options.keys.read().await?);
+        let transport = EncryptedUdp::new(options.keys.read().await?);
         let greeter = Greeter {
             seeds: options.seeds,
             at_once: options.join_peers_max,
@@ -164,11 +166,9 @@ impl ClusterNode {
             Arc::new(cluster.map_err(|error| format!("cannot join the cluster: {error}"))?);
         let admission = Admission::new(options.wait, Instant::now());
         let views = cluster.views();
-        let nothing = {
-            let view = views.borrow();
-            owners(&view, view.ring(), admission)
-        };
-        let (sender, receiver) = watch::channel(Arc::new(nothing));
+        let view = views.borrow().clone();
+        let initial = owners(&view, build_ring(&view).await, admission);
+        let (sender, receiver) = watch::channel(Arc::new(initial));
         let shared = Arc::new(Shared {
             name: options.cluster,
             wait: options.wait,
@@ -338,6 +338,16 @@ impl ClusterNode {
         claims.unwrap_or_default()
     }
 
+    /// Whether `member` is known to run a different configuration than this node.
+    pub fn runs_other_configuration(&self, member: &str) -> bool {
+        let Some(node) = &self.node else {
+            return false;
+        };
+        let view = node.shared.view();
+        let pair = view.member(view.me()).zip(view.member(member));
+        pair.is_some_and(|(me, other)| me.configuration != other.configuration)
+    }
+
     /// Owns nothing any more, and sees to it that the others know it. Takes two seconds.
     #[boxed]
     pub async fn leave(&self) {
@@ -430,7 +440,7 @@ impl Shared {
     }
 
     /// Works out what follows of the members that are there, and tells whom it concerns.
-    fn take(&self, view: &View) {
+    async fn apply(&self, view: &Arc<View>) {
         let admission = self.admission().next(self.wait, size(view), Instant::now());
         let before = std::mem::replace(
             &mut *self
@@ -442,22 +452,18 @@ impl Shared {
         if before != admission {
             say_admission(admission, size(view), self.wait);
         }
-        self.owners.send_if_modified(|present| {
-            // Views change all the time, for members say how loaded they are.
-            let active = view.active().map(|member| &*member.name);
-            let is_new = !present.holds(active, view.pins(), takes(view, admission));
-            if is_new {
-                let ring = match present.ring() {
-                    Some(ring) => view.ring_after(ring),
-                    None => view.ring(),
-                };
-                if let Some(former) = present.ring().and_then(|old| Former::of(old, &ring)) {
-                    *self.former() = Some(former);
-                }
-                *present = Arc::new(owners(view, ring, admission));
-            }
-            is_new
-        });
+        // Most views differ only in the members' load, which changes no owner.
+        let current = self.owners.borrow().clone();
+        let active = view.active().map(|member| &*member.name);
+        if current.holds(active, view.pins(), takes(view, admission)) {
+            return;
+        }
+        let ring = build_ring(view).await;
+        if let Some(former) = current.ring().and_then(|old| Former::of(old, &ring)) {
+            *self.former() = Some(former);
+        }
+        self.owners
+            .send_replace(Arc::new(owners(view, ring, admission)));
     }
 }
 
@@ -479,6 +485,14 @@ fn takes(view: &View, admission: Admission) -> bool {
     admission.admits() && !view.is_superseded()
 }
 
+/// Builds the ring on a blocking thread: it sorts thousands of points per member.
+async fn build_ring(view: &Arc<View>) -> Ring {
+    let shared = view.clone();
+    let built = tokio::task::spawn_blocking(move || shared.ring()).await;
+    // The task is cancelled only when the runtime shuts down.
+    built.unwrap_or_else(|_| view.ring())
+}
+
 fn owners(view: &View, ring: Ring, admission: Admission) -> Owners {
     Owners::member(view.me().to_owned(), ring, takes(view, admission))
 }
@@ -487,6 +501,9 @@ fn owners(view: &View, ring: Ring, admission: Admission) -> Owners {
 async fn follow(shared: Arc<Shared>) {
     let mut views = shared.views.clone();
     let mut known = shared.view();
+    log_size(None, &known);
+    // The view may have changed since the initial ring was built.
+    views.mark_changed();
     loop {
         let deadline = shared.admission().deadline(shared.wait);
         tokio::select! {
@@ -499,7 +516,7 @@ async fn follow(shared: Arc<Shared>) {
         let view = views.borrow_and_update().clone();
         shared.events.count(&known, &view);
         say(&known, &view);
-        shared.take(&view);
+        shared.apply(&view).await;
         shared.audit(&view);
         known = view;
         sleep(CHANGES_INTERVAL).await;

@@ -1,0 +1,32 @@
+//! Deprecated names of public items.
+
+use crate::{Decryptor, EncryptedUdp, Encryptor, Ring, View};
+
+/// Alias of [`Encryptor`].
+#[deprecated(note = "renamed to `Encryptor`")]
+pub type Sealer = Encryptor;
+
+/// Alias of [`Decryptor`].
+#[deprecated(note = "renamed to `Decryptor`")]
+pub type Opener = Decryptor;
+
+/// Alias of [`EncryptedUdp`].
+#[deprecated(note = "renamed to `EncryptedUdp`")]
+pub type SealedUdp = EncryptedUdp;
+
+impl Ring {
+    /// Equivalent to [`Ring::new`].
+    #[deprecated(note = "use `Ring::new`")]
+    #[must_use]
+    pub fn followed_by(&self, members: impl IntoIterator<Item = String>) -> Self {
+        Self::new(members)
+    }
+}
+
+impl View {
+    /// Equivalent to [`View::ring`].
+    #[deprecated(note = "use `View::ring`")]
+    pub fn ring_after(&self, _previous: &Ring) -> Ring {
+        self.ring()
+    }
+}

@@ -1,0 +1,93 @@
+//! Decides which members are alive.
+//!
+//! chitchat's phi accrual detector adapts its timeout to the heartbeat rate, which makes it as short
+//! as two seconds in a small cluster. It also counts time during which this process was stalled. A
+//! false failure moves targets and traces, so a member is considered dead only when the detector
+//! reports it and its heartbeat has not advanced for [`SILENCE_MAX`] of this process's running time.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+
+use chitchat::{Chitchat, ChitchatId, Heartbeat, NodeState};
+use tokio::time::Instant;
+
+/// Minimum time without a heartbeat before a member is considered dead. Ten gossip rounds tolerate
+/// a packet loss of one third.
+pub const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A longer gap between two updates means that this process was stalled, not that peers were silent.
+const UPDATE_GAP_MAX: Duration = Duration::from_secs(1);
+
+/// Heartbeat history of every process that chitchat knows.
+pub(crate) struct LivenessTracker {
+    histories: HashMap<ChitchatId, History>,
+    updated_at: Instant,
+    /// Running time since the tracker was created, excluding stalls.
+    uptime: Duration,
+}
+
+struct History {
+    heartbeat: Heartbeat,
+    first_seen: Duration,
+    last_heartbeat: Duration,
+    /// chitchat lists every new process as dead until it has sampled a few heartbeats.
+    was_alive: bool,
+}
+
+/// One process, as input for a view. Times are relative to the tracker's start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Observation<'a> {
+    pub(crate) id: &'a ChitchatId,
+    pub(crate) state: &'a NodeState,
+    pub(crate) is_alive: bool,
+    pub(crate) was_alive: bool,
+    pub(crate) first_seen: Duration,
+    pub(crate) last_heartbeat: Duration,
+}
+
+impl LivenessTracker {
+    pub(crate) fn new() -> Self {
+        Self {
+            histories: HashMap::new(),
+            updated_at: Instant::now(),
+            uptime: Duration::ZERO,
+        }
+    }
+
+    /// Records the current heartbeats and returns the status of every known process.
+    pub(crate) fn update<'a>(&mut self, chitchat: &'a Chitchat) -> Vec<Observation<'a>> {
+        let now = Instant::now();
+        self.uptime += (now - self.updated_at).min(UPDATE_GAP_MAX);
+        self.updated_at = now;
+        let uptime = self.uptime;
+        let states = chitchat.node_states();
+        self.histories.retain(|id, _| states.contains_key(id));
+        let live: HashSet<&ChitchatId> = chitchat.live_nodes().collect();
+        let observe = |(id, state): (&'a ChitchatId, &'a NodeState)| {
+            let history = self.histories.entry(id.clone()).or_insert(History {
+                heartbeat: state.heartbeat(),
+                first_seen: uptime,
+                last_heartbeat: uptime,
+                was_alive: false,
+            });
+            if state.heartbeat() > history.heartbeat {
+                history.heartbeat = state.heartbeat();
+                history.last_heartbeat = uptime;
+            }
+            let is_live = live.contains(id);
+            history.was_alive |= is_live;
+            let is_recent = uptime < history.last_heartbeat + SILENCE_MAX;
+            Observation {
+                id,
+                state,
+                is_alive: is_live || (history.was_alive && is_recent),
+                was_alive: history.was_alive,
+                first_seen: history.first_seen,
+                last_heartbeat: history.last_heartbeat,
+            }
+        };
+        states.iter().map(observe).collect()
+    }
+}
