@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Write as _,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     process::ExitCode,
 };
 
@@ -55,9 +55,8 @@ fn describe(standing: &Value) -> (String, bool) {
     let mut text = String::new();
     let mut line = |cells: [&str; 7]| {
         let [name, state, addr, version, work, owed, configuration] = cells;
-        let short = configuration.get(..12).unwrap_or(configuration);
         let row =
-            format!("{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {short}");
+            format!("{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {configuration}");
         let _ = writeln!(text, "{}", row.trim_end());
     };
     line([
@@ -72,14 +71,22 @@ fn describe(standing: &Value) -> (String, bool) {
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     for peer in standing["peers"].as_array().into_iter().flatten() {
         let mark = if peer["isSelf"] == true { " *" } else { "" };
+        let hash = word(&peer["configuration"]);
+        // The API uses Alloy's terms; the log and the manual use these.
+        let state = match peer["state"].as_str().unwrap_or_default() {
+            "viewer" => "joining",
+            "participant" => "active",
+            "terminating" => "leaving",
+            other => other,
+        };
         line([
             &format!("{}{mark}", word(&peer["name"])),
-            &word(&peer["state"]),
+            state,
             &word(&peer["addr"]),
             &word(&peer["version"]),
             &peer["workRate"].to_string(),
             &peer["owedBytes"].to_string(),
-            &word(&peer["configuration"]),
+            hash.get(..12).unwrap_or(&hash),
         ]);
     }
     let problems = problems(standing);
@@ -176,11 +183,13 @@ pub(super) fn membership(
     };
     let listen = listen(flags, admin)?;
     let advertise = advertise(flags, listen)?;
-    let peer = peer(flags, listen)?;
-    if listen.is_ipv4() != advertise.is_ipv4() {
+    let peer = reachable_by(peer(flags, listen)?, advertise);
+    let listen = reachable_by(listen, advertise);
+    if listen.is_ipv4() != advertise.is_ipv4() && !listen.ip().is_unspecified() {
         return Err(format!(
-            "gossip is received on {listen} and the others are told {advertise}: name an address of the \
-             same family with --cluster.listen-addr (such as [::]:{}) or --cluster.advertise-address",
+            "the gossip listen address {listen} and the advertised address {advertise} use \
+             different IP versions; change --cluster.listen-addr (such as to [::]:{}) or \
+             --cluster.advertise-address",
             listen.port()
         ));
     }
@@ -202,6 +211,15 @@ pub(super) fn membership(
         keys,
         balance_interval: flags.balance_interval,
     }))
+}
+
+/// Widens "all interfaces" to IPv6 if peers connect over IPv6. `[::]` accepts IPv4 as well.
+fn reachable_by(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
+    if listen.ip().is_unspecified() && advertise.is_ipv6() {
+        (Ipv6Addr::UNSPECIFIED, listen.port()).into()
+    } else {
+        listen
+    }
 }
 
 fn hostname() -> Result<String, String> {
@@ -345,7 +363,6 @@ mod tests {
             "--cluster.advertise-address=a:b:c",
             "--cluster.join-addresses=k8s+x",
             "--cluster.rejoin-interval=0s",
-            "--cluster.advertise-address=fd00::1",
         ] {
             let flags = [
                 "--cluster.enabled",
@@ -366,6 +383,28 @@ mod tests {
     }
 
     #[test]
+    fn wildcard_addresses_follow_the_advertised_ip_version() {
+        let options = |listen: &str, advertise: &str| {
+            let listen = format!("--cluster.listen-addr={listen}");
+            let advertise = format!("--cluster.advertise-address={advertise}");
+            read(&["--cluster.enabled", KEY, &listen, &advertise])
+        };
+        for (listen, advertise, host) in [
+            (":7946", "fd00::1", "[::]"),
+            ("0.0.0.0:7946", "[fd00::1]:7946", "[::]"),
+            ("[::]:7946", "10.0.0.1", "[::]"),
+            (":7946", "10.0.0.1", "0.0.0.0"),
+        ] {
+            let options = options(listen, advertise).unwrap().unwrap();
+            assert_eq!(options.listen.to_string(), format!("{host}:7946"));
+            assert_eq!(options.peer_listen, Address::Tcp(format!("{host}:7947")));
+            assert_eq!(options.peer_advertise.ip(), options.advertise.ip());
+        }
+        let error = options("127.0.0.1:7946", "fd00::1").unwrap_err();
+        assert!(error.contains("different IP versions"), "{error}");
+    }
+
+    #[test]
     fn what_is_wrong_with_a_cluster_is_said_below_its_members() {
         let peer = json!({
             "name": "a", "addr": "10.0.0.1:12345", "isSelf": true, "state": "participant",
@@ -376,7 +415,7 @@ mod tests {
         let (text, is_well) = describe(&standing);
         assert!(is_well, "{text}");
         assert!(
-            text.contains("a *") && text.contains(" 0123456789ab\n"),
+            text.contains("a *") && text.contains(" CONFIGURATION\n") && text.contains(" active ") && text.contains(" 0123456789ab\n"),
             "{text}"
         );
         standing["missing"] = json!(["b"]);
