@@ -30,7 +30,7 @@ pub mod relabeller;
 pub mod ruler;
 pub mod scrape;
 pub mod senders;
-pub mod share;
+pub mod sharding;
 pub mod sigv4;
 pub mod table;
 pub mod template;

@@ -37,7 +37,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule, status::Statuses},
-    share::{Clustering, HandoffInbox},
+    sharding::{Clustering, HandoffInbox},
 };
 use engine::{
     discovery::Target,

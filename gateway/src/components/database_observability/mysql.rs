@@ -64,7 +64,7 @@ use collectors::{
         mysql::{Options, Plans, Samples, Watched},
     },
 };
-use common::{receivers::loki::LogsReceiver, share::Clustering};
+use common::{receivers::loki::LogsReceiver, sharding::Clustering};
 use prometheus::exporter::mysql as exporter;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

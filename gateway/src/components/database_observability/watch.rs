@@ -14,7 +14,7 @@ use collectors::observability::{
 use common::{
     outlet::{Attached, Outlet},
     receivers::loki::LogsReceiver,
-    share::{Clustering, Share},
+    sharding::{Clustering, Share},
     time::now,
 };
 use futures::{

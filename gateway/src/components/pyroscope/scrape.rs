@@ -26,7 +26,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule, status::Statuses},
-    share::Clustering,
+    sharding::Clustering,
 };
 use job::{Job, Pool};
 use syntax::Object;

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     clock,
-    share::{Clustering, Left, Share},
+    sharding::{Clustering, Left, Share},
 };
 
 /// How far the clock may be from the time at which a target should be asked for that time to be written

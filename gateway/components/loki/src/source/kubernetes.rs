@@ -22,7 +22,7 @@
 
 use std::sync::Arc;
 
-use common::{kubernetes::ServerArguments, share::Clustering};
+use common::{kubernetes::ServerArguments, sharding::Clustering};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext},

@@ -25,7 +25,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::{kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
+use common::{kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering};
 use engine::{
     cluster::LoadMeter,
     graph::{self, ComponentContext},

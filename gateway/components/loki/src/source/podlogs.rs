@@ -29,7 +29,7 @@ use common::{
         pod::Pod,
         watch::{self, Events, Seen, WatchStatus, Watches},
     },
-    share::Clustering,
+    sharding::Clustering,
 };
 use engine::graph::{self, ComponentContext};
 use find::{Report, World};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Buf;
-use common::share::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
+use common::sharding::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
 use engine::{
     cluster::{LoadMeter, Open, RingKey},
     graph::ComponentContext,

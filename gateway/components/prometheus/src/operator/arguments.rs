@@ -5,7 +5,7 @@ use std::time::Duration;
 use common::{
     blocks::rule::RuleBlock,
     kubernetes::{SelectorBlock, ServerArguments},
-    share::Clustering,
+    sharding::Clustering,
 };
 
 use super::classes::{self, ScrapeClass};

@@ -17,7 +17,7 @@ use common::{
         schedule::{self, Plan},
         status::Statuses,
     },
-    share::{HandoffInbox, Share},
+    sharding::{HandoffInbox, Share},
 };
 use engine::{
     cluster::RingKey,

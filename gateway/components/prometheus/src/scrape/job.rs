@@ -10,7 +10,7 @@ use common::{
         schedule::{self, Work},
         target::Resolved,
     },
-    share::Handoffs,
+    sharding::Handoffs,
 };
 use engine::{
     batch::{Batch, Context, Origin, Payload, Prometheus},

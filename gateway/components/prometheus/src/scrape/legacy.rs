@@ -6,7 +6,7 @@
 //! end unsaid: who asks for them sees their last value for the five minutes that Prometheus looks back.
 
 use bytes::Bytes;
-use common::share::{Handoffs, parcel};
+use common::sharding::{Handoffs, parcel};
 use engine::{
     batch::{Codec, offload},
     cluster::PeerRequest,
@@ -66,7 +66,7 @@ pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<Live> {
 mod tests {
     use std::sync::Arc;
 
-    use common::share::HandoffInbox;
+    use common::sharding::HandoffInbox;
     use engine::cluster::PeerHandler;
 
     use super::*;

@@ -11,7 +11,7 @@ use std::{
     time::SystemTime,
 };
 
-use common::{clock, kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
+use common::{clock, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering};
 use engine::{cluster::LoadMeter, discovery::Target, graph::ComponentContext};
 use kube::Client;
 use syntax::{Object, Value};

@@ -1,7 +1,7 @@
 //! Which part of a component's work is this node's: all of it, or in a cluster its share; and what it
 //! leaves to the node whose a part is from now on.
 
-mod letters;
+mod handoff;
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use engine::{
     cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, Health},
 };
-pub use letters::{HandoffInbox, Handoffs, Letter, parcel};
+pub use handoff::{HandoffInbox, Handoffs, Letter, parcel};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
