@@ -102,7 +102,11 @@ impl ComponentRegistry {
             } else {
                 "configuration block"
             };
-            let message = format!("{name} is a {what} of Alloy that Corten does not have yet");
+            let message = if known.reason.is_some() {
+                format!("{name} is an Alloy {what} that is not supported")
+            } else {
+                format!("{name} is a {what} of Alloy that Corten does not have yet")
+            };
             let stability = known.stability();
             let note = (stability != Stability::GenerallyAvailable.as_str())
                 .then(|| format!("note: in Alloy its stability is {stability}"));
