@@ -9,6 +9,7 @@ mod logs;
 mod lookup;
 mod net;
 mod nodes;
+mod push;
 #[path = "../loki/stand_in.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod stand_in;

@@ -160,3 +160,13 @@ fn read(path: &Path) -> String {
 pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
     assert!(loadtest::testkit::holds(is_so).await, "not in time: {what}");
 }
+
+/// Waits until the ring of every node has all of these nodes.
+pub(crate) async fn until_active(nodes: &[Node]) {
+    for node in nodes {
+        until("all nodes are on the ring", async || {
+            node.metric("corten_cluster_ring_members").await == nodes.len() as f64
+        })
+        .await;
+    }
+}

@@ -1,26 +1,15 @@
-//! Sharing out a component's data in the cluster: each part of a batch goes to the node that owns it, in
-//! one hop, and who sent it is answered when all parts are on disks.
-
-use std::{fmt, sync::Arc, time::Duration};
+//! Shards OTLP requests by trace, resource or service, without decoding them.
 
 use bytes::Bytes;
-use common::meters::counter;
+use common::sharding::ShardFormat;
+pub use common::sharding::ShardRouter as Sharing;
 use engine::{
-    batch::{Batch, Consumer, Context, Otlp, Payload, Refusal, Reservation},
-    cluster::{ClusterNode, NotTaken, Owners, PeerHandler, PeerRequest, TakeFuture, Taken},
-    delivery::{Accepted, Intake},
-    graph::ComponentContext,
+    batch::{Otlp, Payload, Refusal},
+    cluster::Workload,
 };
-use futures::future::join_all;
-use prometheus_client::metrics::counter::Counter;
-use protos::{Grain, Part, Resource, Signal, Span};
+use protos::{Grain, Resource, Signal, Span};
 use ring::{Ring, RingKey};
-use tokio::{sync::watch, time::timeout};
 use xxhash_rust::xxh3::xxh3_64;
-
-/// How long a part whose owner is not reached waits for the cluster to notice, before it is taken here:
-/// the client waits meanwhile.
-const NEW_VIEW_WAIT: Duration = Duration::from_secs(2);
 
 /// What keeps data together, for each signal.
 #[derive(Clone, Copy, Debug)]
@@ -96,316 +85,51 @@ fn service(piece: &[u8]) -> RingKey {
     RingKey::of(format!("{namespace}\0{name}").as_bytes())
 }
 
-/// A component's way to itself on all nodes.
-#[derive(Clone)]
-pub struct Sharing {
-    tier: ClusterNode,
-    keys: Keys,
-    component: Arc<str>,
-    intake: Intake,
-    /// Who takes what stays on this node.
-    to: Arc<dyn Consumer>,
-    /// What is taken here.
-    signals: Arc<[Signal]>,
-    forwarded: Counter,
-    taken_for_others: Counter,
-}
-
-impl fmt::Debug for Sharing {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Sharing({})", self.component)
-    }
-}
-
-impl Sharing {
-    /// Of the component that stands here: what is its own goes through `intake` to a consumer that takes
-    /// these signals. None without a cluster, where everything stays where it comes.
-    pub fn new(
-        keys: Keys,
-        ctx: &ComponentContext,
-        intake: Intake,
-        to: Arc<dyn Consumer>,
-        signals: impl IntoIterator<Item = Signal>,
-    ) -> Option<Self> {
-        let tier = ctx.services().tier();
-        if !tier.is_clustered() {
-            return None;
-        }
-        Some(Self {
-            tier: tier.clone(),
-            keys,
-            component: ctx.id().clone(),
-            intake,
-            to,
-            signals: signals.into_iter().collect(),
-            forwarded: counter(
-                ctx,
-                "corten_cluster_forwarded_items",
-                "Items that were handed to the nodes that own them",
-            ),
-            taken_for_others: counter(
-                ctx,
-                "corten_cluster_failover_items",
-                "Items that were taken here because the node that owns them could not take them",
-            ),
-        })
+impl ShardFormat for Keys {
+    fn is_ordered(&self) -> bool {
+        false
     }
 
-    /// Who owns what, now and later.
-    pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
-        self.tier.owners()
-    }
-
-    /// Items that were taken here because the node that owns them was not reached.
-    pub fn taken_for_others(&self) -> u64 {
-        self.taken_for_others.get()
-    }
-
-    /// Hands what had been taken here to the member that owns it now.
-    ///
-    /// # Errors
-    /// If it is not known to be on that node's disk.
-    pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), NotTaken> {
-        let whole = Piece::of(batch).map_err(NotTaken::Refused)?;
-        let taken = self.tier.send(member, self.parcel(&whole)).await?;
-        self.forwarded(&whole, taken);
-        Ok(())
-    }
-
-    /// Takes a request to the owners of its parts, and returns when all of them are durable.
-    pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
-        let owners = self.tier.owners().borrow().clone();
-        let Some((me, ring)) = owners.shared() else {
-            return self.take(batch).await;
-        };
-        let whole = Piece::of(&batch)?;
-        let parts = self.split(whole.signal, &whole.body, ring);
-        if let [part] = &parts[..]
-            && owner_of(part, ring, me) == me
-        {
-            // In the very frame in which it came.
-            return self.take(batch).await;
-        }
-        let tasks = parts.into_iter().map(|part| {
-            let owner = owner_of(&part, ring, me);
-            let piece = whole.with(part);
-            async move {
-                match owner == me {
-                    true => self.take(piece.into_batch()).await,
-                    false => self.hand_over(owner, piece).await,
-                }
-            }
-        });
-        sum(join_all(tasks).await)
-    }
-
-    fn split(&self, signal: Signal, body: &Bytes, ring: &Ring) -> Vec<Part> {
-        let key = self.keys.of(signal);
+    fn split(
+        &self,
+        payload: &Payload,
+        ring: &Ring,
+        workload: &Workload,
+    ) -> Result<Vec<(usize, Payload)>, Refusal> {
+        let (signal, body) = self.encode(payload)?;
+        let key = self.of(signal);
         let mut costs = Vec::new();
-        let parts = protos::split(signal, body, key.grain(), |piece| {
-            let place = key.of(piece);
-            // There are many traces, and none is heavy.
+        let parts = protos::split(signal, &body, key.grain(), |piece| {
+            let position = key.of(piece);
+            // No single trace is heavy enough to pin.
             if key != Key::TraceId {
-                costs.push((place, piece.len() as u64));
+                costs.push((position, piece.len() as u64));
             }
-            ring.owner_index(place).unwrap_or_default() as u64
+            ring.owner_index(position).unwrap_or_default() as u64
         });
-        self.tier.workload().weigh(costs);
-        parts
-    }
-
-    async fn take(&self, batch: Batch) -> Result<Accepted, Refusal> {
-        let bytes = batch.payload.otlp()?.frame().plain_length;
-        self.tier.workload().add(bytes);
-        self.intake.submit(&*self.to, batch).await
-    }
-
-    /// Hands a part to its owner. If that is not reached, it goes to who owns it under the next view
-    /// of the cluster, and is taken here if nobody does: what is asked for is that it is durable.
-    async fn hand_over(&self, owner: &str, piece: Piece) -> Result<Accepted, Refusal> {
-        let mut owners = self.tier.owners();
-        owners.mark_unchanged();
-        let first = self.tier.send(owner, self.parcel(&piece)).await;
-        let why = match first {
-            Ok(taken) => return Ok(self.forwarded(&piece, taken)),
-            Err(NotTaken::Refused(refusal)) if refusal.is_retryable() => {
-                return self.stand_in(piece).await;
-            }
-            Err(NotTaken::Refused(refusal)) => return Err(self.refused(&piece, refusal)),
-            Err(NotTaken::Unreachable(why)) => why,
-        };
-        let _ = timeout(NEW_VIEW_WAIT, owners.changed()).await;
-        tracing::debug!(component = %self.component, owner, "{why}; its part is shared out anew");
-        let present = owners.borrow_and_update().clone();
-        let Some((me, ring)) = present.shared() else {
-            return self.take(piece.into_batch()).await;
-        };
-        // What a member leaves behind goes to many.
-        let parts = self.split(piece.signal, &piece.body, ring).into_iter();
-        let tasks = parts.map(|part| {
-            let heir = owner_of(&part, ring, me);
-            self.pass_on(owner, heir, me, piece.with(part))
+        workload.weigh(costs);
+        let shards = parts.into_iter().map(|part| {
+            let otlp = Otlp::plain(signal, part.items, part.body);
+            (part.bucket as usize, Payload::Otlp(otlp))
         });
-        sum(join_all(tasks).await)
+        Ok(shards.collect())
     }
 
-    /// Hands a part of what was to go to `owner` to who has it now, once.
-    async fn pass_on(
-        &self,
-        owner: &str,
-        heir: &str,
-        me: &str,
-        piece: Piece,
-    ) -> Result<Accepted, Refusal> {
-        if heir == me {
-            return self.take(piece.into_batch()).await;
-        }
-        if heir != owner {
-            match self.tier.send(heir, self.parcel(&piece)).await {
-                Ok(taken) => return Ok(self.forwarded(&piece, taken)),
-                Err(NotTaken::Refused(refusal)) if !refusal.is_retryable() => {
-                    return Err(self.refused(&piece, refusal));
-                }
-                Err(_) => {}
-            }
-        }
-        self.stand_in(piece).await
+    fn size(&self, payload: &Payload) -> u64 {
+        payload.otlp().map_or(0, |otlp| otlp.frame().plain_length)
     }
 
-    /// Takes what its owner cannot take now. A client that was sent away instead would come again with
-    /// the parts that others have taken, as long as one node has a full disk.
-    async fn stand_in(&self, piece: Piece) -> Result<Accepted, Refusal> {
-        let items = piece.items;
-        let accepted = self.take(piece.into_batch()).await?;
-        self.taken_for_others.inc_by(items);
-        Ok(accepted)
-    }
-
-    /// Counts what an owner has refused, for it is this node that tells the client.
-    fn refused(&self, piece: &Piece, refusal: Refusal) -> Refusal {
-        let tenant = &piece.context.tenant;
-        self.intake
-            .refused(piece.signal, tenant, refusal.reason, piece.items);
-        refusal
-    }
-
-    fn parcel(&self, piece: &Piece) -> PeerRequest {
-        PeerRequest {
-            component: self.component.to_string(),
-            signal: piece.signal,
-            tenant: piece.context.tenant.clone(),
-            metadata: piece.context.metadata.clone(),
-            client: piece.context.client,
-            body: piece.body.clone(),
-        }
-    }
-
-    fn forwarded(&self, piece: &Piece, taken: Taken) -> Accepted {
-        self.forwarded.inc_by(piece.items);
-        Accepted {
-            rejected: taken.rejected,
-            message: taken.message,
-        }
-    }
-
-    /// Takes what a peer hands over. It goes no further: who sent it saw another view, and that ends
-    /// with the next request.
-    async fn receive(
-        &self,
-        parcel: PeerRequest,
-        reservation: Option<Arc<Reservation>>,
-    ) -> Result<Taken, Refusal> {
-        let signal = parcel.signal;
-        if !self.signals.contains(&signal) {
-            let message = format!("{signal} are not taken here: the nodes' configurations differ");
-            return Err(Refusal::unavailable("no_consumer", message));
-        }
-        // Its sender has checked it: what does not pass here is a fault between nodes and no client's.
-        let budget = protos::Budget::for_bodies(parcel.body.len() as u64);
-        let counts = protos::check(signal, &parcel.body, &budget);
-        let counts = counts.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
-        let piece = Piece {
-            context: Context {
-                tenant: parcel.tenant,
-                metadata: parcel.metadata,
-                client: parcel.client,
-                reservation,
-                ..Context::default()
-            },
-            signal,
-            items: counts.items,
-            body: parcel.body,
-        };
-        let accepted = self.take(piece.into_batch()).await?;
-        Ok(Taken {
-            rejected: accepted.rejected,
-            message: accepted.message,
-        })
-    }
-}
-
-impl PeerHandler for Sharing {
-    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
-        Box::pin(self.receive(parcel, reservation))
-    }
-}
-
-/// The member that owns a part of a request split by a ring; this node, where there is none.
-fn owner_of<'r>(part: &Part, ring: &'r Ring, me: &'r str) -> &'r str {
-    let owner = ring.members().get(part.bucket as usize);
-    owner.map_or(me, String::as_str)
-}
-
-/// What a client hears of a request, of what is heard of its parts.
-fn sum(parts: Vec<Result<Accepted, Refusal>>) -> Result<Accepted, Refusal> {
-    parts
-        .into_iter()
-        .try_fold(Accepted::default(), |sum, part| {
-            let part = part?;
-            Ok(Accepted {
-                rejected: sum.rejected + part.rejected,
-                message: sum.message.or(part.message),
-            })
-        })
-}
-
-/// A part of a request.
-#[derive(Clone, Debug)]
-struct Piece {
-    context: Context,
-    signal: Signal,
-    items: u64,
-    body: Bytes,
-}
-
-impl Piece {
-    /// All of a batch.
-    fn of(batch: &Batch) -> Result<Self, Refusal> {
-        let otlp = batch.payload.otlp()?;
+    fn encode(&self, payload: &Payload) -> Result<(Signal, Bytes), Refusal> {
+        let otlp = payload.otlp()?;
         let body = otlp.bytes();
-        Ok(Self {
-            context: batch.context.clone(),
-            signal: otlp.signal(),
-            items: otlp.items(),
-            body: body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?,
-        })
+        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        Ok((otlp.signal(), body))
     }
 
-    /// A part of it.
-    fn with(&self, part: Part) -> Self {
-        Self {
-            context: self.context.clone(),
-            signal: self.signal,
-            items: part.items,
-            body: part.body,
-        }
-    }
-
-    fn into_batch(self) -> Batch {
-        Batch {
-            context: self.context,
-            payload: Payload::Otlp(Otlp::plain(self.signal, self.items, self.body)),
-        }
+    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, String> {
+        let budget = protos::Budget::for_bodies(body.len() as u64);
+        let counts = protos::check(signal, &body, &budget).map_err(|error| error.to_string())?;
+        Ok(Payload::Otlp(Otlp::plain(signal, counts.items, body)))
     }
 }
 

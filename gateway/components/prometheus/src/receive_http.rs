@@ -21,20 +21,24 @@
 //! ```
 
 mod service;
+mod sharding;
 
 use std::sync::Arc;
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     entrance::PushIngest,
+    sharding::{Clustering, ShardRouter},
     tenant::Tenant,
 };
 use engine::{
     batch::Signal,
+    delivery::Intake,
     graph::{self, ComponentContext},
 };
 use protos::prometheus::Version;
 use service::Service;
+use sharding::SeriesShards;
 use tokio_util::sync::CancellationToken;
 
 use super::{MetricsReceiver, fanout};
@@ -60,6 +64,11 @@ pub struct Arguments {
         unused = "series keep the labels with which they came"
     )]
     enable_type_and_unit_labels: bool,
+    /// Routes each series to the cluster node that owns it, so that its samples reach the backend in
+    /// order even if a load balancer spreads requests over the nodes. While an owner is unavailable,
+    /// requests with its series fail with status 503 and must be retried. Corten extension.
+    #[block]
+    clustering: Option<Clustering>,
     /// Where to listen.
     #[block(default)]
     http: HttpServer,
@@ -130,8 +139,20 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let clustering = self.arguments.clustering.as_ref();
+        let router = clustering.filter(|block| block.enabled).and_then(|_| {
+            let (intake, outputs) = (Intake::new(&self.ctx), Arc::new(outputs.clone()));
+            ShardRouter::new(
+                SeriesShards,
+                &self.ctx,
+                intake,
+                outputs,
+                [protos::Signal::Metrics],
+            )
+        });
+        let _registration = router.as_ref().map(ShardRouter::register);
         let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
-        let service = Service::new(&self.arguments, entrance, &self.ctx);
+        let service = Service::new(&self.arguments, entrance, router, &self.ctx);
         http.serve(&self.ctx, service, stop).await
     }
 }

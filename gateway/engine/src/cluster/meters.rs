@@ -60,6 +60,12 @@ impl Page<'_> {
             "Members that are heard",
             alive as f64,
         )?;
+        let owners = shared.owners().borrow().clone();
+        self.gauge(
+            "corten_cluster_ring_members",
+            "Number of members on the hash ring that this node currently routes by",
+            owners.ring().map_or(0, |ring| ring.members().len()) as f64,
+        )?;
         let missing = view.missing().len();
         self.gauge(
             "corten_cluster_missing_peers",

@@ -2,6 +2,7 @@
 //! leaves to the node whose a part is from now on.
 
 mod handoff;
+mod router;
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,6 +11,7 @@ use engine::{
     graph::{ComponentContext, Health},
 };
 pub use handoff::{HandoffInbox, Handoffs, Letter, parcel};
+pub use router::{ShardFormat, ShardRouter};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},

@@ -22,12 +22,14 @@
 mod otlp;
 mod push;
 mod service;
+mod sharding;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
+    sharding::{Clustering, ShardRouter},
 };
 use engine::{
     delivery::Intake,
@@ -35,6 +37,7 @@ use engine::{
     relabel::Rules,
 };
 use service::Service;
+use sharding::StreamShards;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
@@ -62,6 +65,11 @@ pub struct Arguments {
     /// Whether the times in requests count, instead of the time at which they come.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
+    /// Routes each stream to the cluster node that owns it, so that its entries reach Loki in order
+    /// even if a load balancer spreads requests over the nodes. While an owner is unavailable,
+    /// requests with its streams fail with a retryable status. Corten extension.
+    #[block]
+    clustering: Option<Clustering>,
     /// The server.
     #[block(default)]
     http: HttpServer,
@@ -107,7 +115,21 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let Arguments { http, .. } = &self.arguments;
+        let clustering = self.arguments.clustering.as_ref();
+        let router = clustering.filter(|block| block.enabled).and_then(|_| {
+            let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
+            let intake = Intake::new(&self.ctx);
+            ShardRouter::new(
+                StreamShards,
+                &self.ctx,
+                intake,
+                outputs,
+                [protos::Signal::Logs],
+            )
+        });
+        let _registration = router.as_ref().map(ShardRouter::register);
         let service = Service {
+            router,
             intake: Intake::new(&self.ctx),
             outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
             memory: self.ctx.services().memory().clone(),

@@ -1,7 +1,11 @@
 //! A request of remote write, from its headers to its answer.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, clock, entrance::PushIngest, meters};
+use common::{
+    blocks::http_server::Receiver, clock, entrance::PushIngest, meters, sharding::ShardRouter,
+};
 use engine::{
     batch::{Batch, Codec, Context, Payload, Prometheus, Refusal},
     graph::ComponentContext,
@@ -47,6 +51,8 @@ pub(super) struct Service {
     versions: Vec<Version>,
     keeps_metadata: bool,
     entrance: PushIngest,
+    router: Option<ShardRouter>,
+    write_timeout: Option<Duration>,
     forwarded: Counter,
 }
 
@@ -78,12 +84,19 @@ impl Receiver for Service {
 }
 
 impl Service {
-    pub(super) fn new(arguments: &Arguments, entrance: PushIngest, ctx: &ComponentContext) -> Self {
+    pub(super) fn new(
+        arguments: &Arguments,
+        entrance: PushIngest,
+        router: Option<ShardRouter>,
+        ctx: &ComponentContext,
+    ) -> Self {
         let messages = &arguments.accepted_remote_write_protobuf_messages;
         Self {
             versions: messages.iter().map(|message| message.version()).collect(),
             keeps_metadata: arguments.append_metadata,
             entrance,
+            router,
+            write_timeout: arguments.http.write_timeout(),
             forwarded: meters::forwarded(ctx),
         }
     }
@@ -117,7 +130,10 @@ impl Service {
             },
             payload: Payload::Prometheus(series),
         };
-        let accepted = self.entrance.submit(batch).await?;
+        let accepted = match &self.router {
+            Some(router) => answer::within(self.write_timeout, router.submit(batch)).await?,
+            None => self.entrance.submit(batch).await?,
+        };
         self.forwarded.inc_by(taken.written.items());
         if accepted.rejected > 0 {
             taken.rejected += accepted.rejected;
@@ -252,8 +268,6 @@ fn say(status: StatusCode, text: impl Into<String>) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use engine::batch::RefusalKind;
     use http::header::RETRY_AFTER;
 

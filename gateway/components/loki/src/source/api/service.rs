@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_server::Receiver;
+use common::{blocks::http_server::Receiver, sharding::ShardRouter};
 use engine::{
     batch::{
         Batch, Codec, Context, Effects, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
@@ -34,6 +34,7 @@ use super::{
     super::Times,
     otlp,
     push::{self, Push},
+    sharding,
 };
 use crate::{
     labels::{INTERNAL, TENANT},
@@ -46,6 +47,7 @@ const NO_LABELS: &str = "a stream has no labels, and needs at least one";
 
 /// What is done with requests.
 pub(super) struct Service {
+    pub(super) router: Option<ShardRouter>,
     pub(super) intake: Intake,
     pub(super) outputs: Fanout,
     pub(super) memory: MemoryBudget,
@@ -144,7 +146,8 @@ impl Service {
                 appends: Vec::new(),
                 effects,
             };
-            let submitted = self.intake.submit(&with, Batch { context, payload });
+            let (router, batch) = (self.router.as_ref(), Batch { context, payload });
+            let submitted = sharding::submit(router, &self.intake, &with, batch, dropped > 0);
             accepted = answer::within(self.write_timeout, submitted).await?;
             self.written
                 .inc_by(entries - accepted.rejected.min(entries));

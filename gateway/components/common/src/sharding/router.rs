@@ -1,0 +1,339 @@
+//! Routes pushed data to the cluster nodes that own it.
+//!
+//! Each shard of a request travels at most one hop, and the client is acknowledged once every shard
+//! is in its owner's WAL.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use engine::{
+    batch::{Batch, Consumer, Context, Payload, Refusal, Reservation},
+    cluster::{
+        ClusterNode, NotTaken, Open, Owners, PeerHandler, PeerRequest, Ring, TakeFuture, Taken,
+        Workload,
+    },
+    delivery::{Accepted, Intake},
+    graph::ComponentContext,
+};
+use futures::future::join_all;
+use prometheus_client::metrics::counter::Counter;
+use protos::Signal;
+use tokio::{sync::watch, time::timeout};
+
+use crate::meters::counter;
+
+/// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
+const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
+
+/// Splits one kind of payload by owner and serialises it for peers.
+pub trait ShardFormat: Send + Sync + 'static {
+    /// Whether the backend rejects data that arrives out of order.
+    ///
+    /// If so, no other node stores a shard while its owner is unavailable: that node would deliver
+    /// it ahead of the owner's backlog. The client is told to retry instead.
+    fn is_ordered(&self) -> bool;
+
+    /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
+    /// that can be heavy enough to pin are recorded in `workload`.
+    ///
+    /// # Errors
+    /// If the payload is of another kind or is corrupt.
+    fn split(
+        &self,
+        payload: &Payload,
+        ring: &Ring,
+        workload: &Workload,
+    ) -> Result<Vec<(usize, Payload)>, Refusal>;
+
+    /// The uncompressed size of a payload, as a measure of load.
+    fn size(&self, payload: &Payload) -> u64;
+
+    /// Serialises a shard for its owner.
+    ///
+    /// # Errors
+    /// As for [`ShardFormat::split`].
+    fn encode(&self, payload: &Payload) -> Result<(Signal, Bytes), Refusal>;
+
+    /// Parses a shard from a peer.
+    ///
+    /// # Errors
+    /// If it is malformed.
+    fn decode(&self, signal: Signal, body: Bytes) -> Result<Payload, String>;
+}
+
+/// Connects a component to its instances on the other nodes.
+#[derive(Clone)]
+pub struct ShardRouter {
+    cluster: ClusterNode,
+    format: Arc<dyn ShardFormat>,
+    component: Arc<str>,
+    intake: Intake,
+    /// Receives the data that stays on this node.
+    consumer: Arc<dyn Consumer>,
+    signals: Arc<[Signal]>,
+    forwarded: Counter,
+    failovers: Counter,
+}
+
+impl ShardRouter {
+    /// Creates a router that passes local data through `intake` to `consumer`, which accepts
+    /// `signals`. Returns `None` if this node is not in a cluster.
+    pub fn new(
+        format: impl ShardFormat,
+        ctx: &ComponentContext,
+        intake: Intake,
+        consumer: Arc<dyn Consumer>,
+        signals: impl IntoIterator<Item = Signal>,
+    ) -> Option<Self> {
+        let cluster = ctx.services().tier();
+        cluster.is_clustered().then(|| Self {
+            cluster: cluster.clone(),
+            format: Arc::new(format),
+            component: ctx.id().clone(),
+            intake,
+            consumer,
+            signals: signals.into_iter().collect(),
+            forwarded: counter(
+                ctx,
+                "corten_cluster_forwarded_items",
+                "Number of items forwarded to the nodes that own them",
+            ),
+            failovers: counter(
+                ctx,
+                "corten_cluster_failover_items",
+                "Number of items stored on this node because their owner was unavailable",
+            ),
+        })
+    }
+
+    /// Accepts shards from peers until the returned guard is dropped.
+    pub fn register(&self) -> Open {
+        let handler = Arc::new(self.clone());
+        self.cluster.open_door(&self.component, handler)
+    }
+
+    /// Subscribes to changes of ownership.
+    pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
+        self.cluster.owners()
+    }
+
+    /// Number of items stored on this node because their owner was unavailable.
+    pub fn taken_for_others(&self) -> u64 {
+        self.failovers.get()
+    }
+
+    /// Sends a batch that was stored on this node to `member`, its new owner.
+    ///
+    /// # Errors
+    /// If the member did not confirm that the batch is durable.
+    pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), NotTaken> {
+        self.send(member, batch).await.map(drop)
+    }
+
+    /// Routes a request to the owners of its shards, and returns once all of them are durable.
+    ///
+    /// # Errors
+    /// If any shard is refused. Other shards may have been stored.
+    pub async fn submit(&self, batch: Batch) -> Result<Accepted, Refusal> {
+        let owners = self.cluster.owners().borrow().clone();
+        let Some((me, ring)) = owners.shared() else {
+            return self.store(batch).await;
+        };
+        let shards = self.split(&batch, ring, me)?;
+        if shards.iter().all(|(owner, _)| *owner == me) {
+            // The original keeps its compressed form.
+            return self.store(batch).await;
+        }
+        let tasks = shards.into_iter().map(|(owner, shard)| async move {
+            if owner == me {
+                self.store(shard).await
+            } else {
+                self.forward(owner, shard).await
+            }
+        });
+        combine(join_all(tasks).await)
+    }
+
+    fn split<'r>(
+        &self,
+        batch: &Batch,
+        ring: &'r Ring,
+        me: &'r str,
+    ) -> Result<Vec<(&'r str, Batch)>, Refusal> {
+        let shards = self
+            .format
+            .split(&batch.payload, ring, self.cluster.workload())?;
+        let shards = shards.into_iter().map(|(index, payload)| {
+            let owner = ring.members().get(index).map_or(me, String::as_str);
+            let context = batch.context.clone();
+            (owner, Batch { context, payload })
+        });
+        Ok(shards.collect())
+    }
+
+    async fn store(&self, batch: Batch) -> Result<Accepted, Refusal> {
+        self.cluster
+            .workload()
+            .add(self.format.size(&batch.payload));
+        self.intake.submit(&*self.consumer, batch).await
+    }
+
+    /// Forwards a shard to its owner or, if that is unreachable, to its owners in the next ring.
+    async fn forward(&self, owner: &str, shard: Batch) -> Result<Accepted, Refusal> {
+        let mut owners = self.cluster.owners();
+        owners.mark_unchanged();
+        let failure = match self.send(owner, &shard).await {
+            Ok(accepted) => return Ok(accepted),
+            Err(failure) => failure,
+        };
+        let NotTaken::Unreachable(reason) = &failure else {
+            return self.handle_failure(owner, shard, failure).await;
+        };
+        let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
+        tracing::debug!(component = %self.component, owner, "rerouting a shard: {reason}");
+        let current = owners.borrow_and_update().clone();
+        let Some((me, ring)) = current.shared() else {
+            return self.store(shard).await;
+        };
+        // The keys of a failed member are spread over all others.
+        let failure = &failure;
+        let shards = self.split(&shard, ring, me)?.into_iter();
+        let tasks = shards.map(|(successor, shard)| async move {
+            if successor == me {
+                return self.store(shard).await;
+            }
+            if successor == owner {
+                return self.handle_failure(owner, shard, failure.clone()).await;
+            }
+            match self.send(successor, &shard).await {
+                Ok(accepted) => Ok(accepted),
+                Err(failure) => self.handle_failure(successor, shard, failure).await,
+            }
+        });
+        combine(join_all(tasks).await)
+    }
+
+    /// Stores a shard that `owner` did not accept on this node, or refuses the client.
+    ///
+    /// Storing it keeps one full disk from blocking every request. Ordered data is stored only if
+    /// the owner runs another configuration, in which the component may be missing or not clustered.
+    async fn handle_failure(
+        &self,
+        owner: &str,
+        shard: Batch,
+        failure: NotTaken,
+    ) -> Result<Accepted, Refusal> {
+        let refusal = match failure {
+            NotTaken::Refused(refusal) => refusal,
+            NotTaken::Unreachable(reason) => {
+                let message = format!("cluster node {owner} is unreachable: {reason}");
+                Refusal::unavailable("owner", message)
+            }
+        };
+        let items = shard.items();
+        let may_fail_over =
+            !self.format.is_ordered() || self.cluster.runs_other_configuration(owner);
+        if refusal.is_retryable() && may_fail_over {
+            let accepted = self.store(shard).await?;
+            self.failovers.inc_by(items);
+            return Ok(accepted);
+        }
+        // Counted here because this node responds to the client.
+        let tenant = &shard.context.tenant;
+        self.intake
+            .refused(shard.signal(), tenant, refusal.reason, items);
+        Err(refusal)
+    }
+
+    async fn send(&self, member: &str, batch: &Batch) -> Result<Accepted, NotTaken> {
+        let (signal, body) = self
+            .format
+            .encode(&batch.payload)
+            .map_err(NotTaken::Refused)?;
+        let request = PeerRequest {
+            component: self.component.to_string(),
+            signal,
+            tenant: batch.context.tenant.clone(),
+            metadata: batch.context.metadata.clone(),
+            client: batch.context.client,
+            body,
+        };
+        let Taken { rejected, message } = self.cluster.send(member, request).await?;
+        self.forwarded.inc_by(batch.items());
+        Ok(Accepted { rejected, message })
+    }
+
+    /// Stores a shard from a peer. It is never forwarded again, even if this node's ring differs.
+    async fn receive(
+        &self,
+        request: PeerRequest,
+        reservation: Option<Arc<Reservation>>,
+    ) -> Result<Taken, Refusal> {
+        let signal = request.signal;
+        if !self.signals.contains(&signal) {
+            let message = format!("this node does not accept {signal}; the configurations differ");
+            return Err(Refusal::unavailable("no_consumer", message));
+        }
+        // The peer has validated the request, so a failure here is not the client's fault.
+        let payload = self.format.decode(signal, request.body);
+        let payload = payload.map_err(|error| Refusal::unavailable("peer", error))?;
+        let context = Context {
+            tenant: request.tenant,
+            metadata: request.metadata,
+            client: request.client,
+            reservation,
+            ..Context::default()
+        };
+        let Accepted { rejected, message } = self.store(Batch { context, payload }).await?;
+        Ok(Taken { rejected, message })
+    }
+}
+
+impl PeerHandler for ShardRouter {
+    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+        Box::pin(self.receive(request, reservation))
+    }
+}
+
+impl fmt::Debug for ShardRouter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ShardRouter({})", self.component)
+    }
+}
+
+/// Merges the results of a request's shards. A retryable refusal takes precedence over a permanent
+/// one, because the client would otherwise drop a shard that can still be stored.
+fn combine(results: Vec<Result<Accepted, Refusal>>) -> Result<Accepted, Refusal> {
+    let mut total = Accepted::default();
+    let mut permanent = None;
+    for result in results {
+        match result {
+            Ok(shard) => {
+                total.rejected += shard.rejected;
+                total.message = total.message.or(shard.message);
+            }
+            Err(refusal) if refusal.is_retryable() => return Err(refusal),
+            Err(refusal) => permanent = permanent.or(Some(refusal)),
+        }
+    }
+    permanent.map_or(Ok(total), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retryable_refusal_takes_precedence() {
+        let partial = |rejected| {
+            let message = Some("invalid".to_owned());
+            Ok(Accepted { rejected, message })
+        };
+        let permanent = || Err(Refusal::invalid("permanent", ""));
+        let retryable = || Err(Refusal::unavailable("retryable", ""));
+        let reason = |results| combine(results).unwrap_err().reason;
+        assert_eq!(combine(vec![partial(1), partial(2)]).unwrap().rejected, 3);
+        assert_eq!(reason(vec![partial(1), permanent()]), "permanent");
+        assert_eq!(reason(vec![permanent(), retryable()]), "retryable");
+    }
+}

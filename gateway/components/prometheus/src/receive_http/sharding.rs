@@ -1,0 +1,203 @@
+//! Shards remote write requests by series.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bytes::Bytes;
+use common::sharding::ShardFormat;
+use engine::{
+    batch::{Payload, Prometheus, Refusal},
+    cluster::{Ring, RingKey, Workload},
+};
+use protos::{
+    Budget, Signal,
+    prometheus::{self, Labels, SeriesWriter, Version, Written, check_write, families_of},
+};
+
+/// The field of a `WriteRequest` that holds its series.
+const SERIES_FIELD: u32 = 1;
+
+/// Assigns each series to one node, which then delivers all of its samples in order.
+pub(super) struct SeriesShards;
+
+impl ShardFormat for SeriesShards {
+    fn is_ordered(&self) -> bool {
+        true
+    }
+
+    fn split(
+        &self,
+        payload: &Payload,
+        ring: &Ring,
+        _: &Workload,
+    ) -> Result<Vec<(usize, Payload)>, Refusal> {
+        let request = payload.prometheus()?;
+        let owner_of = |key| ring.owner_index(key).unwrap_or_default();
+        let mut shards: BTreeMap<usize, (Vec<u8>, Written)> = BTreeMap::new();
+        let mut family_owners: HashMap<&str, BTreeSet<usize>> = HashMap::new();
+        let mut scratch = Vec::new();
+        for series in prometheus::series(request.body()) {
+            let owner = owner_of(series_key(series.labels(), &mut scratch));
+            let (body, written) = shards.entry(owner).or_default();
+            protos::write::bytes(body, SERIES_FIELD, series.bytes());
+            *written += series.survey().0;
+            if request.written().metadata > 0 {
+                for family in families_of(series.labels().get("__name__")) {
+                    family_owners.entry(family).or_default().insert(owner);
+                }
+            }
+        }
+        // Remote write 2.0 attaches metadata to series, so each of a family's shards needs a copy.
+        let mut writer = SeriesWriter::new();
+        for metadata in prometheus::metadata(request.body()) {
+            writer.metadata(&metadata);
+            let (encoded, count) = writer.take();
+            let fallback = BTreeSet::from([owner_of(RingKey::of(metadata.family.as_bytes()))]);
+            for owner in family_owners.get(metadata.family).unwrap_or(&fallback) {
+                let (body, written) = shards.entry(*owner).or_default();
+                body.extend_from_slice(&encoded);
+                *written += count;
+            }
+        }
+        let shards = shards.into_iter().map(|(owner, (body, written))| {
+            (
+                owner,
+                Payload::Prometheus(Prometheus::new(body.into(), written)),
+            )
+        });
+        Ok(shards.collect())
+    }
+
+    fn size(&self, payload: &Payload) -> u64 {
+        payload
+            .prometheus()
+            .map_or(0, |request| request.body().len() as u64)
+    }
+
+    fn encode(&self, payload: &Payload) -> Result<(Signal, Bytes), Refusal> {
+        Ok((Signal::Metrics, payload.prometheus()?.body().clone()))
+    }
+
+    fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, String> {
+        let budget = Budget::for_bodies(body.len() as u64);
+        check_write(Version::V1, &body, &budget).map_err(|error| error.to_string())?;
+        let mut written = Written {
+            metadata: prometheus::metadata(&body).count() as u64,
+            ..Written::default()
+        };
+        for series in prometheus::series(&body) {
+            written += series.survey().0;
+        }
+        Ok(Payload::Prometheus(Prometheus::new(body, written)))
+    }
+}
+
+/// The ring key of a series. It is part of the protocol between nodes and must not change.
+///
+/// The series of a classic histogram or summary share a key, so that a downstream component can
+/// still assemble them into one data point.
+fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
+    // Never occurs in UTF-8.
+    const SEPARATOR: u8 = 0xff;
+    scratch.clear();
+    for (name, mut value) in labels.iter() {
+        match name {
+            "le" | "quantile" => continue,
+            "__name__" => {
+                // Repeated, because a summary's own name may end in one of the suffixes.
+                while let Some(stem) = ["_bucket", "_count", "_created", "_sum"]
+                    .into_iter()
+                    .find_map(|suffix| value.strip_suffix(suffix))
+                {
+                    value = stem;
+                }
+            }
+            _ => {}
+        }
+        for text in [name, value] {
+            scratch.extend_from_slice(text.as_bytes());
+            scratch.push(SEPARATOR);
+        }
+    }
+    RingKey::of(scratch)
+}
+
+#[cfg(test)]
+mod tests {
+    use protos::prometheus::{LabelSet, Metadata};
+
+    use super::*;
+
+    fn labels(pairs: &[(&str, &str)]) -> Vec<u8> {
+        let (mut set, mut encoded) = (LabelSet::new(), Vec::new());
+        for (name, value) in pairs {
+            set.push(name, value);
+        }
+        set.encode(&mut encoded).unwrap();
+        encoded
+    }
+
+    #[test]
+    fn series_of_a_histogram_share_a_stable_key() {
+        let key = |pairs: &[(&str, &str)]| series_key(Labels::new(&labels(pairs)), &mut Vec::new());
+        let expected = RingKey::of(b"__name__\xfflatency\xffpod\xffa\xff");
+        for (name, extra) in [
+            ("latency_bucket", Some(("le", "1"))),
+            ("latency", Some(("quantile", "0.5"))),
+            ("latency_sum", None),
+            ("latency_count", None),
+        ] {
+            let pairs = [("__name__", name), ("pod", "a")].into_iter().chain(extra);
+            assert_eq!(key(&pairs.collect::<Vec<_>>()), expected, "{name}");
+        }
+        assert_ne!(key(&[("__name__", "latency"), ("pod", "b")]), expected);
+    }
+
+    #[test]
+    fn split_keeps_each_series_on_one_node_with_its_metadata() {
+        let mut writer = SeriesWriter::new();
+        for timestamp in [1000, 2000] {
+            for pod in 0..30 {
+                let labels = labels(&[("__name__", "load"), ("pod", &pod.to_string())]);
+                writer.sample(&labels, 1.0, timestamp, Some(500));
+            }
+        }
+        for family in ["load", "absent"] {
+            writer.metadata(&Metadata {
+                family,
+                help: "help",
+                ..Metadata::default()
+            });
+        }
+        let (body, written) = writer.take();
+        let request = Payload::Prometheus(Prometheus::new(body.into(), written));
+        let ring = Ring::new(["a", "b", "c"].map(str::to_owned));
+        let shards = SeriesShards.split(&request, &ring, &Workload::default());
+        let mut total = Written::default();
+        let mut samples: BTreeMap<(String, usize), Vec<i64>> = BTreeMap::new();
+        for (owner, shard) in shards.unwrap() {
+            let (signal, body) = SeriesShards.encode(&shard).unwrap();
+            let received = SeriesShards.decode(signal, body).unwrap();
+            let received = received.prometheus().unwrap();
+            assert_eq!(received, shard.prometheus().unwrap());
+            total += received.written();
+            assert!(prometheus::metadata(received.body()).any(|it| it.family == "load"));
+            for series in prometheus::series(received.body()) {
+                let times = samples.entry((series.labels().to_string(), owner));
+                times
+                    .or_default()
+                    .extend(series.samples().map(|it| it.timestamp));
+            }
+        }
+        assert_eq!(
+            total,
+            Written {
+                metadata: 4,
+                ..written
+            }
+        );
+        assert_eq!(samples.len(), 30);
+        assert!(samples.values().all(|times| *times == [1000, 2000]));
+        let truncated = Bytes::from_static(b"\x0a\x05x");
+        SeriesShards.decode(Signal::Metrics, truncated).unwrap_err();
+    }
+}
