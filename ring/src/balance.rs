@@ -1,7 +1,12 @@
-//! Bounded loads: what is too much for one member is pinned to another.
+//! Bounded loads: pins heavy keys from overloaded members to idle ones.
+//!
+//! The ring gives each member about the same number of keys, regardless of their cost. If the load
+//! is uneven, one member pins some heavy keys to other members and gossips the list. Ownership
+//! depends only on the members and the pins, so nodes agree on it even if they know different keys
+//! or costs.
 //!
 //! ```text
-//! each member: Work, with its heaviest keys -> gossip -> the first member: Pins -> gossip -> every Ring
+//! Work of each member -> gossip -> Pins from the first member -> gossip -> every Ring
 //! ```
 //!
 //! The ring gives each member as many keys, whatever these cost. Where that is uneven, one member pins
@@ -16,46 +21,47 @@ use std::{
 
 use crate::{Ring, RingKey};
 
-/// Keys that a member tells the cost of: those that are worth a move, in a value that is still gossiped in
-/// one piece. When some of them have moved, others show.
+/// Number of heavy keys that a member reports, which keeps the gossiped value small. Once some have
+/// moved, the next ones are reported.
 pub const HEAVY_MAX: usize = 8;
 
-/// The part of a member's work that makes a key heavy: a fiftieth. To move what is lighter changes little.
+/// A key is heavy above one part in this many of its member's load. Moving lighter keys has little
+/// effect.
 pub const HEAVY_PART: u64 = 50;
 
-/// Keys that may be pinned: all of them go into one datagram.
+/// Maximum number of pinned keys, which keeps the gossiped list small.
 pub const PINS_MAX: usize = 64;
 
-/// Keys that are pinned at once, each of which is handed over.
+/// Maximum number of keys moved per round. Each move causes a handoff.
 const PINNED_AT_ONCE: usize = 16;
 
-/// How much of the mean a member may do before anything is moved, in percent, as in consistent hashing with
+/// Load, as a percentage of the mean, above which balancing starts, as in consistent hashing with
 /// bounded loads (Mirrokni, Thorup and Zadimoghaddam, 2017).
 const UNEVEN_PERCENT: u64 = 125;
 
-/// How much of the mean the busiest may do when it is over. Less than it takes to begin, so that small
-/// changes begin nothing.
+/// Load, as a percentage of the mean, at which balancing stops. The gap to the start threshold
+/// provides hysteresis.
 const EVEN_PERCENT: u64 = 110;
 
-/// How much of the mean a move has to save, in percent, to be worth a hand-over.
+/// Minimum gain, as a percentage of the mean load, that justifies a handoff.
 const WORTH_PERCENT: u64 = 5;
 
-/// What a member does of what is shared out, as it measures it itself.
+/// The throughput of a member's shard, as measured by that member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Bytes a second.
+    /// Bytes per second.
     pub rate: u64,
-    /// Keys that are much of it, and their bytes a second. What comes in on several members is counted
-    /// where it comes in, so that the cost of a key is the sum of what all say.
+    /// The heaviest keys and their bytes per second. Pushed data is counted on the node that
+    /// receives it, so a key's cost is the sum over all members.
     pub heavy: Vec<(RingKey, u64)>,
 }
 
-/// Keys that belong to other members than the ring says.
+/// Keys assigned to a member other than their owner on the ring.
 ///
-/// Several members may tell different ones for a moment; the greatest count.
+/// Members may briefly publish different lists; the greatest one wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pins {
-    /// How often they were changed.
+    /// Incremented on each change.
     version: u64,
     owners: BTreeMap<RingKey, String>,
 }
@@ -63,29 +69,28 @@ pub struct Pins {
 // === impl Pins ===
 
 impl Pins {
-    /// Nothing is pinned.
     pub(crate) const NONE: Self = Self {
         version: 0,
         owners: BTreeMap::new(),
     };
 
-    /// The members to which keys are pinned.
+    /// The pinned keys and their owners.
     pub fn iter(&self) -> impl Iterator<Item = (RingKey, &str)> {
         self.owners.iter().map(|(key, owner)| (*key, &**owner))
     }
 
-    /// How many keys are pinned.
+    /// The number of pinned keys.
     pub fn len(&self) -> usize {
         self.owners.len()
     }
 
-    /// Whether none is.
+    /// Whether no key is pinned.
     pub fn is_empty(&self) -> bool {
         self.owners.is_empty()
     }
 
-    /// Better pins than those of `ring`, where its members do as much as `work` says, by their names. None
-    /// if no member does much more than the others, or nothing can be done about it.
+    /// Computes pins that balance the load better than those of `ring`, given each member's `work`
+    /// by name. Returns `None` if the load is even or no move helps.
     pub fn improved(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
         let mut table = LoadTable::new(ring, work)?;
         let mut owners = ring.pins().owners.clone();
@@ -101,7 +106,7 @@ impl Pins {
             is_better = true;
         }
         if owners.len() > PINS_MAX {
-            // What is not heavy any more goes home.
+            // Unpin keys that are no longer heavy.
             owners.retain(|key, _| table.costs.contains_key(key));
         }
         let pins = Self {
@@ -112,22 +117,22 @@ impl Pins {
     }
 }
 
-/// What members do, and what can be taken from them.
+/// The members' loads and the keys that can be moved.
 struct LoadTable {
-    /// Bytes a second of each member of the ring.
+    /// Bytes per second, indexed like the ring's members.
     loads: Vec<u64>,
     mean: u64,
-    /// Keys with their cost and the place of their owner.
+    /// Each heavy key's cost and the index of its owner.
     costs: BTreeMap<RingKey, (u64, usize)>,
 }
 
 impl LoadTable {
-    /// None if the members do about the same.
+    /// Returns `None` if the load is even.
     fn new(ring: &Ring, work: &BTreeMap<&str, &Work>) -> Option<Self> {
         let of = ring.members().iter().map(|name| work.get(&**name).copied());
         let loads: Vec<u64> = of.map(|work| work.map_or(0, |work| work.rate)).collect();
         let count = u64::try_from(loads.len()).ok().filter(|count| *count > 1)?;
-        // Members say what they like: nothing here may overflow.
+        // The values come from peers, so the arithmetic must not overflow.
         let mean = loads
             .iter()
             .fold(0, |sum: u64, load| sum.saturating_add(*load))
@@ -148,8 +153,8 @@ impl LoadTable {
         Some(Self { loads, mean, costs })
     }
 
-    /// Moves the key from one of the busiest members to the idlest that evens them out most; none if
-    /// that is not worth it.
+    /// Moves the key that best evens out a busy member and the idlest one. Returns `None` if no
+    /// move is worthwhile.
     fn shift(&mut self) -> Option<(RingKey, usize)> {
         let idlest = (0..self.loads.len()).min_by_key(|member| self.loads[*member])?;
         let busy = |member: &usize| exceeds(self.loads[*member], self.mean, EVEN_PERCENT);
@@ -176,12 +181,12 @@ impl LoadTable {
     }
 }
 
-/// Whether a load is more than so much of the mean.
+/// Whether a load exceeds `percent` of the mean.
 fn exceeds(load: u64, mean: u64, percent: u64) -> bool {
     u128::from(load) * 100 > u128::from(mean) * u128::from(percent)
 }
 
-// === In the gossip ===
+// === Gossip encoding ===
 
 impl fmt::Display for Work {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -193,7 +198,7 @@ impl fmt::Display for Work {
     }
 }
 
-/// The number with its first five bits: what hardly changes is no news, and is not gossiped again.
+/// Keeps the five most significant bits, so that small fluctuations cause no gossip.
 fn rounded(number: u64) -> u64 {
     let rest = (u64::BITS - number.leading_zeros()).saturating_sub(5);
     number >> rest << rest
@@ -216,7 +221,7 @@ impl FromStr for Work {
     }
 }
 
-/// A line with the version, and one for each member: its keys and its name.
+/// One line with the version, then one line per member with its keys and name.
 impl fmt::Display for Pins {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.version)?;
@@ -269,7 +274,7 @@ mod tests {
         RingKey::of(&number.to_be_bytes())
     }
 
-    /// What members say who have to do with these keys, each of which costs so much.
+    /// The work that members would report for keys with these costs.
     fn measured(ring: &Ring, costs: &[u64]) -> Vec<Work> {
         let mut work = vec![Work::default(); ring.members().len()];
         for (number, cost) in (0..).zip(costs) {
@@ -286,14 +291,15 @@ mod tests {
         work
     }
 
-    /// What the busiest does, as a part of the mean.
+    /// The highest load relative to the mean.
     fn busiest(work: &[Work]) -> f64 {
         let rates = work.iter().map(|work| work.rate as f64);
         let mean = rates.clone().sum::<f64>() / work.len() as f64;
         rates.fold(0.0, f64::max) / mean
     }
 
-    /// Pins until nothing gets better; how often, and how many pins there are.
+    /// Pins until no move helps. Returns the highest relative load before and after, and the number
+    /// of pins.
     fn settle(members: usize, costs: &[u64]) -> (f64, f64, usize) {
         let mut ring = Ring::new(names(members));
         let before = busiest(&measured(&ring, costs));
@@ -306,12 +312,13 @@ mod tests {
             assert!(pins > *ring.pins());
             ring = Ring::new(names(members)).pinning(&pins);
         }
-        panic!("keys are moved again and again");
+        panic!("pinning does not converge");
     }
 
-    /// One target in fifty has a hundred times the series of the others, which some rings give out badly.
+    /// One target in fifty has a hundred times the series of the others, which some rings
+    /// distribute badly.
     #[test]
-    fn heavy_keys_are_evened_out_and_then_stay() {
+    fn heavy_keys_are_balanced_and_then_stay() {
         for seed in 0..40_u64 {
             let mut costs = vec![500; 2000];
             for heavy in 0..40 {
@@ -326,16 +333,16 @@ mod tests {
 
     #[test]
     fn nothing_is_pinned_where_it_does_not_help() {
-        // One key is nearly everything, and its owner has it wherever it is.
+        // One key is nearly the whole load, so moving it only moves the problem.
         assert_eq!(settle(3, &[1_000_000, 10, 10, 10]).2, 0);
         assert_eq!(settle(1, &[1_000_000, 10, 10, 10]).2, 0);
         assert_eq!(settle(3, &[]).2, 0);
-        // Many light ones are even anyway.
+        // Many light keys are already even.
         assert_eq!(settle(3, &[7; 5000]).2, 0);
     }
 
     #[test]
-    fn what_members_make_up_does_no_harm() {
+    fn extreme_loads_do_not_overflow() {
         let ring = Ring::new(names(3));
         let much = Work {
             rate: u64::MAX,
@@ -344,13 +351,12 @@ mod tests {
         let idle = Work::default();
         for work in [[&much, &much, &much], [&much, &idle, &much]] {
             let by_name = ring.members().iter().map(|name| &**name).zip(work);
-            // That it ends is all that is asked for.
             let _ = Pins::improved(&ring, &by_name.collect());
         }
     }
 
     #[test]
-    fn a_key_that_is_pinned_home_is_pinned_no_more() {
+    fn key_moved_back_to_its_ring_owner_is_unpinned() {
         let ring = Ring::new(names(2));
         let home = ring.home(key(1)).unwrap();
         let away = Pins {
@@ -370,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn malformed_values_are_rejected() {
         for text in ["", "x", "1 2", "1 2:x", "1 0000000000000001:-1"] {
             assert_eq!(text.parse::<Work>(), Err(()), "{text}");
         }
@@ -381,7 +387,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_is_read(
+        fn gossip_encoding_round_trips(
             rate in any::<u64>(),
             heavy in prop::collection::vec((any::<u64>(), any::<u64>()), 0..HEAVY_MAX),
             owners in prop::collection::btree_map(any::<u64>(), "[a-z ,:.-]{1,9}", 0..PINS_MAX),

@@ -1,10 +1,16 @@
-//! Makes messages into datagrams that only members can make, and only once: sealed with the
-//! cluster's key, numbered, dated, and cut up where they do not fit. Each part is sealed for itself, so that nothing of a
-//! stranger waits for other parts.
+//! Encrypts messages into UDP datagrams, with replay protection and splitting. Each part is
+//! authenticated separately, so unauthenticated data is never buffered.
+//!
+//! The session and sequence number form the XChaCha20-Poly1305 nonce. A session is 128 random bits
+//! per socket, and a number is never reused within it. The header is authenticated as associated
+//! data.
+//!
+//! The timestamp is checked only for a new session. A recorded datagram from a stopped member is
+//! therefore rejected, while a clock step does not disconnect a known member.
 //!
 //! ```text
 //!  0        1        5                 21        29        37     38      39
-//!  version  key id   session           number    clock     part   parts   sealed bytes, tag
+//!  version  key id   session           number    clock     part   parts   ciphertext, tag
 //! ```
 //!
 //! Session and number are the nonce of XChaCha20-Poly1305: a session is 128 random bits of one start
@@ -23,83 +29,83 @@ use crate::{
     replay_window::ReplayWindow,
 };
 
-/// How far the clock of a sender not heard before may be off. Clocks that are kept by NTP differ by
-/// much less, and within this time a recorded datagram of a session nobody remembers can be replayed.
+/// Maximum clock skew of a new sender. NTP keeps clocks much closer. Within this time, a recorded
+/// datagram of an unknown session can be replayed.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(30);
 
 /// Maximum message size: the largest chitchat message plus its trailer.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
-/// The longest datagram that passes every network in one piece: what IPv6 promises is 1,280 bytes with its heads, and
-/// tunnels take some. Networks that cut up longer ones often drop the pieces.
+/// The largest datagram that needs no IP fragmentation: IPv6 guarantees 1,280 bytes including
+/// headers, and tunnels use some of them. Many networks drop fragments.
 pub const SAFE_DATAGRAM_BYTES_MAX: usize = 1200;
 
-/// The longest message that fits into such a datagram.
+/// The largest message that fits in one such datagram.
 pub(crate) const SAFE_MESSAGE_BYTES_MAX: usize = SAFE_DATAGRAM_BYTES_MAX - HEADER - TAG;
 
-/// Senders that are remembered. A restart of a member makes a new one; beyond that, who was silent
-/// for longest is forgotten.
+/// Maximum number of tracked sessions. Each restart of a member adds one; the least recently seen
+/// is evicted.
 pub const SESSIONS_MAX: usize = 4096;
 
-/// The longest datagram: what UDP can carry over IPv4.
+/// The maximum UDP payload over IPv4.
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_507;
 
-/// Datagrams of one message.
+/// Maximum number of datagrams per message.
 const PARTS_MAX: usize = MESSAGE_BYTES_MAX.div_ceil(SAFE_MESSAGE_BYTES_MAX);
 
 const VERSION: u8 = 1;
 const HEADER: usize = 39;
 const TAG: usize = 16;
 
-/// Bytes of a message in the longest datagram.
+/// Message bytes in the largest datagram.
 const PART_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER - TAG;
 
 type Session = [u8; 16];
 
-/// Seals the messages of one start of a process.
+/// Encrypts the messages of one session.
 pub struct Encryptor {
     session: Session,
     number: u64,
 }
 
-/// Opens what the other members have sealed.
+/// Authenticates, decrypts and reassembles the datagrams of other members.
 #[derive(Default)]
 pub struct Decryptor {
     senders: HashMap<Session, Sender>,
     incomplete: u64,
 }
 
-/// What is remembered of a sender.
+/// The state of one remote session.
 struct Sender {
     window: ReplayWindow,
     last_seen: Duration,
-    /// The message of which parts have come last, and not all.
+    /// The message being reassembled.
     partial: Option<PartialMessage>,
 }
 
 struct PartialMessage {
-    /// The number of the message's first datagram.
+    /// The sequence number of the message's first datagram.
     first: u64,
     parts: Vec<Option<Vec<u8>>>,
 }
 
-/// Why a datagram was dropped.
+/// The reason a datagram was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejected {
-    /// It is not in our form, or was sealed with a key that is not in our ring.
+    /// It has an unknown format, or was not encrypted with a key of the key ring.
     Unauthenticated,
-    /// It has come before, or far too late.
+    /// It is a duplicate, or is older than the replay window.
     Replayed,
-    /// Its sender is new to us, and its clock differs from ours by this much or more.
+    /// Its session is new, and the sender's clock skew is too large.
     Clock {
-        /// The difference.
+        /// The clock skew.
         off: Duration,
     },
-    /// A member made it, and it makes no sense.
+    /// It is authentic but cannot be decoded.
     Malformed,
 }
 
-/// What a datagram says before its sealed bytes.
+/// The plaintext header of a datagram.
 struct Header {
     session: Session,
     number: u64,
@@ -108,10 +114,10 @@ struct Header {
     parts: u8,
 }
 
-// === impl Sealer ===
+// === impl Encryptor ===
 
 impl Encryptor {
-    /// A sealer with a session of its own.
+    /// Starts a new session.
     pub fn new() -> Self {
         Self {
             session: rand::random(),
@@ -119,8 +125,8 @@ impl Encryptor {
         }
     }
 
-    /// The datagrams of a message, each short enough for every network. `clock` is the time since 1970. None if the
-    /// message is longer than [`MESSAGE_BYTES_MAX`].
+    /// Encrypts a message into datagrams that need no IP fragmentation. `clock` is the time since
+    /// the Unix epoch. Returns `None` if the message exceeds [`MESSAGE_BYTES_MAX`].
     pub fn seal(
         &mut self,
         keys: &KeyRing,
@@ -130,7 +136,7 @@ impl Encryptor {
         self.seal_parts(keys, clock, message, SAFE_MESSAGE_BYTES_MAX)
     }
 
-    /// The same in one or two datagrams, however long they are, as members of the version before need it.
+    /// Like [`Encryptor::seal`], but produces at most two datagrams, as older releases require.
     pub fn seal_long(
         &mut self,
         keys: &KeyRing,
@@ -150,7 +156,7 @@ impl Encryptor {
         if message.len() > MESSAGE_BYTES_MAX {
             return None;
         }
-        // An empty message is one datagram, too.
+        // An empty message still takes one datagram.
         let parts = message.len().div_ceil(part_bytes_max).max(1);
         let size = message.len().div_ceil(parts);
         let datagrams = (0..parts).map(|part| {
@@ -193,14 +199,15 @@ impl Default for Encryptor {
     }
 }
 
-// === impl Opener ===
+// === impl Decryptor ===
 
 impl Decryptor {
-    /// The message that a datagram completes, if it does. `clock` is the time since 1970.
+    /// Decrypts a datagram, and returns the message if this completes it. `clock` is the time since
+    /// the Unix epoch.
     ///
     /// # Errors
-    /// Why it is to be dropped. Until a datagram is known to be a member's, nothing is allocated or
-    /// remembered for it.
+    ///
+    /// If the datagram must be dropped. No state is kept for a datagram that fails authentication.
     pub fn open(
         &mut self,
         keys: &KeyRing,
@@ -225,7 +232,7 @@ impl Decryptor {
         Ok(message)
     }
 
-    /// Messages of which not all parts have come.
+    /// Number of messages abandoned because parts were lost.
     pub fn incomplete(&self) -> u64 {
         self.incomplete
     }
@@ -262,8 +269,8 @@ impl Decryptor {
 }
 
 impl Sender {
-    /// Puts a part to the others of its message, and gives the message if that was the last. A message is given up when
-    /// a part of another one comes; whether it was is the other answer.
+    /// Adds a part, and returns the message if it is complete. A part of a newer message abandons
+    /// the current one, which the second value reports.
     fn join(&mut self, header: &Header, bytes: Vec<u8>) -> (Option<Vec<u8>>, bool) {
         let Some(first) = header.number.checked_sub(u64::from(header.part)) else {
             return (None, false);
@@ -303,7 +310,7 @@ impl Sender {
     }
 }
 
-/// Session and number, which make a nonce that no other datagram has.
+/// The session and sequence number, which are unique per datagram.
 fn nonce(datagram: &[u8]) -> XNonce {
     let mut nonce = XNonce::default();
     nonce.copy_from_slice(&datagram[5..29]);
@@ -339,15 +346,16 @@ fn unseal(keys: &KeyRing, datagram: &[u8]) -> Option<(Header, Vec<u8>)> {
 impl fmt::Display for Rejected {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unauthenticated => formatter
-                .write_str("it was not sealed with the cluster's key: all nodes need the same"),
-            Self::Replayed => formatter.write_str("it has come before, or far too late"),
+            Self::Unauthenticated => formatter.write_str(
+                "it was not encrypted with the cluster key; all nodes need the same key",
+            ),
+            Self::Replayed => formatter.write_str("it is a duplicate or arrived too late"),
             Self::Clock { off } => write!(
                 formatter,
-                "its sender's clock differs from ours by {off:?}, more than {CLOCK_TOLERANCE:?}: \
-                 set the clocks right"
+                "the sender's clock differs from this node's by {off:?}, more than \
+                 {CLOCK_TOLERANCE:?}; synchronise the clocks"
             ),
-            Self::Malformed => formatter.write_str("it makes no sense"),
+            Self::Malformed => formatter.write_str("it is malformed"),
         }
     }
 }
@@ -370,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_arrives_once_and_only_whole() {
+    fn message_is_delivered_once_and_complete() {
         let keys = KeyRing::of(&Key::generate());
         let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
         let (short, long) = (SAFE_MESSAGE_BYTES_MAX, PART_BYTES_MAX);
@@ -387,7 +395,7 @@ mod tests {
                 let datagrams = datagrams.unwrap();
                 assert!(datagrams.iter().all(|one| one.len() <= datagram_max));
                 assert_eq!(datagrams.len(), size.div_ceil(part_max).max(1));
-                // The parts may overtake each other.
+                // The parts may be reordered.
                 let mut opened: Vec<_> = datagrams
                     .iter()
                     .rev()
@@ -407,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_two_messages_make_none() {
+    fn parts_of_different_messages_are_not_mixed() {
         let keys = KeyRing::of(&Key::generate());
         let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
         let mut seal = |byte| encryptor.seal(&keys, NOW, &[byte; 3000]).unwrap();
@@ -417,14 +425,14 @@ mod tests {
             [&one[0], &one[1], &two[2]].map(&mut open),
             [None, None, None]
         );
-        // What comes too late of the first one does not disturb the second.
+        // A late part of the first message does not affect the second.
         assert_eq!([&two[0], &one[2]].map(&mut open), [None, None]);
         assert_eq!(open(&two[1]), Some(vec![2; 3000]));
         assert_eq!(decryptor.incomplete(), 1);
     }
 
     #[test]
-    fn keys_are_changed_one_node_at_a_time() {
+    fn keys_rotate_one_node_at_a_time() {
         let (old, new) = (Key::generate(), Key::generate());
         let ring = |keys: &[&Key]| {
             let lines: Vec<_> = keys.iter().map(|key| key.to_text()).collect();
@@ -449,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_counts_only_at_first_sight() {
+    fn clock_is_checked_only_for_new_sessions() {
         let keys = KeyRing::of(&Key::generate());
         let (mut encryptor, mut decryptor) = (Encryptor::new(), Decryptor::default());
         let datagram = one(&mut encryptor, &keys, b"");
@@ -461,14 +469,14 @@ mod tests {
         );
         assert!(decryptor.senders.is_empty());
         decryptor.open(&keys, NOW, &datagram).unwrap();
-        // A clock that steps by five minutes does not cut off who is known.
+        // A clock step of five minutes does not disconnect a known sender.
         let next = one(&mut encryptor, &keys, b"");
         let stepped = NOW + Duration::from_secs(300);
         assert!(decryptor.open(&keys, stepped, &next).is_ok());
     }
 
     #[test]
-    fn memory_is_bounded_and_the_most_silent_is_forgotten() {
+    fn least_recently_seen_session_is_evicted() {
         let keys = KeyRing::of(&Key::generate());
         let mut decryptor = Decryptor::default();
         let first = one(&mut Encryptor::new(), &keys, b"");
@@ -479,7 +487,7 @@ mod tests {
             decryptor.open(&keys, later, &datagram).unwrap();
         }
         assert_eq!(decryptor.senders.len(), SESSIONS_MAX);
-        // What was forgotten can be replayed as long as its clock is within the tolerance.
+        // An evicted session can be replayed while its timestamp is within the tolerance.
         assert!(decryptor.open(&keys, NOW, &first).is_ok());
         assert!(
             decryptor
@@ -490,7 +498,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_changed_bit_is_noticed(at in 0_usize..60, bit in 0_u8..8) {
+        fn flipped_bit_fails_authentication(at in 0_usize..60, bit in 0_u8..8) {
             let keys = KeyRing::of(&Key::generate());
             let mut datagram = one(&mut Encryptor::new(), &keys, b"hello");
             let at = at % datagram.len();

@@ -1,4 +1,4 @@
-//! The cluster's keys: the first seals, all of them open, so that keys can be changed one node at a
+//! The cluster's keys. The first encrypts and all decrypt, so keys can be rotated one node at a
 //! time.
 
 use std::fmt;
@@ -7,42 +7,42 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
 use sha2::{Digest, Sha256};
 
-/// Keys in a ring: the present one, the one before it and the one after it, and one to spare. Each
-/// is one more that an attacker may have got hold of.
+/// Maximum keys in a key ring: the previous, current and next key, and a spare. Each extra key is
+/// one more that can leak.
 pub const KEYS_MAX: usize = 4;
 
-/// Bytes of a key.
 const KEY_BYTES: usize = 32;
 
-/// What of a key's hash a datagram shows, so that its reader knows which key to try: with it a
-/// datagram of noise costs a comparison and not a decryption.
+/// A prefix of the key's hash, sent in each datagram to select the key. Random traffic then costs a
+/// comparison instead of a decryption.
 pub(crate) type KeyId = [u8; 4];
 
-/// A secret that the members of a cluster share: 256 bits, written in base64.
+/// A 256-bit secret shared by the members of a cluster, written in base64.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key([u8; KEY_BYTES]);
 
-/// Why a text is no key, or no ring of keys.
+/// The reason a key file is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyError {
-    /// It holds no key.
+    /// It contains no key.
     Empty,
-    /// It holds more than [`KEYS_MAX`].
+    /// It contains more than [`KEYS_MAX`] keys.
     TooMany,
-    /// What stands in this line, counted from 1, is not 32 bytes in base64.
+    /// A line is not 32 bytes in base64.
     NoKey {
-        /// The line.
+        /// The line number, starting at 1.
         line: usize,
     },
 }
 
-/// The keys of a cluster. The first seals what is sent; what was sealed with any is accepted.
+/// The keys of a cluster. The first encrypts outgoing datagrams; any of them decrypts incoming
+/// ones.
 #[derive(Clone)]
 pub struct KeyRing {
     keys: Vec<PreparedKey>,
 }
 
-/// A key, ready for use.
+/// A key with its ID and cipher initialised.
 #[derive(Clone)]
 pub(crate) struct PreparedKey {
     pub(crate) id: KeyId,
@@ -52,17 +52,17 @@ pub(crate) struct PreparedKey {
 // === impl Key ===
 
 impl Key {
-    /// A new key from the system's source of randomness.
+    /// Generates a random key.
     pub fn generate() -> Self {
         Self(rand::random())
     }
 
-    /// The key that everybody knows: gossip sealed with it is whole and in order, and from anybody.
+    /// A well-known key. It protects against corruption and duplicates but authenticates no sender.
     pub fn public() -> Self {
         Self([0; KEY_BYTES])
     }
 
-    /// The key as it stands in a file.
+    /// The key in base64, as written in a key file.
     pub fn to_text(&self) -> String {
         BASE64_STANDARD.encode(self.0)
     }
@@ -93,18 +93,19 @@ impl fmt::Debug for Key {
 // === impl KeyRing ===
 
 impl KeyRing {
-    /// A ring of one key.
+    /// A key ring with one key.
     pub fn of(key: &Key) -> Self {
         Self {
             keys: vec![key.prepare()],
         }
     }
 
-    /// Reads a ring: a key in each line, the one that seals first; empty lines and those that begin
-    /// with `#` do not count.
+    /// Parses one key per line, starting with the encryption key. Empty lines and lines that start
+    /// with `#` are ignored.
     ///
     /// # Errors
-    /// [`KeyError`]; no part of the text is repeated in it.
+    ///
+    /// If the text is invalid. The error never quotes it.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let mut keys = Vec::new();
         for (number, line) in text.lines().enumerate() {
@@ -125,11 +126,11 @@ impl KeyRing {
     }
 
     pub(crate) fn sealing(&self) -> &PreparedKey {
-        // A ring has a key: both ways to make one see to it.
+        // Both constructors guarantee at least one key.
         &self.keys[0]
     }
 
-    /// The keys with this id: one, unless two happen to share it.
+    /// The keys with this ID: more than one only if IDs collide.
     pub(crate) fn with_id(&self, id: KeyId) -> impl Iterator<Item = &PreparedKey> {
         self.keys.iter().filter(move |key| key.id == id)
     }
@@ -146,12 +147,12 @@ impl fmt::Debug for KeyRing {
 impl fmt::Display for KeyError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => formatter.write_str("there is no key in it"),
-            Self::TooMany => write!(formatter, "there are more than {KEYS_MAX} keys in it"),
+            Self::Empty => formatter.write_str("it contains no key"),
+            Self::TooMany => write!(formatter, "it contains more than {KEYS_MAX} keys"),
             Self::NoKey { line } => {
                 write!(
                     formatter,
-                    "line {line} is not a key, which is 32 bytes in base64"
+                    "line {line} is not a valid key: expected 32 bytes in base64"
                 )
             }
         }
@@ -165,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ring_is_read_from_lines() {
+    fn parses_one_key_per_line() {
         let (one, two) = (Key::generate(), Key::generate());
         let text = format!("# since May\n{}\n\n  {}  \n", one.to_text(), two.to_text());
         let ring = KeyRing::parse(&text).unwrap();
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_ring_is_refused_and_not_repeated() {
+    fn invalid_key_file_is_rejected_without_quoting_it() {
         let many = format!("{}\n", Key::generate().to_text()).repeat(KEYS_MAX + 1);
         for (text, expected) in [
             ("", KeyError::Empty),

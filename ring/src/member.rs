@@ -1,4 +1,4 @@
-//! What members say of themselves, and how it stands in the gossip.
+//! The state that each member publishes, and its encoding as gossip keys and values.
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, str::FromStr};
 
@@ -6,63 +6,63 @@ use chitchat::{ChitchatId, NodeState};
 
 use crate::{Pins, RingKey, Work};
 
-/// A member of the cluster, as it has said of itself.
+/// A cluster member and its published state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The name, which no other member has.
+    /// The unique node name.
     pub name: String,
-    /// Which start of the process it is; a later one has a higher number.
+    /// Identifies the process. A later start has a higher generation.
     pub generation: u64,
-    /// Where it gossips.
+    /// The gossip address.
     pub gossip: SocketAddr,
-    /// Where it takes what belongs to it from its peers; none before it says so.
+    /// The address on which it accepts data from peers, once published.
     pub peer: Option<SocketAddr>,
-    /// The SHA-256 of the certificate that it shows there and to its peers.
+    /// The SHA-256 fingerprint of the certificate that it presents to peers.
     pub certificate: Option<[u8; 32]>,
-    /// What it is doing.
+    /// The lifecycle state.
     pub state: State,
-    /// The version of its program.
+    /// The Corten version.
     pub version: String,
     /// The hash of its configuration.
     pub configuration: String,
-    /// How loaded it is.
+    /// Its backlog and memory use.
     pub load: Load,
-    /// What it does of what is shared out.
+    /// The throughput of its shard.
     pub work: Work,
-    /// The pinned keys that it knows of, if it tells them.
+    /// The pins that it has published, if any.
     pub pins: Pins,
-    /// How much of what is shared out it works on, by what that belongs to.
+    /// The keys that it works on, by component.
     pub claims: BTreeMap<String, Claim>,
 }
 
-/// A set of keys, in so few words that it can be gossiped: sets that differ have, but for one chance
-/// in 2⁶⁴, different ones.
+/// A checksum of a set of keys, small enough to gossip. Different sets collide with a probability
+/// of 2⁻⁶⁴.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
-    /// How many keys there are.
+    /// The number of keys.
     pub keys: u64,
-    /// The sum of their places on the ring, modulo 2⁶⁴.
+    /// The sum of their ring positions, modulo 2⁶⁴.
     pub sum: u64,
 }
 
-/// What a member is doing.
+/// The lifecycle state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// It is there and owns nothing yet.
+    /// It has joined but owns nothing yet.
     #[default]
     Joining,
-    /// It owns its share.
+    /// It owns its part of the ring.
     Active,
-    /// It owns nothing any more, and hands over what it has.
+    /// It no longer owns anything and is handing off its state.
     Leaving,
 }
 
-/// How loaded a member is, measured by itself.
+/// A member's self-reported load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Bytes that it still owes to destinations.
+    /// Bytes queued for destinations.
     pub owed_bytes: u64,
-    /// Share of its memory budget in use, in percent.
+    /// Percentage of its memory budget in use.
     pub memory_percent: u8,
 }
 
@@ -74,23 +74,23 @@ pub(crate) const CONFIGURATION: &str = "configuration";
 pub(crate) const LOAD: &str = "load";
 pub(crate) const WORK: &str = "work";
 pub(crate) const PINS: &str = "pins";
-/// What stands before the name of what a claim is about.
+/// The prefix of a claim's key, followed by the component ID.
 pub(crate) const CLAIM: &str = "claim:";
 
-/// Claims of a member that are read: one for each clustered component, and gossip has to carry them.
+/// Maximum claims read per member. There is one per clustered component.
 const CLAIMS_MAX: usize = 256;
 
-/// The longest value that is read; what a member says of itself is much shorter.
+/// Longer values are ignored. Normal ones are much shorter.
 const VALUE_BYTES_MAX: usize = 512;
 
-/// The longest value about pinned keys that is read: as many as there may be, of members with long names.
+/// Maximum size of the pin list: enough for all pins with long member names.
 pub(crate) const PINS_BYTES_MAX: usize = 8192;
 
 // === impl Member ===
 
 impl Member {
-    /// Reads what is gossiped of a member. What cannot be read counts as not said: it may come from a
-    /// newer version.
+    /// Parses a member's gossiped state. Invalid values are treated as absent, because they may
+    /// come from a newer version.
     pub(crate) fn read(id: &ChitchatId, node: &NodeState) -> Self {
         let value = |key| node.get(key).filter(|value| value.len() <= VALUE_BYTES_MAX);
         let text = |key| value(key).unwrap_or_default().to_owned();
@@ -136,7 +136,7 @@ pub(crate) fn pins(node: &NodeState) -> Pins {
 // === impl Claim ===
 
 impl Claim {
-    /// The claim of these keys.
+    /// The claim for these keys.
     pub fn of(keys: impl IntoIterator<Item = RingKey>) -> Self {
         keys.into_iter().fold(Self::default(), |claim, key| {
             claim.and(Self {
@@ -146,7 +146,7 @@ impl Claim {
         })
     }
 
-    /// The claim of the keys of both.
+    /// The claim for the keys of both claims.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -174,7 +174,7 @@ impl FromStr for Claim {
     }
 }
 
-/// The digits of a hash.
+/// Formats a hash in hexadecimal.
 pub(crate) fn hex(hash: &[u8; 32]) -> String {
     use fmt::Write;
     hash.iter().fold(String::new(), |mut text, byte| {
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_is_read_and_what_is_not_understood_is_left_out() {
+    fn parses_state_and_ignores_invalid_values() {
         let id = id();
         let mut state = NodeState::for_test();
         let nothing = Member::read(&id, &state);
@@ -280,13 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn claims_add_up_to_the_claim_of_all() {
+    fn claims_sum_to_the_full_set() {
         let keys: Vec<RingKey> = (0..10_u8).map(|number| RingKey::of(&[number])).collect();
         let all = Claim::of(keys.iter().copied());
         let (some, others) = keys.split_at(4);
         let parts = [some, others].map(|keys| Claim::of(keys.iter().copied()));
         assert_eq!(parts[0].and(parts[1]), all);
-        // One key twice and another one not at all is seen, although the number is right.
+        // One duplicate and one missing key are detected although the count matches.
         let wrong = Claim::of(keys[1..].iter().chain(&keys[1..2]).copied());
         assert!(wrong.keys == all.keys && wrong != all);
         let mut state = NodeState::for_test();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn states_are_written_as_they_are_read() {
+    fn states_round_trip() {
         for state in [State::Joining, State::Active, State::Leaving] {
             assert_eq!(state.to_string().parse(), Ok(state));
         }

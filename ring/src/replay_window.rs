@@ -1,19 +1,19 @@
-//! Which numbers of a sender have been seen: the highest, and a window below it.
+//! A sliding window that detects replayed sequence numbers.
 
-/// Numbers below the highest that may still come, each once: datagrams overtake each other by a few.
+/// How far below the highest number a reordered datagram is still accepted.
 const WIDTH: u64 = 128;
 
-/// The numbers of one sender.
+/// The sequence numbers seen from one sender.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplayWindow {
-    /// The highest number plus one, so that nothing at all is 0.
+    /// The highest number plus one, or 0 if there is none.
     next: u64,
-    /// Bit `i` says that `next - 1 - i` was seen.
+    /// Bit `i` is set if `next - 1 - i` was seen.
     seen: u128,
 }
 
 impl ReplayWindow {
-    /// Whether the number is new; it is not from then on.
+    /// Records a number, and returns whether it is new and within the window.
     pub(crate) fn insert(&mut self, number: u64) -> bool {
         let Some(next) = number.checked_add(1) else {
             return false;
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_is_taken_once() {
+    fn each_number_is_accepted_once() {
         let mut window = ReplayWindow::default();
         for (number, expected) in [
             (0, true),
@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_taken_twice_and_what_is_recent_is_taken(
+        fn accepts_exactly_the_new_numbers_in_the_window(
             numbers in prop::collection::vec(0_u64..600, 1..400)
         ) {
             let (mut window, mut taken, mut highest) = (ReplayWindow::default(), HashSet::new(), 0);

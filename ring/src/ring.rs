@@ -1,9 +1,8 @@
-//! The ring: each member stands on it at many points, and a key belongs to the member whose point
-//! comes next.
+//! The consistent hash ring. Each member has many virtual nodes, and a key belongs to the next one
+//! clockwise unless it is pinned.
 //!
-//! The hash of everything is a fixed function of its bytes, and who stands where follows from the sorted names. So the
-//! same members give the same owners on every node, on every processor and in every version, whatever came and went
-//! before. What is pinned to a member belongs to that one instead.
+//! The hash is fixed and the ring is built from the sorted names, so the same members give the same
+//! owners on every node, CPU and version, regardless of the order in which they joined.
 
 use std::{
     fmt,
@@ -17,31 +16,31 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::Pins;
 
-/// Points of a member on the ring. The share of a member is off by about one part in the root of
-/// this, a sixty-fourth; a point takes 16 bytes, so a thousand members take 64 MiB.
+/// Virtual nodes per member. Shares deviate by about the inverse square root of this, 1/64. Each
+/// takes 24 bytes, so the ring of 300 members takes 29 MB.
 pub const VIRTUAL_NODES: u32 = 4096;
 
-/// Slices of the ring whose owner is noted, as the logarithm of their number. Three members leave five of
-/// six without a point in them, so that a lookup mostly reads one number and not fourteen places far apart.
+/// The binary logarithm of the size of the lookup table in front of the ring. With three members,
+/// five of six lookups read one entry instead of doing a binary search.
 const SLICES: u32 = 16;
 
-/// The owner of a slice that has several.
+/// Marks a slice with more than one owner.
 const MIXED: u16 = u16::MAX;
 
-/// What is owned: a target, a trace, a resource; its place on the ring.
+/// The ring position of a target, trace, resource, series or stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RingKey(u64);
 
-/// Who owns what among a fixed set of members.
+/// Maps keys to a fixed set of members.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    /// Sorted, without repetition.
+    /// Sorted and deduplicated.
     members: Vec<String>,
     points: Arc<HashRing<Point, BuildHasherDefault<IdentityHasher>>>,
     /// The owner of each slice.
     slices: Arc<[u16]>,
     pins: Pins,
-    /// Where each key that is pinned to one of the members is, in their order.
+    /// The keys pinned to current members and the members' indices, sorted by key.
     pinned: Arc<[(RingKey, usize)]>,
 }
 
@@ -59,17 +58,17 @@ struct IdentityHasher(u64);
 // === impl RingKey ===
 
 impl RingKey {
-    /// The key of an identity, which is any bytes that name a thing and stay the same.
+    /// Hashes the stable identity of an item.
     pub fn of(identity: &[u8]) -> Self {
         Self(xxh3_64(identity))
     }
 
-    /// The key of an identity that was hashed already, by a hash that spreads evenly.
+    /// Uses an existing, uniformly distributed hash.
     pub fn from_hash(hash: u64) -> Self {
         Self(hash)
     }
 
-    /// The place on the ring.
+    /// The position on the ring.
     pub fn place(self) -> u64 {
         self.0
     }
@@ -101,7 +100,7 @@ impl FromStr for RingKey {
 // === impl Ring ===
 
 impl Ring {
-    /// The ring of these members. Repeated names count once.
+    /// Builds the ring of these members. Duplicate names are ignored.
     pub fn new(members: impl IntoIterator<Item = String>) -> Self {
         let mut members: Vec<String> = members.into_iter().collect();
         members.sort();
@@ -127,8 +126,7 @@ impl Ring {
         }
     }
 
-    /// The same members, to whom these keys belong instead. Those that are pinned to others stay where they
-    /// are.
+    /// Applies pins. Pins to names that are not members have no effect.
     #[must_use]
     pub fn pinning(mut self, pins: &Pins) -> Self {
         let of = |owner: &str| {
@@ -149,7 +147,7 @@ impl Ring {
         }
     }
 
-    /// What is pinned, also to those who are no members.
+    /// All pins, including those to names that are not members.
     pub fn pins(&self) -> &Pins {
         &self.pins
     }
@@ -159,12 +157,12 @@ impl Ring {
         &self.members
     }
 
-    /// Who owns a key; nobody on a ring without members.
+    /// The owner of a key, or `None` if the ring is empty.
     pub fn owner(&self, key: RingKey) -> Option<&str> {
         self.owner_index(key).map(|index| &*self.members[index])
     }
 
-    /// The same as an index into [`Ring::members`].
+    /// The owner of a key as an index into [`Ring::members`].
     pub fn owner_index(&self, key: RingKey) -> Option<usize> {
         match self.slices[key.slice()] {
             MIXED => {
@@ -175,13 +173,13 @@ impl Ring {
         }
     }
 
-    /// Whose a key is where it is not pinned, as an index into [`Ring::members`].
+    /// The owner of a key ignoring pins, as an index into [`Ring::members`].
     pub fn home(&self, key: RingKey) -> Option<usize> {
         self.points.get(&key).map(|point| point.member as usize)
     }
 }
 
-/// Notes who owns each slice, of points in their order.
+/// Builds the lookup table from sorted points.
 fn slices(points: &[Point]) -> Arc<[u16]> {
     let slice_of = |point: &Point| point.place >> (u64::BITS - SLICES);
     let mut next = 0;
@@ -192,7 +190,7 @@ fn slices(points: &[Point]) -> Arc<[u16]> {
         {
             next += 1;
         }
-        // Behind the last point comes the first.
+        // The ring wraps around.
         let point = points.get(next).or(points.first());
         let alone = point.filter(|point| slice_of(point) != slice);
         alone.map_or(MIXED, |point| u16::try_from(point.member).unwrap_or(MIXED))
@@ -246,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_of_nobody_owns_nothing() {
+    fn empty_ring_has_no_owner() {
         assert_eq!(Ring::new(names(0)).owner(RingKey::of(b"key")), None);
         assert_eq!(
             Ring::new(names(1)).owner(RingKey::of(b"key")),
@@ -266,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_noted_is_what_the_points_say() {
+    fn lookup_table_agrees_with_the_ring() {
         for members in [1, 2, 3, 40] {
             let ring = Ring::new(names(members));
             let noted = ring.slices.iter().filter(|owner| **owner != MIXED);
@@ -279,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn pinned_keys_belong_to_their_members_as_long_as_these_are_there() {
+    fn pins_apply_only_to_current_members() {
         let pins: Pins = format!(
             "1\n{}, corten-1\n{}, corten-9",
             keys(1).next().unwrap(),
@@ -320,8 +318,8 @@ mod tests {
         }
     }
 
-    /// What a tier bears where one target in fifty has a hundred times the series of the others, before any
-    /// is pinned.
+    /// The load without pins, where one target in fifty has a hundred times the series of the
+    /// others.
     #[test]
     fn uneven_targets_load_members_unevenly_within_bounds() {
         let cost = |target: u64| {
@@ -346,14 +344,15 @@ mod tests {
             found.sort_by(f64::total_cmp);
             let (median, worst) = (found[20], found[38]);
             println!(
-                "{targets} targets: the busiest of 5 bears {median:.2} of the mean, rarely {worst:.2}"
+                "{targets} targets: the busiest of 5 has {median:.2} times the mean load, \
+                 rarely {worst:.2}"
             );
             assert!(median < usual && worst < rare, "{median} {worst}");
         }
     }
 
     #[test]
-    fn a_newcomer_takes_its_share_and_moves_nothing_else() {
+    fn join_moves_only_the_new_members_share() {
         const KEYS: u64 = 100_000;
         for members in [1, 3, 5, 20] {
             let (old, new) = (Ring::new(names(members)), Ring::new(names(members + 1)));
@@ -398,7 +397,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(16))]
 
         #[test]
-        fn order_and_repetition_of_names_do_not_matter(
+        fn member_order_and_duplicates_do_not_matter(
             mut members in prop::collection::vec("[a-z]{1,4}", 1..8), key in any::<u64>()
         ) {
             let key = RingKey::from_hash(key);

@@ -1,4 +1,4 @@
-//! The cluster as one member sees it at one moment.
+//! A snapshot of the cluster from one member's point of view.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,16 +28,16 @@ const CONFLICT_AFTER: Duration = Duration::from_secs(3);
 /// because chitchat removes them after two minutes.
 pub(crate) type MissingMembers = BTreeMap<String, Instant>;
 
-/// The cluster as one member sees it. Of several members with one name the one that was started
-/// last counts.
+/// A snapshot of the cluster from one member's point of view. If several processes have the same
+/// name, the newest one wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     me: String,
     /// By name.
     members: BTreeMap<String, Member>,
-    /// Members that were there and are not heard any more, and did not say that they leave.
+    /// Members that became unreachable without leaving.
     missing: Vec<String>,
-    /// Names that several living members have.
+    /// Names used by more than one live process.
     conflicts: Vec<String>,
     superseded: bool,
     left_out: usize,
@@ -118,53 +118,54 @@ impl View {
         self.members.insert(member.name.clone(), member);
     }
 
-    /// The name of the member whose view it is.
+    /// The name of the member that holds this view.
     pub fn me(&self) -> &str {
         &self.me
     }
 
-    /// Everybody who is alive, by name, also who joins or leaves.
+    /// All live members, including joining and leaving ones, sorted by name.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
 
-    /// A member that is alive.
+    /// Looks up a live member.
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.get(name)
     }
 
-    /// The members that own something.
+    /// The members that own keys.
     pub fn active(&self) -> impl Iterator<Item = &Member> {
         self.members()
             .filter(|member| member.state == State::Active)
     }
 
-    /// The ring of those that own something.
+    /// Builds the ring of the active members, with the current pins.
     pub fn ring(&self) -> Ring {
         Ring::new(self.active().map(|member| member.name.clone())).pinning(self.pins())
     }
 
-    /// What is pinned, as the member says who knows best.
+    /// The newest pins that any member has published.
     pub fn pins(&self) -> &Pins {
         static NONE: Pins = Pins::NONE;
         let published = self.members().map(|member| &member.pins);
         published.max().unwrap_or(&NONE)
     }
 
-    /// Whether this member sees to it that the others do about the same, and pins keys: one does.
+    /// Whether this is the one member that balances the load by pinning keys.
     pub fn is_balancer(&self) -> bool {
         self.active()
             .next()
             .is_some_and(|first| first.name == self.me)
     }
 
-    /// Whether this member tells what is pinned: two do, so that it is not forgotten when one of them dies.
+    /// Whether this member republishes the pins. Two members do, so that the pins survive the loss
+    /// of one.
     pub(crate) fn publishes_pins(&self) -> bool {
         self.active().take(2).any(|member| member.name == self.me)
     }
 
-    /// Better pins than the present ones, if members do different amounts of work and that can be changed. None
-    /// while they run different versions, of which one may not know of pins.
+    /// Computes pins that balance the load better, if possible. Returns `None` while members run
+    /// different versions, because one of them may not support pins.
     pub fn improved_pins(&self) -> Option<Pins> {
         let mut versions = self.active().map(|member| &member.version);
         let first = versions.next()?;
@@ -175,33 +176,34 @@ impl View {
         Pins::improved(&self.ring(), &work.collect())
     }
 
-    /// Members that are not heard any more, although they did not say that they leave.
+    /// Members that became unreachable without leaving.
     pub fn missing(&self) -> &[String] {
         &self.missing
     }
 
-    /// Names that several living members have.
+    /// Names used by more than one live process.
     pub fn conflicts(&self) -> &[String] {
         &self.conflicts
     }
 
-    /// How many living members are too many ([`MEMBERS_MAX`]) and own nothing: the last ones by name.
+    /// Number of live members above [`MEMBERS_MAX`]. They are the last ones by name, and own
+    /// nothing.
     pub fn left_out(&self) -> usize {
         self.left_out
     }
 
-    /// Whether another process was started with this member's name, and owns what it owned.
+    /// Whether a newer process with this member's name has taken over its keys.
     pub fn is_superseded(&self) -> bool {
         self.superseded
     }
 
-    /// Whether this member sees half of the members or less of which it knows: there may be a larger
-    /// part of the cluster that sees itself without it.
+    /// Whether this member sees half of the known members or fewer, so that a larger partition may
+    /// exist.
     pub fn is_minority(&self) -> bool {
         !self.missing.is_empty() && self.members.len() <= self.missing.len()
     }
 
-    /// What all members together work on of what belongs to `subject`.
+    /// The sum of all members' claims for `subject`.
     pub fn claimed(&self, subject: &str) -> Claim {
         let claims = self
             .members()
@@ -209,7 +211,7 @@ impl View {
         claims.fold(Claim::default(), |sum, claim| sum.and(*claim))
     }
 
-    /// The hashes of configurations that active members run, if it is more than one.
+    /// The configuration hashes of the active members, if there is more than one.
     pub fn disagreeing_configurations(&self) -> Vec<&str> {
         let mut hashes: Vec<&str> = self.active().map(|member| &*member.configuration).collect();
         hashes.sort_unstable();
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_active_members_own_something() {
+    fn only_active_members_own_keys() {
         let view = view(
             &[
                 node("a", 1, State::Active),
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_member_pins_and_the_latest_pins_count() {
+    fn first_member_balances_and_newest_pins_win() {
         let key = RingKey::of(b"heavy");
         let member = |name, state, pins: String, work: String| {
             let (id, mut values) = node(name, 1, state);
@@ -327,11 +329,11 @@ mod tests {
         assert_eq!(tells, [false, true, true, false]);
         let balances = [0, 1, 2, 3].map(|me| of(me, "c").is_balancer());
         assert_eq!(balances, [false, true, false, false]);
-        // It is b that has too much, and the key.
+        // The key has already moved off b, the overloaded member.
         assert_eq!(of(0, "c").improved_pins(), None);
         let better = of(0, "b").improved_pins().unwrap();
         assert!(better > *of(0, "b").pins());
-        // Another version may not know of pins.
+        // Another version may not support pins.
         let mut members = members("b");
         members[3].1.set(VERSION, "0.0.1");
         let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_start_of_a_name_counts() {
+    fn newest_generation_wins() {
         let restarted = view(
             &[
                 node("a", 1, State::Active),
@@ -359,7 +361,7 @@ mod tests {
             &[],
         );
         assert!(me_too.is_superseded());
-        // Somebody started it twice by mistake: the second process is refused before it is active.
+        // A second process started by mistake is refused before it becomes active.
         let by_mistake = view(
             &[node("a", 1, State::Active), node("a", 2, State::Joining)],
             &[],
@@ -369,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_has_just_died_is_no_conflict() {
+    fn recently_crashed_process_is_not_a_conflict() {
         let nodes = [node("b", 2, State::Active), node("b", 3, State::Active)];
         let conflicts = |first_seen| {
             let processes = nodes.iter().map(|node| Observation {
@@ -399,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_are_too_many_are_counted() {
+    fn members_above_the_limit_are_counted() {
         let name = |number| format!("member-{number:04}");
         let nodes = (0..MEMBERS_MAX + 3).map(|number| node(&name(number), 1, State::Active));
         let view = view(&nodes.collect::<Vec<_>>(), &[]);
@@ -408,22 +410,22 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_knows_that_it_is_one() {
+    fn minority_is_detected() {
         let alive = [node("a", 1, State::Active)];
         let gone = |names: &[&str], state| -> Vec<_> {
             names.iter().map(|name| node(name, 1, state)).collect()
         };
         assert!(!view(&alive, &[]).is_minority());
         assert!(view(&alive, &gone(&["b", "c"], State::Active)).is_minority());
-        // With two members nobody can say which half is the cluster.
+        // With two members, neither half has a quorum.
         assert!(view(&alive, &gone(&["b"], State::Active)).is_minority());
         assert!(!view(&alive, &gone(&["b", "c"], State::Leaving)).is_minority());
-        // A member that has come back under another number is not missing.
+        // A member that has restarted is not missing.
         assert!(!view(&alive, &gone(&["a"], State::Active)).is_minority());
     }
 
     #[test]
-    fn who_is_missing_is_missed_until_it_comes_back_or_has_left() {
+    fn member_is_missing_until_it_returns_or_leaves() {
         let me = node("a", 1, State::Active);
         let mut missed = MissingMembers::new();
         let mut missing = |alive: &[Node], silent: &[Node]| {
@@ -433,15 +435,15 @@ mod tests {
         };
         let dead = ["b", "c"].map(|name| node(name, 1, State::Active));
         assert_eq!(missing(&[], &dead), "b c");
-        assert_eq!(missing(&[], &[]), "b c", "the gossip has forgotten them");
+        assert_eq!(missing(&[], &[]), "b c", "chitchat has removed them");
         assert_eq!(missing(&[node("b", 2, State::Active)], &[]), "c");
-        // It died once, and left after its next start.
+        // It crashed once, and left after its next start.
         let [_, died] = dead;
         assert_eq!(missing(&[], &[node("c", 2, State::Leaving), died]), "");
     }
 
     #[test]
-    fn other_configurations_are_named() {
+    fn differing_configurations_are_reported() {
         let mut other = node("b", 1, State::Active);
         other.1.set(CONFIGURATION, "another");
         let view = view(&[node("a", 1, State::Active), other], &[]);

@@ -1,4 +1,4 @@
-//! The cluster over real sockets: who is let in, who is not, and what strangers can do.
+//! Membership and authentication over real UDP sockets.
 
 #![cfg(test)]
 
@@ -13,7 +13,7 @@ use ring::{
 };
 use tokio::net::UdpSocket;
 
-/// How long anything may take here that gossip has to bring about.
+/// Upper bound for convergence.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn free_address() -> SocketAddr {
@@ -46,7 +46,7 @@ fn names(view: &View) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_find_each_other_agree_on_owners_and_leave() {
+async fn members_join_agree_on_owners_and_leave() {
     let keys = KeyRing::of(&Key::generate());
     let transports = [EncryptedUdp::new(keys.clone()), EncryptedUdp::new(keys)];
     let (one, two) = (free_address().await, free_address().await);
@@ -68,14 +68,14 @@ async fn members_find_each_other_agree_on_owners_and_leave() {
     b.leave().await;
     let alone = until(&a, "b has left", |view| view.active().count() == 1).await;
     assert!(!alone.is_minority());
-    // All of it was sealed, and nothing was dropped.
+    // No datagram was dropped.
     let counts = transports[0].counts();
     assert!(counts.received_bytes > 0 && counts.sent_bytes > 0);
     assert_eq!((counts.unauthenticated, counts.malformed), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_member_of_a_name_is_refused() {
+async fn duplicate_name_is_refused() {
     let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
     let (one, two) = (free_address().await, free_address().await);
     let _a = Cluster::join(options("a", one, &[]), &transport)
@@ -95,7 +95,7 @@ async fn a_second_member_of_a_name_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_another_key_stays_outside() {
+async fn member_with_another_key_cannot_join() {
     let (ours, theirs) = (
         EncryptedUdp::new(KeyRing::of(&Key::generate())),
         EncryptedUdp::new(KeyRing::of(&Key::generate())),
@@ -110,16 +110,16 @@ async fn who_has_another_key_stays_outside() {
     assert_eq!(names(&b.views().borrow()), ["b"]);
     assert!(
         ours.counts().unauthenticated > 0,
-        "nothing came from outside"
+        "no datagram was rejected"
     );
     assert!(
         theirs.counts().unauthenticated > 0,
-        "nothing came from outside"
+        "no datagram was rejected"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_and_echoes_change_nothing() {
+async fn invalid_and_replayed_datagrams_are_dropped() {
     let keys = KeyRing::of(&Key::generate());
     let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
@@ -138,7 +138,7 @@ async fn strangers_and_echoes_change_nothing() {
         vec![],
         vec![0; 65_507],
         vec![1; 55],
-        // What chitchat itself would take for a message, and its costliest form.
+        // An unencrypted, maximally large message.
         [&[0x37, 0x13, 0, 0][..], &[0xff; 60_000]].concat(),
         sealed[0].clone(),
         sealed[0].clone(),
@@ -164,7 +164,7 @@ async fn strangers_and_echoes_change_nothing() {
     let all = tokio::time::timeout(PATIENCE, all).await;
     assert!(all.is_ok(), "{:?}", dropped());
     assert_eq!(names(&a.views().borrow()), ["a"]);
-    // And nobody was answered.
+    // No response was sent.
     let mut buffer = [0; 64];
     let answer = stranger.try_recv(&mut buffer);
     assert_eq!(answer.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

@@ -1,7 +1,9 @@
-//! This node's place in the cluster: who its peers are, and what it owns.
+//! This node's cluster membership, and the keys that it owns.
+//!
+//! Without `--cluster.enabled` the node owns every key, so components need no separate code path.
 //!
 //! ```text
-//! ring (gossip) -> View -> Tier: admission, meters, log lines -> Owners, which components ask
+//! ring (gossip) -> View -> ClusterNode (admission, metrics, logs) -> Owners -> components
 //! ```
 //!
 //! Without `--cluster.enabled` a node is alone and owns everything, so that components need not know

@@ -1,4 +1,4 @@
-//! `corten cluster`, and what `corten run` makes of `--cluster.*`.
+//! The `corten cluster` command, and the `--cluster.*` flags of `corten run`.
 
 use std::{
     fmt::Write as _,
@@ -19,7 +19,7 @@ use crate::{
     net::Address,
 };
 
-/// Makes a key, or shows a cluster.
+/// Generates a key or prints the cluster's status.
 pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     match &options.command {
         ClusterCommand::Key => print(&format!("{}\n", Key::generate().to_text())),
@@ -50,13 +50,14 @@ fn status(options: &StatusOptions) -> ExitCode {
     }
 }
 
-/// The table, and whether all is well.
+/// Returns the status text, and whether the cluster is healthy.
 fn describe(standing: &Value) -> (String, bool) {
     let mut text = String::new();
     let mut line = |cells: [&str; 7]| {
         let [name, state, addr, version, work, owed, configuration] = cells;
-        let row =
-            format!("{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {configuration}");
+        let row = format!(
+            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {configuration}"
+        );
         let _ = writeln!(text, "{}", row.trim_end());
     };
     line([
@@ -111,20 +112,17 @@ fn problems(standing: &Value) -> Vec<String> {
     let fault = standing["gossipFault"].as_str();
     say(
         fault.is_some(),
-        format!(
-            "this node hears nothing of the others: {}",
-            fault.unwrap_or_default()
-        ),
+        format!("gossip is down on this node: {}", fault.unwrap_or_default()),
     );
     let missing = list("missing");
     say(
         !missing.is_empty(),
-        format!("not heard any more: {missing}"),
+        format!("unreachable members: {missing}"),
     );
     let conflicts = list("conflicts");
     say(
         !conflicts.is_empty(),
-        format!("names of several living members: {conflicts}"),
+        format!("names used by more than one live member: {conflicts}"),
     );
     let configurations = list("configurations");
     say(
@@ -134,27 +132,28 @@ fn problems(standing: &Value) -> Vec<String> {
     let left_out = standing["leftOut"].as_u64().unwrap_or_default();
     say(
         left_out > 0,
-        format!("{left_out} members are too many for one cluster and own nothing"),
+        format!("{left_out} members exceed the cluster size limit and own nothing"),
     );
     say(
         standing["minority"] == true,
-        "this node sees half of the members that it knows of, or fewer".to_owned(),
+        "no quorum: this node sees half of the known members or fewer".to_owned(),
     );
     say(
         standing["superseded"] == true,
-        "another process was started under this node's name and owns what it owned".to_owned(),
+        "a newer process with this node's name has taken over its shard".to_owned(),
     );
     say(
         standing["admitted"] == false,
-        "there are too few members: targets are not asked yet (--cluster.wait-for-size)".to_owned(),
+        "the cluster is too small; scraping is paused (--cluster.wait-for-size)".to_owned(),
     );
     problems
 }
 
-/// What the flags say about the cluster; none if they do not enable one.
+/// Builds the cluster options from the flags. Returns `None` if clustering is disabled.
 ///
 /// # Errors
-/// What is missing or wrong, with its flag.
+///
+/// If a flag is missing or invalid.
 pub(super) fn membership(
     flags: &ClusterOptions,
     admin: &Address,
@@ -170,9 +169,9 @@ pub(super) fn membership(
         (None, true) => Keys::Public,
         (None, false) => {
             return Err(
-                "--cluster.enabled needs a key that all members share: make one with `corten \
-                 cluster key > FILE` and give it to each node with --cluster.key-file=FILE (or, on \
-                 a network where you trust everybody, --cluster.insecure-gossip)"
+                "--cluster.enabled requires a shared key: create one with `corten cluster key \
+                 > FILE` and pass it to each node with --cluster.key-file=FILE, or use \
+                 --cluster.insecure-gossip on a trusted network"
                     .to_owned(),
             );
         }
@@ -226,9 +225,8 @@ fn hostname() -> Result<String, String> {
     let name = hostname::get()
         .ok()
         .and_then(|name| name.into_string().ok());
-    name.filter(|name| !name.is_empty()).ok_or_else(|| {
-        "cannot find out the host's name: give the node one with --cluster.node-name".to_owned()
-    })
+    name.filter(|name| !name.is_empty())
+        .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".to_owned())
 }
 
 fn listen(flags: &ClusterOptions, admin: &Address) -> Result<SocketAddr, String> {
@@ -249,24 +247,27 @@ fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String
         return socket(FLAG, text);
     }
     let port = listen.port().checked_add(1);
-    let port = port.ok_or_else(|| format!("{FLAG} is needed: there is no port above 65535"))?;
+    let port =
+        port.ok_or_else(|| format!("{FLAG} is required because the gossip port is 65535"))?;
     Ok(SocketAddr::new(listen.ip(), port))
 }
 
-/// An address to listen on that others can be told.
+/// Parses a listen address, which needs a fixed port so that it can be advertised.
 fn socket(flag: &str, text: &str) -> Result<SocketAddr, String> {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
     let wrong = |why: &str| format!("{flag}: {why}");
-    let port: u16 = port.parse().map_err(|_| wrong("its port is no number"))?;
+    let port: u16 = port
+        .parse()
+        .map_err(|_| wrong("the port is not a valid number"))?;
     if port == 0 {
-        return Err(wrong("name a port, for the others have to know it"));
+        return Err(wrong("a fixed, non-zero port is required"));
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let ip = match host {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         host => host
             .parse()
-            .map_err(|_| wrong("its host must be an address and no name"))?,
+            .map_err(|_| wrong("the host must be an IP address, not a name"))?,
     };
     Ok(SocketAddr::new(ip, port))
 }
@@ -278,7 +279,8 @@ fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, S
         let ip = host.parse().map(|ip| SocketAddr::new(ip, listen.port()));
         return address.or(ip).map_err(|_| {
             format!(
-                "--cluster.advertise-address: {text:?} is no address of IP, with or without a port"
+                "--cluster.advertise-address: {text:?} is not an IP address with an optional \
+                 port"
             )
         });
     }
@@ -294,12 +296,12 @@ fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, S
         .filter(|interface| is_meant(&interface.name) && !interface.is_loopback())
         .map(if_addrs::Interface::ip)
         .collect();
-    // As Alloy: an address of IPv4 if there is one.
+    // Prefer IPv4, as Alloy does.
     addresses.sort_by_key(IpAddr::is_ipv6);
     let ip = addresses.first().ok_or_else(|| {
         format!(
-            "none of the network interfaces {} has an address that others could reach: name others \
-             with --cluster.advertise-interfaces, or the address with --cluster.advertise-address",
+            "none of the network interfaces {} has a non-loopback address; set \
+             --cluster.advertise-interfaces or --cluster.advertise-address",
             names.join(", ")
         )
     })?;
@@ -327,7 +329,7 @@ mod tests {
     const KEY: &str = "--cluster.key-file=k";
 
     #[test]
-    fn a_cluster_is_asked_for_and_has_a_key() {
+    fn clustering_is_opt_in_and_requires_a_key() {
         assert!(read(&[]).unwrap().is_none());
         assert!(read(&["--cluster.enabled=false"]).unwrap().is_none());
         let error = read(&["--cluster.enabled"]).unwrap_err();
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_has_the_port_of_the_admin_server_unless_told_otherwise() {
+    fn gossip_port_defaults_to_the_admin_port() {
         let base = [
             "--cluster.enabled",
             KEY,
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_cluster_is_said_below_its_members() {
+    fn status_lists_members_and_problems() {
         let peer = json!({
             "name": "a", "addr": "10.0.0.1:12345", "isSelf": true, "state": "participant",
             "version": "0.1.0", "configuration": "0123456789abcdef", "owedBytes": 7,
@@ -415,7 +417,10 @@ mod tests {
         let (text, is_well) = describe(&standing);
         assert!(is_well, "{text}");
         assert!(
-            text.contains("a *") && text.contains(" CONFIGURATION\n") && text.contains(" active ") && text.contains(" 0123456789ab\n"),
+            text.contains("a *")
+                && text.contains(" CONFIGURATION\n")
+                && text.contains(" active ")
+                && text.contains(" 0123456789ab\n"),
             "{text}"
         );
         standing["missing"] = json!(["b"]);
@@ -424,7 +429,7 @@ mod tests {
         let (text, is_well) = describe(&standing);
         assert!(!is_well);
         assert!(
-            text.contains("not heard any more: b")
+            text.contains("unreachable members: b")
                 && text.contains("the port is taken")
                 && text.contains("wait-for-size"),
             "{text}"

@@ -11,18 +11,18 @@ use protos::{Grain, Resource, Signal, Span};
 use ring::{Ring, RingKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What keeps data together, for each signal.
+/// The sharding key of each signal.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys {
-    /// Of log records.
+    /// The key for log records.
     pub logs: Key,
-    /// Of data points.
+    /// The key for data points.
     pub metrics: Key,
-    /// Of spans.
+    /// The key for spans.
     pub traces: Key,
 }
 
-/// What is owned as one.
+/// Data with the same key is routed to the same node.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
     /// All attributes of the resource.
@@ -31,7 +31,7 @@ pub enum Key {
     /// The attributes `service.name` and `service.namespace` of the resource.
     #[keyword("service")]
     Service,
-    /// The trace.
+    /// The trace ID.
     #[keyword("trace_id")]
     TraceId,
 }
@@ -54,7 +54,7 @@ impl Key {
         }
     }
 
-    /// The key of an encoded resource, or of a span.
+    /// The ring key of an encoded resource or span.
     fn of(self, piece: &[u8]) -> RingKey {
         match self {
             Self::Resource => RingKey::from_hash(resource(piece)),
@@ -64,8 +64,8 @@ impl Key {
     }
 }
 
-/// What identifies an encoded resource: the same for the same attributes in any order, for SDKs keep them
-/// in maps.
+/// Hashes the attributes of an encoded resource. Their order is ignored, because SDKs store them in
+/// maps.
 pub fn resource(piece: &[u8]) -> u64 {
     let identity = Resource::new(piece).identity();
     let attributes = protos::Fields::new(identity).filter(|field| field.number == 1);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resource_is_the_same_in_any_order_of_its_attributes() {
+    fn resource_key_ignores_attribute_order() {
         let one = spans(&[("a", "1"), ("b", "2")], &[]).encode_to_vec();
         let turned = spans(&[("b", "2"), ("a", "1")], &[]).encode_to_vec();
         let other = spans(&[("a", "2"), ("b", "1")], &[]).encode_to_vec();

@@ -1,8 +1,9 @@
-//! Receives series by Prometheus's remote write, 1.0 and 2.0, and answers when the data is on disk.
+//! Receives metrics over Prometheus remote write 1.0 and 2.0, and responds once they are in the
+//! WAL.
 //!
-//! Series that break the rules are left out and answered with 400 and the number of what was written,
-//! as the specification of 2.0 says; for what cannot be taken now the answer is always 503, because
-//! Prometheus gives up what is answered with 429.
+//! Invalid series are dropped, and the response is 400 with the number of samples written, as the
+//! 2.0 specification requires. Backpressure is always signalled with 503, because Prometheus does
+//! not retry 429 by default.
 //!
 //! ```alloy
 //! prometheus.receive_http "default" {
@@ -43,25 +44,25 @@ use tokio_util::sync::CancellationToken;
 
 use super::{MetricsReceiver, fanout};
 
-/// Where to listen, and who takes the series.
+/// The listener and the destinations.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series.
+    /// Receivers to forward the metrics to.
     #[attr]
     forward_to: Vec<MetricsReceiver>,
-    /// Messages that are taken. In Alloy 2.0 is not among them unless it is named; Prometheus drops
-    /// what a receiver does not know.
+    /// Remote write protobuf messages to accept. Unlike Alloy, Corten accepts 2.0 by default,
+    /// because Prometheus drops data that a receiver does not support.
     #[attr(default = ["prometheus.WriteRequest", "io.prometheus.write.v2.Request"])]
     accepted_remote_write_protobuf_messages: Vec<Message>,
-    /// Whether what 2.0 says with each series of its type, help and unit is handed on. What 1.0 says
-    /// of that is always handed on.
+    /// Whether to forward the type, help text and unit that remote write 2.0 attaches to each
+    /// series. Remote write 1.0 metadata is always forwarded.
     #[attr(default = false)]
     append_metadata: bool,
-    /// Whether types and units become labels.
+    /// Whether to add the metric type and unit as labels.
     #[attr(
         default = false,
-        unused = "series keep the labels with which they came"
+        unused = "series are forwarded with their original labels"
     )]
     enable_type_and_unit_labels: bool,
     /// Routes each series to the cluster node that owns it, so that its samples reach the backend in
@@ -69,30 +70,30 @@ pub struct Arguments {
     /// requests with its series fail with status 503 and must be retried. Corten extension.
     #[block]
     clustering: Option<Clustering>,
-    /// Where to listen.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures a gRPC server.
+    #[block(unused = "this component serves nothing over gRPC")]
     grpc: Option<GrpcServer>,
-    /// Where the tenant's name comes from. Without this block nobody has a tenant. Corten's own.
+    /// Selects the request header that holds the tenant ID. Without this block, data has no tenant.
+    /// Corten extension.
     #[block]
     tenant: Option<Tenant>,
 }
 
-/// A message of remote write.
+/// A remote write protobuf message.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// 1.0.
+    /// Remote write 1.0.
     #[keyword("prometheus.WriteRequest")]
     V1,
-    /// 2.0.
+    /// Remote write 2.0.
     #[keyword("io.prometheus.write.v2.Request")]
     V2,
 }
 
 impl Message {
-    /// The version that it is of.
     pub(super) fn version(self) -> Version {
         match self {
             Self::V1 => Version::V1,
@@ -104,18 +105,18 @@ impl Message {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.accepted_remote_write_protobuf_messages.is_empty() {
-            let why = "must name at least one message";
+            let why = "must contain at least one message";
             return Err(("accepted_remote_write_protobuf_messages", why.to_owned()));
         }
         Ok(())
     }
 }
 
-/// Nothing can be referred to.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server in front of a pipeline.
+/// The `prometheus.receive_http` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -127,7 +128,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
     }

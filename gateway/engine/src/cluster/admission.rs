@@ -1,34 +1,34 @@
-//! Whether the cluster is large enough for its members to begin (`--cluster.wait-for-size`).
+//! Holds back clustered components until the cluster is large enough (`--cluster.wait-for-size`).
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What a node waits for before it takes what it owns.
+/// The condition that a node waits for before it works on its shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wait {
-    /// Members that there must be; 0 waits for nobody.
+    /// Minimum number of members. 0 disables waiting.
     pub size: usize,
-    /// How long to wait for them; zero waits for ever.
+    /// Maximum time to wait. Zero waits indefinitely.
     pub timeout: Duration,
 }
 
-/// Where a node stands in its waiting.
+/// The state of the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// There are enough members.
+    /// The cluster is large enough.
     Open,
-    /// There are too few, since this moment.
+    /// The cluster is too small.
     Waiting {
         /// When the cluster became too small, or the node started.
         since: Instant,
     },
-    /// There were too few for too long: those who are there do all.
+    /// The wait timed out, so the current members handle everything.
     Overdue,
 }
 
 impl Admission {
-    /// At the start, before anybody was counted.
+    /// The initial state.
     pub(super) fn new(wait: Wait, now: Instant) -> Self {
         match wait.size {
             0 => Self::Open,
@@ -36,7 +36,7 @@ impl Admission {
         }
     }
 
-    /// With so many members at this moment. A cluster that shrinks waits anew.
+    /// The next state, given the current number of members. A cluster that shrinks waits again.
     pub(super) fn next(self, wait: Wait, members: usize, now: Instant) -> Self {
         if members >= wait.size {
             return Self::Open;
@@ -48,7 +48,7 @@ impl Admission {
         }
     }
 
-    /// When waiting ends although nobody comes.
+    /// When the wait times out.
     pub(super) fn deadline(self, wait: Wait) -> Option<Instant> {
         match self {
             Self::Waiting { since } if !wait.timeout.is_zero() => Some(since + wait.timeout),
@@ -56,7 +56,7 @@ impl Admission {
         }
     }
 
-    /// Whether a member takes what it owns.
+    /// Whether the node may work on its shard.
     pub(super) fn admits(self) -> bool {
         !matches!(self, Self::Waiting { .. })
     }
@@ -78,14 +78,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_nobody_begins_at_once() {
+    async fn size_zero_does_not_wait() {
         let now = Instant::now();
         assert_eq!(Admission::new(wait(0, 0), now), Admission::Open);
         assert_eq!(Admission::Open.next(wait(0, 0), 0, now), Admission::Open);
     }
 
     #[tokio::test]
-    async fn a_cluster_waits_until_it_is_large_enough_and_again_when_it_shrinks() {
+    async fn waits_for_size_and_again_after_shrinking() {
         let (wait, start) = (wait(3, 0), Instant::now());
         let waiting = Admission::new(wait, start);
         assert!(!waiting.admits() && waiting.deadline(wait).is_none());
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_longer_than_the_timeout() {
+    async fn wait_ends_at_the_timeout() {
         let (wait, start) = (wait(3, 10), Instant::now());
         let waiting = Admission::new(wait, start);
         assert_eq!(waiting.deadline(wait), Some(start + 10 * SECOND));
@@ -107,7 +107,7 @@ mod tests {
         let overdue = waiting.next(wait, 1, start + 10 * SECOND);
         assert_eq!(overdue, Admission::Overdue);
         assert!(overdue.admits());
-        // It does not begin to wait again before it was large enough once.
+        // It waits again only after the cluster has reached the size once.
         assert_eq!(overdue.next(wait, 2, start + 99 * SECOND), overdue);
         let open = overdue.next(wait, 3, start + 99 * SECOND);
         assert!(!open.next(wait, 2, start + 100 * SECOND).admits());

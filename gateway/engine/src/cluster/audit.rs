@@ -1,17 +1,16 @@
-//! Whether what is shared out is worked on by one member each: by all of them together as much as
-//! there is.
+//! Checks that every sharded item has exactly one owner, by comparing the members' claims with the
+//! full set.
 
 use std::time::Duration;
 
 use ring::Claim;
 use tokio::time::Instant;
 
-/// How long it may look as if something had no owner, or several, before it is said to be so: what
-/// members say of themselves takes gossip to arrive, and every change of the cluster looks wrong for
-/// a moment.
+/// How long a mismatch must last to be reported. Claims take time to propagate, so every membership
+/// change causes a brief one.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What is to be shared out of one component, and since when the members do not have it.
+/// Compares one component's keys with the keys that members have claimed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Audit {
     all: Claim,
@@ -19,7 +18,7 @@ pub(super) struct Audit {
     differs_since: Option<Instant>,
 }
 
-/// What has no owner, and what has several.
+/// Numbers of keys with no owner and with several owners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) unowned: u64,
@@ -27,7 +26,7 @@ pub(super) struct Finding {
 }
 
 impl Audit {
-    /// Of these keys, about which nothing is known yet.
+    /// Starts an audit of `all`, with no claims yet.
     pub(super) fn new(all: Claim, now: Instant) -> Self {
         Self {
             all,
@@ -36,12 +35,12 @@ impl Audit {
         }
     }
 
-    /// There are these keys now.
+    /// Updates the full set of keys.
     pub(super) fn of(self, all: Claim, now: Instant) -> Self {
         Self { all, ..self }.seen(self.claimed, now)
     }
 
-    /// The members together have these.
+    /// Updates the sum of all members' claims.
     pub(super) fn seen(self, claimed: Claim, now: Instant) -> Self {
         let differs_since = match claimed == self.all {
             true => None,
@@ -54,8 +53,8 @@ impl Audit {
         }
     }
 
-    /// What is wrong, and has been for a while. Of keys without an owner and keys with several that
-    /// are there at the same time, the difference in their numbers is known, and that there are some.
+    /// Reports a lasting mismatch. If some keys are unowned and others are owned twice, only the
+    /// net difference is known; if that is zero, both are reported as 1.
     pub(super) fn finding(self, now: Instant) -> Finding {
         let is_new = |since: Instant| now.saturating_duration_since(since) < PATIENCE;
         if self.differs_since.is_none_or(is_new) {
@@ -86,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_wrong_for_long_is_said_and_what_passes_is_not() {
+    async fn only_lasting_mismatches_are_reported() {
         let start = Instant::now();
         let late = start + PATIENCE;
         let audit = Audit::new(claim(0..10), start);
@@ -99,7 +98,7 @@ mod tests {
         assert_eq!(finding((0..7).collect()), (3, 0));
         assert_eq!(finding((0..10).chain(0..2).collect()), (0, 2));
         assert_eq!(finding((1..10).chain([5]).collect()), (1, 1));
-        // It is right in between, so the time begins anew.
+        // A match in between resets the timer.
         let passed = audit.seen(claim(0..10), start).seen(claim(0..9), late);
         assert_eq!(passed.finding(late), Finding::default());
         assert_eq!(passed.finding(late + PATIENCE).unowned, 1);

@@ -1,4 +1,4 @@
-//! Sees to it that no member does much more than the others.
+//! Evens out the load between members by pinning heavy keys.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,12 +7,12 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::{tier::Shared, workload::Workload};
 
-/// Windows for which owners stay the same before any are changed: what members say they do is an average of
-/// two, and none of them begins when ours does.
+/// Number of windows for which ownership must be stable before keys are pinned. Reported loads
+/// average two windows, and members' windows are not aligned.
 const SETTLED: u32 = 3;
 
-/// Tells the others what this node does, in windows of this length; and if it is the first of the members,
-/// pins heavy keys to others where some do much more.
+/// Publishes this node's load once per window. The first member by name also pins heavy keys when
+/// the load is uneven.
 pub(super) async fn run(
     cluster: Arc<Cluster>,
     shared: Arc<Shared>,
@@ -39,7 +39,7 @@ pub(super) async fn run(
         if let Some(pins) = view.improved_pins() {
             tracing::info!(
                 pinned = pins.len(),
-                "some members do much more than others: heavy targets and streams move"
+                "cluster load is uneven; moving heavy targets and streams"
             );
             cluster.pin(&pins).await;
         }

@@ -1,4 +1,4 @@
-//! Who takes parcels from peers: components that are shared out, by name.
+//! The registry of components that accept requests from peers.
 
 use std::{
     collections::HashMap,
@@ -11,27 +11,28 @@ use std::{
 use super::{PeerRequest, Taken};
 use crate::batch::{Refusal, Reservation};
 
-/// What a door returns while it works.
+/// The future returned by [`PeerHandler::take`].
 pub type TakeFuture<'a> = Pin<Box<dyn Future<Output = Result<Taken, Refusal>> + Send + 'a>>;
 
-/// A component that takes what it owns from other nodes.
+/// A component that accepts data from other nodes.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Takes a parcel, whose memory is reserved, and returns when it is on the disk. It goes to no
-    /// other node from here.
+    /// Stores a request, whose memory is already reserved, and returns once it is durable. The
+    /// request is never forwarded again.
     ///
     /// # Errors
-    /// If it was not taken; nothing of it is kept then.
+    ///
+    /// If the request is refused, in which case none of it is stored.
     fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_>;
 }
 
-/// The doors of this node.
+/// This node's handlers by component ID.
 #[derive(Clone, Default)]
 pub(super) struct PeerHandlers {
     open: Arc<Mutex<HashMap<String, Arc<dyn PeerHandler>>>>,
 }
 
-/// A door that is open as long as this exists.
-#[must_use = "the door is closed when this is dropped"]
+/// Keeps a handler registered.
+#[must_use = "the handler is unregistered when this is dropped"]
 pub struct Open {
     doors: PeerHandlers,
     component: String,
@@ -39,7 +40,7 @@ pub struct Open {
 }
 
 impl PeerHandlers {
-    /// Opens the door of a component, in place of an earlier one.
+    /// Registers a component's handler, replacing any previous one.
     pub(super) fn open(&self, component: &str, door: Arc<dyn PeerHandler>) -> Open {
         self.lock().insert(component.to_owned(), door.clone());
         Open {
@@ -49,13 +50,14 @@ impl PeerHandlers {
         }
     }
 
-    /// The door of a component.
+    /// Returns a component's handler.
     ///
     /// # Errors
-    /// If it has none now: this node runs another configuration, or is loading one.
+    ///
+    /// If it has none, because this node runs a different configuration or is reloading.
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
         self.lock().get(component).cloned().ok_or_else(|| {
-            let message = format!("{component} takes nothing from other nodes here");
+            let message = format!("{component} does not accept data from peers on this node");
             Refusal::unavailable("no_peer_handler", message)
         })
     }
@@ -68,7 +70,7 @@ impl PeerHandlers {
 impl Drop for Open {
     fn drop(&mut self) {
         let mut open = self.doors.lock();
-        // A component that was replaced may end after its successor has opened its own.
+        // A replaced component may stop after its successor has registered.
         if open
             .get(&self.component)
             .is_some_and(|door| Arc::ptr_eq(door, &self.door))

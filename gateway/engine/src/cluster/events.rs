@@ -1,4 +1,4 @@
-//! What happens in the cluster, counted and in the log.
+//! Counts and logs membership changes.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use ring::{Member, View};
 
 use super::{Wait, admission::Admission};
 
-/// What was heard of other members since the start.
+/// Cumulative counts of membership events.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     pub(super) joined: AtomicU64,
@@ -49,17 +49,17 @@ fn by_name(view: &View) -> BTreeMap<&str, &Member> {
         .collect()
 }
 
-/// Says what has changed, for those who read the log afterwards.
+/// Logs the differences between two views.
 pub(super) fn say(before: &View, after: &View) {
     for member in after.members() {
         let (name, address, state) = (&member.name, member.gossip, member.state);
         match before.member(name) {
-            None => tracing::info!(name, %address, %state, "a member has joined the cluster"),
+            None => tracing::info!(name, %address, %state, "member joined the cluster"),
             Some(known) if known.generation != member.generation => {
-                tracing::info!(name, %address, %state, "a member was started again");
+                tracing::info!(name, %address, %state, "cluster member restarted");
             }
             Some(known) if known.state != state => {
-                tracing::info!(name, %state, "a member has changed");
+                tracing::info!(name, %state, "cluster member changed state");
             }
             Some(_) => {}
         }
@@ -70,16 +70,16 @@ pub(super) fn say(before: &View, after: &View) {
             continue;
         }
         match after.missing().contains(name) {
-            true => tracing::warn!(name, "a member of the cluster is not heard any more"),
-            false => tracing::info!(name, "a member has left the cluster"),
+            true => tracing::warn!(name, "cluster member is unreachable"),
+            false => tracing::info!(name, "member left the cluster"),
         }
     }
     for name in after.conflicts() {
         if !before.conflicts().contains(name) {
             tracing::error!(
                 name,
-                "two living members have the same name; the one that was started last counts: give \
-                 each node a name of its own (--cluster.node-name)"
+                "two live members have the same name, and the newer one takes precedence; give \
+                 each node a unique --cluster.node-name"
             );
         }
     }
@@ -87,15 +87,16 @@ pub(super) fn say(before: &View, after: &View) {
     match news(View::is_minority) {
         (true, _) => tracing::error!(
             missing = after.missing().join(", "),
-            "this node sees half of the cluster or less; it goes on with what it owns among those"
+            "no quorum: this node sees half of the cluster or less, and continues with the \
+             reachable members"
         ),
-        (_, true) => tracing::info!("this node sees most of the cluster again"),
+        (_, true) => tracing::info!("quorum restored: this node sees most of the cluster again"),
         _ => {}
     }
     if news(View::is_superseded).0 {
         tracing::error!(
-            "another process was started under this node's name; this one owns nothing any more: \
-             stop one of them, or give them different names (--cluster.node-name)"
+            "a newer process has this node's name, so this one no longer owns anything; stop \
+             one of them or change --cluster.node-name"
         );
     }
     log_size(Some(before), after);
@@ -103,8 +104,8 @@ pub(super) fn say(before: &View, after: &View) {
     if !configurations.is_empty() && configurations != before.disagreeing_configurations() {
         tracing::warn!(
             hashes = configurations.join(", "),
-            "members run different configurations; what only some of them have is not shared out \
-             evenly"
+            "members run different configurations; components that only some of them have are \
+             not sharded evenly"
         );
     }
 }
@@ -133,17 +134,17 @@ pub(super) fn log_size(before: Option<&View>, after: &View) {
 pub(super) fn say_admission(admission: Admission, members: usize, wait: Wait) {
     let wanted = wait.size;
     match admission {
-        Admission::Open => tracing::info!(members, "the cluster is large enough"),
+        Admission::Open => tracing::info!(members, "the cluster has reached its minimum size"),
         Admission::Waiting { .. } => tracing::warn!(
             members,
             wanted,
-            "the cluster is too small; targets are not asked yet (--cluster.wait-for-size)"
+            "the cluster is too small; scraping is paused (--cluster.wait-for-size)"
         ),
         Admission::Overdue => tracing::warn!(
             members,
             wanted,
-            "the cluster is too small, and targets do not wait any longer \
-             (--cluster.wait-timeout)"
+            "the cluster is still too small, but the wait has timed out; scraping starts \
+             anyway (--cluster.wait-timeout)"
         ),
     }
 }

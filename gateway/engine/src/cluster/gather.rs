@@ -1,30 +1,30 @@
-//! What goes together: while as many calls are under way as there may be, what comes waits for one of
-//! them to end, and then all that waits shares the next.
+//! Batches peer requests. While the maximum number of calls is in flight, new requests queue up and
+//! then share the next call.
 //!
-//! So nothing waits on an idle node, and the more there is to do, the less each parcel costs.
+//! An idle node adds no delay, and the cost per request falls as the load rises.
 
 use std::collections::VecDeque;
 
-/// Calls to one member for one component and signal: a second one is filled while the owner syncs the
-/// first.
+/// Concurrent calls per member, component and signal. The second is transmitted while the owner
+/// fsyncs the first.
 const CALLS_MAX: usize = 2;
 
-/// Parcels in a call: behind a few dozen, one more saves nothing that can be measured.
+/// Maximum requests per call. Beyond a few dozen there is no measurable gain.
 const PARCELS_MAX: usize = 64;
 
-/// Bytes in a call, if there is more than one parcel in it: what an owner reads without pausing.
+/// Maximum size of a call with several requests: what the owner can read without flow control
+/// pauses.
 const BYTES_MAX: usize = 4 << 20;
 
-/// What there is to be carried.
+/// A request that can be batched.
 pub(super) trait Carried {
-    /// Its size in bytes.
     fn bytes(&self) -> usize;
 
-    /// Whether nobody waits for it any more.
+    /// Whether the caller has stopped waiting for the response.
     fn is_given_up(&self) -> bool;
 }
 
-/// What waits for a call, and how many calls are under way.
+/// The queued requests and the number of calls in flight.
 #[derive(Debug)]
 pub(super) struct Gather<T> {
     calls: usize,
@@ -41,7 +41,7 @@ impl<T> Default for Gather<T> {
 }
 
 impl<T: Carried> Gather<T> {
-    /// Adds something; returns what goes in a call that begins now, if one does.
+    /// Queues a request. Returns a batch if a new call can start now.
     pub(super) fn add(&mut self, item: T) -> Option<Vec<T>> {
         self.waiting.push_back(item);
         if self.calls == CALLS_MAX {
@@ -51,7 +51,7 @@ impl<T: Carried> Gather<T> {
         self.next()
     }
 
-    /// Goes on where a call has ended: returns what goes in the next, if anything waits.
+    /// Ends a call, and returns the next batch if any requests are queued.
     pub(super) fn next(&mut self) -> Option<Vec<T>> {
         let mut load = Vec::new();
         let mut bytes = 0;
@@ -80,7 +80,7 @@ impl<T: Carried> Gather<T> {
 mod tests {
     use super::*;
 
-    /// Its size; none if nobody waits for it.
+    /// The size, or `None` if cancelled.
     #[derive(Debug, PartialEq)]
     struct Item(Option<usize>);
 
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_before_all_calls_are_under_way() {
+    fn requests_queue_only_at_the_call_limit() {
         let mut gather = Gather::default();
         for size in 0..CALLS_MAX {
             assert_eq!(sizes(gather.add(Item(Some(size)))), [size]);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_bounded_and_carries_only_what_is_waited_for() {
+    fn batch_is_bounded_and_skips_cancelled_requests() {
         let mut gather = Gather::default();
         let busy = |gather: &mut Gather<Item>| {
             while gather.calls < CALLS_MAX {
@@ -137,7 +137,11 @@ mod tests {
         }
         assert_eq!(sizes(gather.next()), [BYTES_MAX - 1, 1]);
         assert_eq!(sizes(gather.next()), [1]);
-        assert_eq!(sizes(gather.next()), [2 * BYTES_MAX], "alone it goes");
+        assert_eq!(
+            sizes(gather.next()),
+            [2 * BYTES_MAX],
+            "an oversized request is sent alone"
+        );
         for _ in 0..=PARCELS_MAX {
             assert_eq!(gather.add(Item(Some(1))), None);
         }

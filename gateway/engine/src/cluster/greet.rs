@@ -1,5 +1,4 @@
-//! Looks for members again and again: for those with whom this node never spoke, and for those from
-//! whom a fault has cut it off.
+//! Contacts the join addresses periodically, to find new members and to heal partitions.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -9,32 +8,31 @@ use tokio::time::Instant;
 
 use super::Seeds;
 
-/// How often a node that has not found anybody yet looks again.
+/// The interval while this node is the only member.
 const ALONE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often a node looks that has just started, for of many that start at once some may have found each other and nobody
-/// else; and one that misses half of the others, which may be somewhere else now.
+/// The interval after startup, when nodes that started together may have formed separate clusters,
+/// and without quorum, when the other members may have new addresses.
 const UNSURE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a node has just started.
+/// How long the startup phase lasts.
 const STARTED_FOR: Duration = Duration::from_secs(120);
 
-/// Whom a node greets, and how often.
 #[derive(Clone, Debug)]
 pub(super) struct Greeter {
     pub(super) seeds: Seeds,
-    /// As many as are greeted at a time; 0 is all.
+    /// Number of addresses contacted per round. 0 means all.
     pub(super) at_once: usize,
-    /// How often.
+    /// The interval in a stable cluster.
     pub(super) interval: Duration,
 }
 
 impl Greeter {
-    /// Some of the members to be found at this moment, in no order.
+    /// Resolves the join addresses and picks a random subset.
     pub(super) async fn pick(&self) -> Vec<SocketAddr> {
         let (found, faults) = self.seeds.look_up().await;
         for fault in faults {
-            tracing::warn!("looking for members of the cluster: {fault}");
+            tracing::warn!("failed to resolve a cluster join address: {fault}");
         }
         match self.at_once {
             0 => found,
@@ -45,7 +43,7 @@ impl Greeter {
         }
     }
 
-    /// Greets for as long as the node runs.
+    /// Runs until the node stops.
     pub(super) async fn run(&self, cluster: &Cluster) {
         if self.seeds.is_empty() {
             return std::future::pending().await;

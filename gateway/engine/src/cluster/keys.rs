@@ -1,23 +1,24 @@
-//! The secret that the members of a cluster share, and its changes while they run.
+//! Loads the cluster's shared keys.
 
 use std::path::{Path, PathBuf};
 
 use ring::{Key, KeyError, KeyRing};
 
-/// Where the cluster's keys come from.
+/// The source of the cluster's keys.
 #[derive(Clone, Debug)]
 pub enum Keys {
-    /// A file with a key in each line; it is read again when it changes.
+    /// A file with one key per line, reloaded when it changes.
     File(PathBuf),
-    /// A key that everybody knows, so that anybody who reaches the port can join.
+    /// A well-known key. Any host that can reach the port can join.
     Public,
 }
 
 impl Keys {
-    /// The present keys.
+    /// Reads the current keys.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the file; no part of a key stands in it.
+    ///
+    /// If the file is unreadable or invalid. The message contains no key material.
     pub(super) async fn read(&self) -> Result<KeyRing, String> {
         match self {
             Self::Public => Ok(KeyRing::of(&Key::public())),
@@ -33,8 +34,8 @@ impl Keys {
 fn unreadable(path: &Path, error: &std::io::Error) -> String {
     let path = path.display();
     format!(
-        "cannot read the cluster's keys (--cluster.key-file) from {path}: {error}; `corten cluster \
-         key` makes one"
+        "cannot read the cluster keys (--cluster.key-file) from {path}: {error}; create a key \
+         with `corten cluster key`"
     )
 }
 
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_without_a_key_is_named_and_not_repeated() {
+    async fn key_file_errors_do_not_leak_its_content() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("keys");
         let keys = Keys::File(path.clone());

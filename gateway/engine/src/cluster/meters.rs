@@ -1,4 +1,4 @@
-//! The cluster as metrics, under Alloy's names where Alloy has them.
+//! Cluster metrics, with Alloy's names where Alloy has an equivalent.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use super::{audit::Finding, peer::word, tier::Shared};
 
 const STATES: [State; 3] = [State::Joining, State::Active, State::Leaving];
 
-/// Shows what a node knows of its cluster, as long as it is in one.
+/// Collects the metrics for as long as the node is a member.
 #[derive(Debug)]
 pub(super) struct Meters(pub(super) Weak<Shared>);
 
@@ -42,7 +42,7 @@ impl Page<'_> {
         let view = shared.view();
         let me = view.member(view.me()).map_or(State::Joining, |me| me.state);
         let info = [(word(me), 1.0)];
-        self.by_state("cluster_node_info", "What this node is doing", &info)?;
+        self.by_state("cluster_node_info", "The state of this node", &info)?;
         let count = |state| {
             view.members()
                 .filter(|member| member.state == state)
@@ -51,13 +51,13 @@ impl Page<'_> {
         let peers = STATES.map(|state| (word(state), count(state) as f64));
         self.by_state(
             "cluster_node_peers",
-            "Members by what they are doing",
+            "Number of cluster members by state",
             &peers,
         )?;
         let alive = view.members().count();
         self.gauge(
             "cluster_node_gossip_alive_peers",
-            "Members that are heard",
+            "Number of live cluster members",
             alive as f64,
         )?;
         let owners = shared.owners().borrow().clone();
@@ -69,44 +69,44 @@ impl Page<'_> {
         let missing = view.missing().len();
         self.gauge(
             "corten_cluster_missing_peers",
-            "Members that are not heard any more and did not say that they leave",
+            "Number of members that became unreachable without leaving",
             missing as f64,
         )?;
         self.gauge(
             "corten_cluster_pinned_keys",
-            "Heavy targets and streams that were given to other members, so that all do about the same",
+            "Number of heavy targets and streams pinned to another member to balance the load",
             view.pins().len() as f64,
         )?;
         let work = view.member(view.me()).map_or(0, |me| me.work.rate);
         self.gauge(
             "corten_cluster_work_bytes_per_second",
-            "What this node does of what is shared out",
+            "Throughput of this node's shard in bytes per second",
             work as f64,
         )?;
         let is = |what: bool| f64::from(u8::from(what));
         self.gauge(
             "corten_cluster_no_quorum",
-            "Whether this node sees half of the members that it knows of, or fewer",
+            "Whether this node sees half of the known members or fewer",
             is(view.is_minority()),
         )?;
         self.gauge(
             "corten_cluster_node_name_conflict",
-            "Whether a later start of this node owns what this one owned",
+            "Whether a newer process with this node's name has taken over its shard",
             is(view.is_superseded()),
         )?;
         self.gauge(
             "corten_cluster_config_mismatch",
-            "Different configurations that active members run; 0 if it is one",
+            "Number of different configurations among active members, or 0 if all run the same",
             view.disagreeing_configurations().len() as f64,
         )?;
         self.gauge(
             "cluster_minimum_size",
-            "Members that there must be",
+            "Minimum cluster size set by --cluster.wait-for-size",
             shared.wait.size as f64,
         )?;
         self.gauge(
             "cluster_ready_for_traffic",
-            "Whether enough members are there",
+            "Whether the cluster has reached its minimum size or the wait has timed out",
             is(shared.is_admitted()),
         )?;
         self.findings(&shared.findings())?;
@@ -120,14 +120,14 @@ impl Page<'_> {
         let events = events.map(|(event, count)| (event, count.load(Ordering::Relaxed)));
         self.counters(
             "cluster_node_gossip_received_events",
-            "What this node heard of others",
+            "Number of membership events observed by this node",
             "event",
             &events,
         )?;
         let gossip = shared.gossip();
         self.gauge(
             "corten_cluster_gossip_up",
-            "Whether this node gossips with the others",
+            "Whether gossip is running on this node",
             is(gossip.fault.is_none()),
         )?;
         self.gauge(
@@ -137,7 +137,7 @@ impl Page<'_> {
         )?;
         self.counter(
             "corten_cluster_gossip_restarts",
-            "How often the gossip has ended and begun again",
+            "Number of times gossip failed and was restarted",
             gossip.restarts,
         )?;
         self.transport(shared.counts(), &gossip)
@@ -159,12 +159,12 @@ impl Page<'_> {
         };
         show(
             "corten_cluster_targets_unowned",
-            "Targets on which no member works, for more than ten seconds",
+            "Number of targets that have had no owner for more than ten seconds",
             |finding| finding.unowned,
         )?;
         show(
             "corten_cluster_targets_multiply_owned",
-            "Targets on which several members work, for more than ten seconds",
+            "Number of targets that have had several owners for more than ten seconds",
             |finding| finding.multiply_owned,
         )
     }
@@ -173,27 +173,27 @@ impl Page<'_> {
         for (name, help, count) in [
             (
                 "cluster_transport_rx_bytes",
-                "Bytes of gossip received",
+                "Number of gossip bytes received",
                 counts.received_bytes,
             ),
             (
                 "cluster_transport_tx_bytes",
-                "Bytes of gossip sent",
+                "Number of gossip bytes sent",
                 counts.sent_bytes,
             ),
             (
                 "cluster_transport_rx_packets",
-                "Datagrams of gossip received",
+                "Number of gossip UDP packets received",
                 counts.received_datagrams,
             ),
             (
                 "cluster_transport_tx_packets",
-                "Datagrams of gossip sent",
+                "Number of gossip UDP packets sent",
                 counts.sent_datagrams,
             ),
             (
                 "cluster_transport_tx_packets_failed",
-                "Datagrams of gossip that could not be sent",
+                "Number of gossip UDP packets that could not be sent",
                 counts.failed,
             ),
         ] {
@@ -201,7 +201,7 @@ impl Page<'_> {
         }
         self.counters(
             "corten_cluster_dropped_datagrams",
-            "Datagrams that were not taken for gossip of a member",
+            "Number of incoming gossip UDP packets dropped, by reason",
             "reason",
             &[
                 ("clock", counts.clock),

@@ -1,11 +1,11 @@
-//! Who owns what, as this node sees it.
+//! Key ownership from this node's point of view.
 
 use ring::{Pins, Ring, RingKey};
 
-/// Who owns what at one moment.
+/// A snapshot of key ownership.
 #[derive(Clone, Debug)]
 pub struct Owners {
-    /// None where there is no cluster: the node owns everything then.
+    /// `None` without a cluster, where this node owns everything.
     place: Option<Place>,
 }
 
@@ -13,8 +13,8 @@ pub struct Owners {
 struct Place {
     me: String,
     ring: Ring,
-    /// Whether this node works on targets that it owns: the cluster is large enough, and no later start
-    /// of this node owns them instead.
+    /// Whether this node works on the targets that it owns: the cluster is large enough, and no
+    /// newer process has its name.
     takes: bool,
 }
 
@@ -30,12 +30,12 @@ impl Owners {
         Self { place }
     }
 
-    /// Who owns what in the cluster, if there is one.
+    /// The ring, if there is a cluster.
     pub(super) fn ring(&self) -> Option<&Ring> {
         self.place.as_ref().map(|place| &place.ring)
     }
 
-    /// Whether this node is to work on what has this key. Where nobody is active yet nobody is.
+    /// Whether this node should work on `key`. False while the cluster has no active member.
     pub fn has(&self, key: RingKey) -> bool {
         let Some(place) = &self.place else {
             return true;
@@ -43,8 +43,7 @@ impl Owners {
         place.takes && place.ring.owner(key) == Some(&place.me)
     }
 
-    /// This node's name and the members among whom keys are shared out; none if this node has all of
-    /// them anyway.
+    /// This node's name and the ring, or `None` if no other node owns any key.
     pub fn shared(&self) -> Option<(&str, &Ring)> {
         let place = self.place.as_ref()?;
         let members = place.ring.members();
@@ -52,8 +51,8 @@ impl Owners {
         is_shared.then_some((&*place.me, &place.ring))
     }
 
-    /// Whether among these active members, by name, each key has the owner that it has here, and this node
-    /// takes what it owns just so.
+    /// Whether this snapshot is still valid for the given active members (sorted by name), pins and
+    /// admission.
     pub(super) fn holds<'a>(
         &self,
         active: impl Iterator<Item = &'a str>,
@@ -77,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_has_one_owner_among_those_who_take() {
+    fn each_key_has_exactly_one_owner() {
         let names = ["a", "b", "c"];
         let members: Vec<Owners> = names.iter().map(|me| member(me, &names, true)).collect();
         for number in 0..1000_u32 {
@@ -93,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_an_owner_is_a_change() {
+    fn snapshot_is_stale_only_if_ownership_changes() {
         let owners = member("a", &["b", "a"], true);
         let (none, some) = (Pins::default(), "1\n0000000000000001, b".parse().unwrap());
         assert!(owners.holds(["a", "b"].into_iter(), &none, true));

@@ -1,5 +1,5 @@
-//! What nodes hand to each other: a part of a request, for the component of the same name on the node
-//! that owns it.
+//! The wire format of requests between nodes. Each is addressed to the component with the same ID
+//! on the receiving node.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -17,45 +17,45 @@ use crate::{
     net::grpc,
 };
 
-/// The method by which a node is handed parcels.
+/// The gRPC method that accepts peer requests.
 pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
 
-/// An uncompressed OTLP request, and where it belongs.
+/// A shard of a client request, or a handoff, for another node.
 #[derive(Clone, Debug)]
 pub struct PeerRequest {
-    /// The component that shares it out, on both nodes.
+    /// The component ID, which is the same on both nodes.
     pub component: String,
-    /// Which of the three requests it is.
+    /// The signal of the data.
     pub signal: Signal,
-    /// Whose data it is.
+    /// The tenant of the data.
     pub tenant: Tenant,
-    /// The headers of the client that the receiver kept.
+    /// The client headers that the receiver retained.
     pub metadata: Metadata,
-    /// The address of the client.
+    /// The client's address.
     pub client: Option<IpAddr>,
-    /// The encoded request.
+    /// The uncompressed payload, in a format defined by the component.
     pub body: Bytes,
 }
 
-/// What became of a parcel that was taken: it is on the disk of its owner.
+/// The result of a request that the owner has stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Taken {
-    /// Items in it that were refused for good.
+    /// Number of items that were rejected permanently.
     pub rejected: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub message: Option<String>,
 }
 
-/// The number of the field that holds the body of a parcel, which is written last.
+/// The field number of a request's body, which is written last.
 const BODY: u32 = 5;
 
-/// Room for what stands before the body of a parcel: names, a tenant and a few headers.
+/// Capacity for the fields before the body: names, a tenant and a few headers.
 const HEAD_BYTES: usize = 256;
 
-/// The number of the field of a load that holds its parcels.
+/// The field number of a batch's requests.
 const PARCELS: u32 = 1;
 
-/// What goes in one call.
+/// The requests of one call.
 #[derive(Clone, PartialEq, Message)]
 struct Load {
     #[prost(message, repeated, tag = "1")]
@@ -86,7 +86,7 @@ struct Header {
     value: String,
 }
 
-/// What comes back of a load: an answer for each parcel, in their order.
+/// One response per request, in the same order.
 #[derive(Clone, PartialEq, Message)]
 struct Answers {
     #[prost(message, repeated, tag = "1")]
@@ -99,15 +99,15 @@ struct Answer {
     rejected: u64,
     #[prost(string, tag = "2")]
     message: String,
-    /// Why it was not taken, as a status of gRPC; 0 if it was.
+    /// A gRPC status code; 0 if the request was stored.
     #[prost(int32, tag = "3")]
     code: i32,
-    /// When to come back.
+    /// The delay before a retry.
     #[prost(uint64, optional, tag = "4")]
     retry_after_milliseconds: Option<u64>,
 }
 
-/// Parcels as one message, in parts: bodies are not copied.
+/// Encodes a batch as a list of buffers, without copying the bodies.
 pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
     let parts = |parcel: PeerRequest| {
         let (start, body) = parcel.encode();
@@ -120,22 +120,23 @@ pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
     parcels.into_iter().flat_map(parts).collect()
 }
 
-/// Reads what a peer sent, each parcel for itself. Bodies are not copied, and not looked into.
+/// Decodes a batch, with one result per request. Bodies are neither copied nor validated.
 ///
 /// # Errors
-/// If it is no load that this version understands.
+///
+/// If the batch itself is malformed.
 pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
     let load = Load::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
     Ok(load.parcels.into_iter().map(PeerRequest::read).collect())
 }
 
 fn unreadable(why: String) -> Refusal {
-    let message = format!("no peer request that this version reads: {why}");
+    let message = format!("failed to decode the peer request: {why}");
     Refusal::unavailable("peer", message)
 }
 
 impl PeerRequest {
-    /// The head of the message, and the body behind it.
+    /// Returns the encoded fields before the body, and the body.
     fn encode(self) -> (Vec<u8>, Bytes) {
         let header = |(name, value): (&str, &str)| Header {
             name: name.to_owned(),
@@ -146,7 +147,7 @@ impl PeerRequest {
             signal: self.signal.to_string(),
             tenant: self.tenant.as_str().to_owned(),
             metadata: self.metadata.iter().map(header).collect(),
-            // An empty one is not written.
+            // prost omits an empty field.
             body: Bytes::new(),
             client: self
                 .client
@@ -175,13 +176,13 @@ impl PeerRequest {
     }
 }
 
-/// What became of each parcel of a load, as one message.
+/// Encodes the results of a batch.
 pub(super) fn answer(results: Vec<Result<Taken, Refusal>>) -> Bytes {
     let answers = results.into_iter().map(Answer::from).collect();
     Answers { answers }.encode_to_vec().into()
 }
 
-/// Reads the answer to a load of so many parcels; none if it does not speak of each of them.
+/// Decodes the results of a batch. Returns `None` unless there is one per request.
 pub(super) fn read_answer(bytes: Bytes, parcels: usize) -> Option<Vec<Result<Taken, Refusal>>> {
     let answers = Answers::decode(bytes).ok()?.answers;
     let is_complete = answers.len() == parcels;
@@ -226,13 +227,13 @@ fn delay(status: &Status) -> Option<Duration> {
     status.get_details_retry_info()?.retry_delay
 }
 
-/// What an owner said of a whole load, as a client is to hear it.
+/// Converts the status of a failed call into a refusal for the client.
 pub(super) fn refusal_of(status: &Status) -> Refusal {
     refusal(status.code(), status.message(), delay(status))
 }
 
-/// What an owner said, as a client is to hear it. A status that none of ours is comes from something
-/// between the two, and passes.
+/// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
+/// from an intermediary and are retryable.
 fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
     let retry_after = delay.unwrap_or(Refusal::RETRY_AFTER);
     let kind = match (code, delay) {
@@ -245,7 +246,7 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
     Refusal {
         kind,
         reason: "owner",
-        message: format!("the owner of a part of it: {words}").into(),
+        message: format!("the owning cluster node refused part of the request: {words}").into(),
     }
 }
 
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn parcels_arrive_as_they_were_sent() {
+    fn requests_round_trip() {
         let sent = [
             parcel("a", b"request"),
             parcel("", b""),
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn each_parcel_has_its_own_answer() {
+    fn each_request_has_its_own_response() {
         let taken = Taken {
             rejected: 2,
             message: Some("why".to_owned()),

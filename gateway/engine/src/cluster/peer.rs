@@ -1,68 +1,67 @@
-//! The members as the API and the command line show them.
+//! The cluster status shown by the API and the CLI.
 
 use ring::{Health, Member, State, View};
 use serde::Serialize;
 
 use super::admission::Admission;
 
-/// A member, in the words of Alloy's API.
+/// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Peer {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Where it gossips.
+    /// The gossip address.
     pub addr: String,
-    /// Whether it is the node that was asked.
+    /// Whether this is the node that served the request.
     pub is_self: bool,
     /// `viewer`, `participant` or `terminating`.
     pub state: &'static str,
-    /// Where it takes what belongs to it from its peers.
+    /// The address on which it accepts data from peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_addr: Option<String>,
-    /// The version of its program.
+    /// The Corten version.
     pub version: String,
     /// The hash of its configuration.
     pub configuration: String,
-    /// Bytes that it has queued for destinations.
+    /// Bytes queued for destinations.
     pub pending_bytes: u64,
-    /// The same under the name that scripts may know it by.
+    /// Same as `pending_bytes`, for existing scripts.
     pub owed_bytes: u64,
-    /// Share of its memory budget in use, in percent.
+    /// Percentage of its memory budget in use.
     pub memory_percent: u8,
-    /// What it does of what is shared out, in bytes a second.
+    /// Throughput of its shard in bytes per second.
     pub work_rate: u64,
 }
 
-/// How the cluster stands, as one node sees it.
+/// The cluster's status from one node's point of view.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Standing {
     /// The cluster's name.
     pub cluster: String,
-    /// Whether clustered components work: enough members are there (`--cluster.wait-for-size`).
+    /// Whether clustered components are running (`--cluster.wait-for-size`).
     pub admitted: bool,
-    /// Whether it sees half of the members that it knows of, or fewer.
+    /// Whether this node sees half of the known members or fewer.
     pub minority: bool,
-    /// Whether a later start of this node owns what this one owned.
+    /// Whether a newer process with this node's name has taken over its shard.
     pub superseded: bool,
-    /// Members that are not heard any more, although they did not say that they leave.
+    /// Members that became unreachable without leaving.
     pub missing: Vec<String>,
-    /// Names that several living members have.
+    /// Names used by more than one live member.
     pub conflicts: Vec<String>,
-    /// How many living members are too many for a cluster, and own nothing.
+    /// Number of live members above the size limit, which own nothing.
     pub left_out: usize,
-    /// Hashes of configurations, if active members run more than one.
+    /// The configuration hashes, if active members run more than one.
     pub configurations: Vec<String>,
-    /// Why this node hears nothing of the others at the moment; none if it does.
+    /// The error, while gossip is down on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gossip_fault: Option<String>,
-    /// How often the gossip has ended and begun again since the node started.
+    /// Number of times gossip has failed and restarted.
     pub gossip_restarts: u64,
-    /// Heavy targets and streams that belong to other members than the ring says, so that all do about the
-    /// same.
+    /// Number of heavy targets and streams pinned to another member to balance the load.
     pub pinned: usize,
-    /// Who is there.
+    /// The live members.
     pub peers: Vec<Peer>,
 }
 
@@ -110,7 +109,7 @@ impl Standing {
     }
 }
 
-/// Alloy's word for what a member is doing.
+/// Alloy's name for a member state.
 pub(super) fn word(state: State) -> &'static str {
     match state {
         State::Joining => "viewer",

@@ -1,5 +1,5 @@
-//! Parcels between nodes: gRPC over TLS, where each side knows the other's certificate from its
-//! gossip, which is sealed.
+//! The client and server for peer requests: gRPC over mutual TLS, with certificate fingerprints
+//! distributed through the encrypted gossip.
 
 use std::{
     collections::HashMap,
@@ -41,37 +41,36 @@ use crate::{
     },
 };
 
-/// The largest load: a request is bounded at its receiver, and this is above all of their bounds.
+/// Maximum size of a call. It exceeds the request size limits of all receivers.
 const LOAD_BYTES_MAX: u64 = 256 << 20;
 
-/// How long an owner may take to have a parcel on its disk. SDKs wait ten seconds, in which a part whose
-/// owner hangs has to be durable elsewhere.
+/// How long an owner may take to make a request durable. SDKs time out after ten seconds, and by
+/// then the data must be stored elsewhere.
 const TAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a silent connection is pinged, and how long the answer may take: a node that is cut off
-/// must not hold up requests for as long as TCP would.
+/// HTTP/2 keepalive, which detects an unreachable node much sooner than TCP would.
 const PINGS: Pings = Pings {
     interval: Duration::from_secs(2),
     timeout: Duration::from_secs(2),
     while_idle: false,
 };
 
-/// Bytes of an HTTP/2 frame: most calls fit into one. Peers are few, known, and near.
+/// HTTP/2 frame size. Most calls fit in one frame; peers are few, trusted and close.
 const FRAME_BYTES: u32 = 1 << 20;
 
-/// Bytes of a parcel that may wait for the owner's window.
+/// Bytes that may be buffered while waiting for the owner's flow control window.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 
-/// Why an owner has not taken a parcel.
+/// The reason a peer request failed.
 #[derive(Clone, Debug)]
 pub enum NotTaken {
-    /// It said so.
+    /// The owner refused it.
     Refused(Refusal),
-    /// It was not reached, or nobody knows what became of it.
+    /// The owner was unreachable, or the outcome is unknown.
     Unreachable(String),
 }
 
-/// The end of the line that sends.
+/// Sends requests to peers.
 #[derive(Debug)]
 pub(super) struct Post {
     identity: Arc<Identity>,
@@ -79,32 +78,32 @@ pub(super) struct Post {
     lines: Mutex<HashMap<String, Line>>,
 }
 
-/// A channel to a member, as it said where and who it is.
+/// A connection to the address and certificate that a member has published.
 #[derive(Debug)]
 struct Line {
     address: SocketAddr,
     certificate: Fingerprint,
     channel: Channel,
-    /// By component and signal: these take the same way on the other node, so that nobody waits for an
-    /// answer that is slower than his own.
+    /// One queue per component and signal, so that a slow pipeline on the peer delays only its own
+    /// requests.
     lanes: HashMap<(String, Signal), Arc<PeerChannel>>,
 }
 
-/// The parcels for one component on one member.
+/// The requests for one component on one member.
 #[derive(Debug)]
 struct PeerChannel {
     channel: Channel,
     gather: Mutex<Gather<Waiting>>,
 }
 
-/// A parcel, and who waits for its answer.
+/// A queued request and the channel for its response.
 #[derive(Debug)]
 struct Waiting {
     parcel: PeerRequest,
     answer: oneshot::Sender<Result<Taken, NotTaken>>,
 }
 
-// === impl Post ===
+// === impl PeerClient ===
 
 impl Post {
     pub(super) fn new(identity: Arc<Identity>, views: watch::Receiver<Arc<View>>) -> Self {
@@ -115,15 +114,15 @@ impl Post {
         }
     }
 
-    /// Hands a parcel to a member, and returns when it is on that node's disk.
+    /// Sends a request to a member, and returns once it is durable there.
     pub(super) async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
         let lane = self.lane(member, &parcel).map_err(NotTaken::Unreachable)?;
         let answer = lane.send(parcel);
         match timeout(TAKE_TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(NotTaken::Unreachable("the call has failed".to_owned())),
+            Ok(Err(_)) => Err(NotTaken::Unreachable("the call was aborted".to_owned())),
             Err(_) => {
-                let why = format!("member {member} did not answer within {TAKE_TIMEOUT:?}");
+                let why = format!("member {member} did not respond within {TAKE_TIMEOUT:?}");
                 Err(NotTaken::Unreachable(why))
             }
         }
@@ -134,7 +133,7 @@ impl Post {
         let member = view.member(name);
         let (address, certificate) = member
             .and_then(place)
-            .ok_or_else(|| format!("member {name} takes nothing from its peers"))?;
+            .ok_or_else(|| format!("member {name} has no known peer address"))?;
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         let is_present = lines
             .get(name)
@@ -149,7 +148,7 @@ impl Post {
             lines.retain(|name, _| view.member(name).is_some());
             lines.insert(name.to_owned(), line);
         }
-        let line = lines.get_mut(name).ok_or("the line is gone")?;
+        let line = lines.get_mut(name).ok_or("the connection was removed")?;
         let key = (parcel.component.clone(), parcel.signal);
         let lane = line.lanes.entry(key).or_insert_with(|| {
             Arc::new(PeerChannel {
@@ -181,21 +180,22 @@ impl Post {
     }
 }
 
-// === impl Lane ===
+// === impl PeerChannel ===
 
 impl PeerChannel {
-    /// Sends a parcel with those that wait, now or when a call ends. The answer comes for it alone.
+    /// Sends a request now, or with the next batch. The receiver yields its individual result.
     fn send(self: Arc<Self>, parcel: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
         let (answer, answered) = oneshot::channel();
         let load = self.gather(|gather| gather.add(Waiting { parcel, answer }));
         if let Some(load) = load {
-            // Not by the caller: others' parcels go with his, and he may give up.
+            // In a separate task, because the batch holds other callers' requests and this caller
+            // may be cancelled.
             tokio::spawn(async move { self.carry(load).await });
         }
         answered
     }
 
-    /// Carries a load, and then what waits, until nothing does.
+    /// Sends batches until the queue is empty.
     async fn carry(&self, load: Vec<Waiting>) {
         let mut next = Some(load);
         while let Some(load) = next {
@@ -205,14 +205,14 @@ impl PeerChannel {
                 .unzip();
             let results = self.call(parcels).await;
             for (answer, result) in answers.into_iter().zip(results) {
-                // Who does not wait any more has shared it out anew.
+                // A caller that stopped waiting has rerouted its data.
                 let _ = answer.send(result);
             }
             next = self.gather(Gather::next);
         }
     }
 
-    /// Makes one call; what became of each parcel.
+    /// Makes one call and returns the result of each request.
     async fn call(&self, parcels: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
         let count = parcels.len();
         let call = Call {
@@ -230,7 +230,7 @@ impl PeerChannel {
                         .map(|result| result.map_err(NotTaken::Refused))
                         .collect();
                 }
-                None => NotTaken::Unreachable("its answer cannot be read".to_owned()),
+                None => NotTaken::Unreachable("failed to decode the peer's response".to_owned()),
             },
             Err(Fault::NoAnswer(why)) => NotTaken::Unreachable(why.0),
             Err(Fault::Status(status)) => NotTaken::Refused(parcel::refusal_of(&status)),
@@ -253,12 +253,12 @@ impl Carried for Waiting {
     }
 }
 
-/// Where a member takes parcels, and how it is known there.
+/// A member's peer address and certificate fingerprint.
 fn place(member: &Member) -> Option<(SocketAddr, Fingerprint)> {
     Some((member.peer?, Fingerprint(member.certificate?)))
 }
 
-/// Serves peers until told to stop.
+/// Serves peer requests until `stop` is cancelled.
 pub(super) async fn serve(
     listener: Listener,
     identity: &Identity,
@@ -284,14 +284,14 @@ pub(super) async fn serve(
     Ok(())
 }
 
-/// The end of the line that receives.
+/// Receives requests from peers.
 #[derive(Debug)]
 pub(super) struct Counter {
     pub(super) doors: PeerHandlers,
     pub(super) memory: MemoryBudget,
 }
 
-// === impl Counter ===
+// === impl PeerServer ===
 
 impl grpc_server::Service for Counter {
     async fn answer(&self, call: &mut grpc_server::Call) -> Response<Reply> {
@@ -311,7 +311,7 @@ impl grpc_server::Service for Counter {
 }
 
 impl Counter {
-    /// Takes each parcel of a load for itself, all at the same time.
+    /// Handles the requests of a batch concurrently and independently.
     async fn take(
         &self,
         body: Pace<&mut CallBody>,
@@ -329,7 +329,7 @@ impl Counter {
         Ok(join_all(tasks).await)
     }
 
-    /// Reads a message within the memory budget of the process.
+    /// Reads a message within the process's memory budget.
     async fn read(
         &self,
         mut body: Pace<&mut CallBody>,

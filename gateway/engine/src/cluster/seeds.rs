@@ -1,4 +1,4 @@
-//! Where a node looks for members when it starts, and again from time to time.
+//! Parses and resolves `--cluster.join-addresses`.
 
 use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -6,38 +6,39 @@ use tokio::time::timeout;
 
 use crate::{boxed, net};
 
-/// How long a lookup may take: a node that waits for a resolver joins nobody.
+/// Timeout of a DNS lookup, so that a slow resolver does not block joining.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of a file with addresses that are read: ten thousand of them.
+/// Maximum size of an address file: enough for ten thousand addresses.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Addresses under which members may be found (`--cluster.join-addresses`).
+/// The addresses at which to look for members (`--cluster.join-addresses`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
     seeds: Vec<Seed>,
-    /// The port of those that name none.
+    /// The default port.
     port: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seed {
-    /// A name or an address, with its port if it names one; SRV records if it has no others.
+    /// A host name or IP address with an optional port. Falls back to SRV records.
     Any(String, Option<u16>),
-    /// Addresses of a name.
+    /// The A and AAAA records of a name.
     Addresses(String, Option<u16>),
-    /// SRV records of a name.
+    /// The SRV records of a name.
     Services(String),
-    /// A file with an address in each line.
+    /// A file with one address per line.
     File(PathBuf),
 }
 
 impl Seeds {
-    /// Reads a list as Alloy has it: `host`, `host:port`, `dns+host:port`, `dnssrv+name`,
-    /// `dnssrvnoa+name`; and `file+path`, a file that has one of these in each line.
+    /// Parses Alloy's forms `host`, `host:port`, `dns+host:port`, `dnssrv+name` and
+    /// `dnssrvnoa+name`, and `file+path`, a file with one of these per line.
     ///
     /// # Errors
-    /// Which of them is none.
+    ///
+    /// If an entry is invalid.
     pub fn parse<'a>(list: impl IntoIterator<Item = &'a str>, port: u16) -> Result<Self, String> {
         let list = list.into_iter().map(str::trim);
         let seeds = list.filter(|text| !text.is_empty()).map(seed);
@@ -47,12 +48,12 @@ impl Seeds {
         })
     }
 
-    /// Whether there is nobody to look for.
+    /// Whether no address is configured.
     pub fn is_empty(&self) -> bool {
         self.seeds.is_empty()
     }
 
-    /// The addresses behind them at this moment, each once, and what could not be found out.
+    /// Resolves all entries. Returns the distinct addresses and the errors.
     #[boxed]
     pub async fn look_up(&self) -> (Vec<SocketAddr>, Vec<String>) {
         let mut found = BTreeSet::new();
@@ -78,8 +79,10 @@ impl Seeds {
             },
             Seed::Addresses(host, port) => addresses(host, port.unwrap_or(self.port)).await,
             Seed::Services(name) => services(name).await,
-            // A file names no other file.
-            Seed::File(path) => Err(format!("{} is named in a file", path.display())),
+            Seed::File(path) => Err(format!(
+                "cannot include {} from another address file",
+                path.display()
+            )),
         }
     }
 
@@ -88,11 +91,14 @@ impl Seeds {
         path: &PathBuf,
         faults: &mut Vec<String>,
     ) -> Result<Vec<SocketAddr>, String> {
-        let failed = |why: String| format!("cannot read members from {}: {why}", path.display());
+        let failed =
+            |why: String| format!("cannot read join addresses from {}: {why}", path.display());
         let meta = tokio::fs::metadata(path).await;
         let bytes = meta.map_err(|error| failed(error.to_string()))?.len();
         if bytes > FILE_BYTES_MAX {
-            return Err(failed(format!("it has more than {FILE_BYTES_MAX} bytes")));
+            return Err(failed(format!(
+                "the file is larger than {FILE_BYTES_MAX} bytes"
+            )));
         }
         let text = tokio::fs::read_to_string(path).await;
         let text = text.map_err(|error| failed(error.to_string()))?;
@@ -115,7 +121,7 @@ impl Seeds {
 fn seed(text: &str) -> Result<Seed, String> {
     let (prefix, rest) = text.split_once('+').unwrap_or(("", text));
     if rest.is_empty() {
-        return Err(format!("{text:?} names nobody"));
+        return Err(format!("{text:?} has no host"));
     }
     Ok(match prefix {
         "" => {
@@ -130,13 +136,14 @@ fn seed(text: &str) -> Result<Seed, String> {
         "file" => Seed::File(rest.into()),
         other => {
             return Err(format!(
-                "{text:?} begins with {other:?}: dns+, dnssrv+, dnssrvnoa+ and file+ are known"
+                "{text:?} has the unknown prefix {other:?}: expected dns+, dnssrv+, dnssrvnoa+ \
+                 or file+"
             ));
         }
     })
 }
 
-/// Host and port; an address of IPv6 with a port stands in brackets.
+/// Splits off the port. An IPv6 address with a port must be in brackets.
 fn split(text: &str) -> Result<(String, Option<u16>), String> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok((address.ip().to_string(), Some(address.port())));
@@ -149,10 +156,10 @@ fn split(text: &str) -> Result<(String, Option<u16>), String> {
         None => Ok((text.to_owned(), None)),
         Some((host, port)) if !host.is_empty() && !host.contains(':') => {
             let port = port.parse();
-            let port = port.map_err(|_| format!("{text:?} has no number for a port"))?;
+            let port = port.map_err(|_| format!("{text:?} has an invalid port"))?;
             Ok((host.to_owned(), Some(port)))
         }
-        Some(_) => Err(format!("{text:?} is no address")),
+        Some(_) => Err(format!("{text:?} is not a valid address")),
     }
 }
 
@@ -162,7 +169,7 @@ async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     match lookup.await {
         Ok(Ok(found)) => Ok(found.collect()),
         Ok(Err(error)) => Err(failed(&error)),
-        Err(_) => Err(failed(&format!("no answer within {LOOKUP_TIMEOUT:?}"))),
+        Err(_) => Err(failed(&format!("timed out after {LOOKUP_TIMEOUT:?}"))),
     }
 }
 
@@ -170,7 +177,7 @@ async fn services(name: &str) -> Result<Vec<SocketAddr>, String> {
     let failed = |why: &dyn std::fmt::Display| format!("cannot look up SRV {name}: {why}");
     let lookup = timeout(LOOKUP_TIMEOUT, net::services(name)).await;
     let services = lookup
-        .map_err(|_| failed(&format!("no answer within {LOOKUP_TIMEOUT:?}")))?
+        .map_err(|_| failed(&format!("timed out after {LOOKUP_TIMEOUT:?}")))?
         .map_err(|error| failed(&error))?;
     let mut found = Vec::new();
     for (host, port) in services {
@@ -188,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_written_as_alloy_has_them() {
+    fn parses_alloy_address_forms() {
         let any = |host: &str, port| Seed::Any(host.to_owned(), port);
         let seeds =
             parse("a, b:7946,10.0.0.1,[::1]:7946,::1,dns+c:1,dnssrv+_x._udp.d,file+/etc/m,");
@@ -212,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_is_read_each_time_and_names_what_is_wrong_in_it() {
+    async fn address_file_is_reread_and_invalid_lines_are_reported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("members");
         let seeds = Seeds::parse([&*format!("file+{}", path.display())], 12345).unwrap();

@@ -1,4 +1,4 @@
-//! A node as a member: joins, follows what the others say, and tells components what they own.
+//! Joins the cluster, follows its membership, and publishes key ownership to components.
 
 use std::{
     collections::BTreeMap,
@@ -38,47 +38,45 @@ use crate::{
     telemetry::Metrics,
 };
 
-/// How long changes of the cluster are gathered before components hear of them: a restart of many
-/// nodes is one change and not twenty.
+/// Minimum time between ownership updates, so that a restart of many nodes causes few of them.
 const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether everything has one owner, when nobody says anything new.
+/// How often claims are audited while the view does not change.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the file of keys is looked at.
+/// How often the key file is checked for changes.
 const KEYS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How a node joins.
+/// Settings for joining a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The cluster's name: members of another one are not heard.
+    /// The cluster's name. Members of other clusters are ignored.
     pub cluster: String,
-    /// The node's own name, which no other has and which stays the same across restarts.
+    /// This node's name, which must be unique and stable across restarts.
     pub name: String,
-    /// Where it listens for gossip (UDP).
+    /// The UDP address to listen on for gossip.
     pub listen: SocketAddr,
-    /// Where the others reach it.
+    /// The gossip address that peers use.
     pub advertise: SocketAddr,
-    /// Where it takes what it owns from its peers (TCP).
+    /// The TCP address to listen on for data from peers.
     pub peer_listen: Address,
-    /// Where its peers reach that.
+    /// The address that peers send data to.
     pub peer_advertise: SocketAddr,
-    /// Where members may be found.
+    /// The join addresses.
     pub seeds: Seeds,
-    /// How many of these are greeted at a time; 0 is all.
+    /// Number of join addresses contacted per round. 0 means all.
     pub join_peers_max: usize,
-    /// How often they are greeted again.
+    /// How often the join addresses are contacted.
     pub rejoin_interval: Duration,
-    /// What it waits for before it takes what it owns.
+    /// The cluster size to wait for.
     pub wait: Wait,
-    /// What the members' gossip is sealed with.
+    /// The keys that encrypt gossip.
     pub keys: Keys,
-    /// For how long members measure what they do, before heavy keys move from one that does much more than
-    /// the others; zero leaves them where they are.
+    /// The window over which load is measured before heavy keys are pinned. Zero disables pinning.
     pub balance_interval: Duration,
 }
 
-/// This node's place in its cluster, or that it has none. Cheap to clone.
+/// This node's handle on its cluster, if it has one. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ClusterNode {
     owners: watch::Receiver<Arc<Owners>>,
@@ -90,11 +88,11 @@ pub struct ClusterNode {
 struct Node {
     shared: Arc<Shared>,
     post: Post,
-    /// Ends with the last handle.
+    /// Aborted when the last handle is dropped.
     _tasks: JoinSet<()>,
 }
 
-/// What the node knows, for whoever shows it.
+/// State shared with the background tasks and the metrics collector.
 pub(super) struct Shared {
     pub(super) name: String,
     pub(super) wait: Wait,
@@ -102,20 +100,20 @@ pub(super) struct Shared {
     cluster: Arc<Cluster>,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<Admission>,
-    /// By component.
+    /// By component ID.
     audits: Mutex<BTreeMap<String, Audit>>,
     transport: EncryptedUdp,
     owners: watch::Sender<Arc<Owners>>,
-    /// What was before the members last changed.
+    /// The members before the last change.
     former: Mutex<Option<Former>>,
 }
 
-// === impl Tier ===
+// === impl ClusterNode ===
 
 impl ClusterNode {
     /// A node without a cluster.
     pub fn alone() -> Self {
-        // What is received stays when the sender is gone.
+        // The receiver keeps the value after the sender is dropped.
         let (_, owners) = watch::channel(Arc::new(Owners::alone()));
         Self {
             owners,
@@ -125,11 +123,12 @@ impl ClusterNode {
         }
     }
 
-    /// Joins a cluster, and owns nothing until [`ClusterNode::activate`]. Takes a few seconds, in which it
-    /// sees whether its name is taken.
+    /// Joins a cluster. The node owns nothing until [`ClusterNode::activate`]. Takes a few seconds
+    /// to check that the name is not in use.
     ///
     /// # Errors
-    /// A sentence, if the keys cannot be read, the address is taken or a living member has the name.
+    ///
+    /// If the keys cannot be read, an address is in use, or a live member has the same name.
     #[boxed]
     pub async fn join(
         options: Options,
@@ -145,12 +144,17 @@ impl ClusterNode {
         };
         let seeds = greeter.pick().await;
         if seeds.is_empty() && !greeter.seeds.is_empty() {
-            tracing::warn!("no member of the cluster was found yet; this node begins one alone");
+            tracing::warn!(
+                "no join address could be resolved yet; starting as a single-node cluster"
+            );
         }
         let identity = Arc::new(Identity::generate()?);
-        let listener = listeners.open(&options.peer_listen).await.map_err(|error| {
-            format!("{error}; there peers hand over what this node owns (--cluster.peer-listen-addr)")
-        })?;
+        let listener = listeners
+            .open(&options.peer_listen)
+            .await
+            .map_err(|error| {
+                format!("{error} (the address for data from peers, --cluster.peer-listen-addr)")
+            })?;
         let joined = ring::Options {
             cluster: options.cluster.clone(),
             name: options.name,
@@ -208,7 +212,10 @@ impl ClusterNode {
             async move {
                 let stop = CancellationToken::new();
                 if let Err(error) = post::serve(listener, &identity, views, counter, stop).await {
-                    tracing::error!("peers cannot hand anything over to this node: {error}");
+                    tracing::error!(
+                        "the peer server failed, so other nodes cannot forward data to this \
+                         one: {error}"
+                    );
                 }
             }
         });
@@ -225,28 +232,28 @@ impl ClusterNode {
         })
     }
 
-    /// Whether there is a cluster.
+    /// Whether clustering is enabled.
     pub fn is_clustered(&self) -> bool {
         self.node.is_some()
     }
 
-    /// This node's name among the others; none without a cluster.
+    /// This node's name, or `None` without a cluster.
     pub fn member(&self) -> Option<String> {
         let node = self.node.as_ref()?;
         Some(node.shared.views.borrow().me().to_owned())
     }
 
-    /// The cluster's name; empty without one.
+    /// The cluster's name, or an empty string without a cluster.
     pub fn cluster(&self) -> &str {
         self.node.as_ref().map_or("", |node| &node.shared.name)
     }
 
-    /// Who owns what, now and later.
+    /// Subscribes to key ownership.
     pub fn owners(&self) -> watch::Receiver<Arc<Owners>> {
         self.owners.clone()
     }
 
-    /// Whose a key is and was; none without a cluster.
+    /// The current and previous owner of a key, or `None` without a cluster.
     pub fn ownership(&self, key: RingKey) -> Option<Ownership> {
         let shared = &self.node.as_ref()?.shared;
         let owners = shared.owners.borrow().clone();
@@ -257,31 +264,32 @@ impl ClusterNode {
         })
     }
 
-    /// Where the work is counted that is shared out.
+    /// Records the load of this node's shard.
     pub fn workload(&self) -> &Workload {
         &self.workload
     }
 
-    /// Takes parcels for a component from now on, as long as what it returns exists.
+    /// Registers a component's handler for peer requests until the returned guard is dropped.
     pub fn open_door(&self, component: &str, door: Arc<dyn PeerHandler>) -> Open {
         self.doors.open(component, door)
     }
 
-    /// Hands a parcel to the member that owns it, and returns when it is on that node's disk.
+    /// Sends a request to a member, and returns once it is durable there.
     ///
     /// # Errors
-    /// If it is not known to be.
+    ///
+    /// If the member did not confirm it.
     #[boxed]
     pub async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
         match &self.node {
             Some(node) => node.post.send(member, parcel).await,
             None => Err(NotTaken::Unreachable(
-                "this node is in no cluster".to_owned(),
+                "clustering is not enabled".to_owned(),
             )),
         }
     }
 
-    /// Takes its share from now on: the first configuration runs.
+    /// Starts owning keys. Call this once the first configuration is running.
     #[boxed]
     pub async fn activate(&self) {
         if let Some(node) = &self.node {
@@ -289,7 +297,7 @@ impl ClusterNode {
         }
     }
 
-    /// Tells the others which configuration this node runs.
+    /// Publishes the hash of this node's configuration.
     #[boxed]
     pub async fn set_configuration(&self, hash: &str) {
         if let Some(node) = &self.node {
@@ -297,7 +305,7 @@ impl ClusterNode {
         }
     }
 
-    /// Tells the others how loaded this node is.
+    /// Publishes this node's load.
     #[boxed]
     pub async fn set_load(&self, load: Load) {
         if let Some(node) = &self.node {
@@ -305,7 +313,7 @@ impl ClusterNode {
         }
     }
 
-    /// Tells the others that this node works on `owned` of `all` that a component shares out.
+    /// Publishes that this node works on `owned`, out of `all` keys of a component.
     #[boxed]
     pub async fn claim(&self, component: &str, owned: Claim, all: Claim) {
         let Some(node) = &self.node else {
@@ -320,7 +328,7 @@ impl ClusterNode {
         node.shared.cluster.set_claim(component, Some(owned)).await;
     }
 
-    /// Tells the others that this node works on nothing of a component any more.
+    /// Withdraws this node's claim for a component.
     #[boxed]
     pub async fn withdraw(&self, component: &str) {
         let Some(node) = &self.node else {
@@ -330,7 +338,7 @@ impl ClusterNode {
         node.shared.cluster.set_claim(component, None).await;
     }
 
-    /// Whether a member has said that it works on a component's share.
+    /// Whether a member has published a claim for a component.
     pub fn works_on(&self, member: &str, component: &str) -> bool {
         let view = self.node.as_ref().map(|node| node.shared.view());
         let claims =
@@ -348,7 +356,7 @@ impl ClusterNode {
         pair.is_some_and(|(me, other)| me.configuration != other.configuration)
     }
 
-    /// Owns nothing any more, and sees to it that the others know it. Takes two seconds.
+    /// Gives up all keys and announces it to the other members. Takes two seconds.
     #[boxed]
     pub async fn leave(&self) {
         let Some(node) = &self.node else {
@@ -357,12 +365,12 @@ impl ClusterNode {
         node.shared.cluster.leave().await;
     }
 
-    /// Why this node hears nothing of the others at the moment, if it does not.
+    /// The error, while gossip is down on this node.
     pub fn gossip_fault(&self) -> Option<String> {
         self.node.as_ref()?.shared.gossip().fault
     }
 
-    /// How the cluster stands; none without one.
+    /// The cluster's status, or `None` without a cluster.
     pub fn standing(&self) -> Option<Standing> {
         let shared = &self.node.as_ref()?.shared;
         Some(Standing::new(
@@ -387,7 +395,6 @@ impl Shared {
         self.views.borrow().clone()
     }
 
-    /// Who owns what, now and later.
     pub(super) fn owners(&self) -> watch::Receiver<Arc<Owners>> {
         self.owners.subscribe()
     }
@@ -400,7 +407,6 @@ impl Shared {
         self.transport.counts()
     }
 
-    /// How the gossip goes.
     pub(super) fn gossip(&self) -> Health {
         self.cluster.health()
     }
@@ -416,7 +422,7 @@ impl Shared {
         self.former.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What has no owner or several, by component.
+    /// The audit results by component.
     pub(super) fn findings(&self) -> Vec<(String, Finding)> {
         let now = Instant::now();
         self.audits(|audits| {
@@ -439,7 +445,7 @@ impl Shared {
         });
     }
 
-    /// Works out what follows of the members that are there, and tells whom it concerns.
+    /// Updates admission and ownership from a view, and notifies components of a change.
     async fn apply(&self, view: &Arc<View>) {
         let admission = self.admission().next(self.wait, size(view), Instant::now());
         let before = std::mem::replace(
@@ -473,14 +479,13 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// Members that count for `--cluster.wait-for-size`: as with Alloy, those who work and those who are
-/// about to end.
+/// The size that counts for `--cluster.wait-for-size`: active and leaving members, as in Alloy.
 fn size(view: &View) -> usize {
     let counts = |member: &&Member| member.state != State::Joining;
     view.members().filter(counts).count()
 }
 
-/// Whether this node works on targets that it owns.
+/// Whether this node works on the targets that it owns.
 fn takes(view: &View, admission: Admission) -> bool {
     admission.admits() && !view.is_superseded()
 }
@@ -497,7 +502,7 @@ fn owners(view: &View, ring: Ring, admission: Admission) -> Owners {
     Owners::member(view.me().to_owned(), ring, takes(view, admission))
 }
 
-/// Follows the views of the cluster for as long as the node is a member.
+/// Applies each new view for as long as the node is a member.
 async fn follow(shared: Arc<Shared>) {
     let mut views = shared.views.clone();
     let mut known = shared.view();
@@ -530,13 +535,13 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// Looks at the file of keys from time to time. What cannot be read leaves the keys as they are.
+/// Reloads the key file when it changes. If it is invalid, the current keys remain in use.
 async fn renew_keys(keys: Keys, shared: Arc<Shared>) {
     let Keys::File(path) = &keys else {
         return;
     };
     let written = || async { tokio::fs::metadata(path).await?.modified() };
-    // They were read before it was joined, so that a change in between is not missed: read once more.
+    // The first check always reloads, in case the file changed while the node was joining.
     let mut known = None;
     loop {
         sleep(KEYS_INTERVAL).await;
@@ -548,9 +553,9 @@ async fn renew_keys(keys: Keys, shared: Arc<Shared>) {
         match keys.read().await {
             Ok(ring) => {
                 shared.transport.set_keys(ring);
-                tracing::info!(path = %path.display(), "the cluster's keys were read again");
+                tracing::info!(path = %path.display(), "reloaded the cluster keys");
             }
-            Err(error) => tracing::error!("{error}; the keys stay as they were"),
+            Err(error) => tracing::error!("{error}; keeping the current keys"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What this node does of the work that is shared out, and which parts of it are heavy.
+//! Measures the throughput of this node's shard and finds its heavy keys.
 
 use std::{
     cmp::Reverse,
@@ -9,21 +9,22 @@ use std::{
 
 use ring::{HEAVY_MAX, HEAVY_PART, RingKey, Work};
 
-/// Keys that are counted in a window: what comes first when there are more is likely to be what comes often.
+/// Maximum keys tracked per window. Frequent keys are likely to be among the first.
 const KEYS_MAX: usize = 10_000;
 
-/// Counts bytes of work. Cheap to clone; one for nobody counts nothing.
+/// Counts processed bytes. Cheap to clone. The default value counts nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Workload(Option<Arc<Mutex<Windows>>>);
 
-/// Counts the bytes of one part of the work.
+/// Counts the processed bytes of one key.
 #[derive(Clone, Debug)]
 pub struct LoadMeter {
     workload: Workload,
     key: RingKey,
 }
 
-/// The window that is being counted, and the one before: what comes once in a minute is in both.
+/// The current and the previous window. Two are averaged so that once-a-minute scrapes are always
+/// included.
 #[derive(Debug, Default)]
 struct Windows {
     present: Window,
@@ -37,23 +38,23 @@ struct Window {
 }
 
 impl Workload {
-    /// One that counts.
+    /// Creates a workload that counts.
     pub(super) fn counting() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// Counts the bytes of what has this key, all of which are done here.
+    /// Returns a meter for a key whose data is processed entirely on this node.
     pub fn toll(&self, key: RingKey) -> LoadMeter {
         let workload = self.clone();
         LoadMeter { workload, key }
     }
 
-    /// Something of so many bytes was done here.
+    /// Records bytes processed on this node.
     pub fn add(&self, bytes: u64) {
         self.with(|windows| windows.present.bytes += bytes);
     }
 
-    /// Something that has come in here costs so many bytes wherever it is done, by its keys.
+    /// Records the cost of keys received on this node, wherever they are processed.
     pub fn weigh(&self, keys: impl IntoIterator<Item = (RingKey, u64)>) {
         self.with(|windows| {
             let counted = &mut windows.present.keys;
@@ -65,7 +66,7 @@ impl Workload {
         });
     }
 
-    /// What was done in this window and the one before, each of which took so long; begins a new one.
+    /// Returns the load over the last two windows, each of length `window`, and starts a new one.
     pub(super) fn turn(&self, window: Duration) -> Work {
         let mut work = Work::default();
         self.with(|windows| {
@@ -101,7 +102,7 @@ impl Workload {
 }
 
 impl LoadMeter {
-    /// So many more.
+    /// Records processed bytes.
     pub fn add(&self, bytes: u64) {
         self.workload.add(bytes);
         self.workload.weigh([(self.key, bytes)]);
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heavy_keys_are_those_that_are_much_of_the_work() {
+    fn heavy_keys_are_reported() {
         const WINDOW: Duration = Duration::from_secs(10);
         let key = |number: u64| RingKey::from_hash(number);
         let workload = Workload::counting();
@@ -121,7 +122,7 @@ mod tests {
         workload.toll(key(7)).add(2000);
         let work = workload.turn(WINDOW);
         assert_eq!((work.rate, work.heavy), (1100, vec![(key(7), 110)]));
-        // It is light from now on, and what is done elsewhere has its weight.
+        // The key becomes light, and a key processed elsewhere is still weighed.
         (0..100).for_each(|number| workload.toll(key(number)).add(200));
         workload.weigh([(key(3), 4000)]);
         assert_eq!(workload.turn(WINDOW).heavy.len(), 2);
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_made_up_cost_no_memory() {
+    fn tracked_keys_are_bounded() {
         let workload = Workload::counting();
         let keys = (0..=KEYS_MAX as u64).map(|number| (RingKey::from_hash(number), 1));
         workload.weigh(keys);

@@ -1,5 +1,5 @@
-//! What other nodes have left here of things that are this node's now, each with a number that tells it
-//! from others. It waits until the thing is begun with.
+//! Holds state that other nodes have handed off, such as a target's series or a log's read
+//! position, until this node starts working on the item.
 
 use std::{
     collections::HashMap,
@@ -18,10 +18,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How long a letter waits. What it says of series nobody would miss after that, and a log has gone on.
+/// How long a handoff is retained. After that its series have expired in Prometheus, and a log
+/// position is out of date.
 const KEPT_FOR: Duration = Duration::from_secs(300);
 
-/// A letter for the component of this name on another node.
+/// Builds a handoff request for the component with the same ID on another node.
 pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> PeerRequest {
     let mut body = BytesMut::with_capacity(size_of::<u64>() + text.len());
     body.put_u64(about);
@@ -36,29 +37,29 @@ pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> PeerR
     }
 }
 
-/// Letters that wait, by the numbers of what they are about.
+/// Pending handoffs by item ID.
 #[derive(Debug, Default)]
 pub struct Handoffs {
     waiting: Mutex<HashMap<u64, Letter>>,
     arrived: Notify,
 }
 
-/// What a node has left.
+/// State that another node has handed off.
 #[derive(Debug)]
 pub struct Letter {
     pub text: Bytes,
     since: Instant,
-    /// Of the memory that it takes up.
+    /// Counts the state against the memory budget.
     _reservation: Option<Arc<Reservation>>,
 }
 
 impl Handoffs {
-    /// The letter about something, once.
+    /// Removes and returns the handoff for an item.
     pub fn take(&self, about: u64) -> Option<Letter> {
         self.lock().remove(&about)
     }
 
-    /// The same, waiting for it until then.
+    /// Like [`Handoffs::take`], but waits for the handoff until `deadline`.
     pub async fn wait_for(&self, about: u64, deadline: Instant) -> Option<Letter> {
         loop {
             let mut arrived = std::pin::pin!(self.arrived.notified());
@@ -72,7 +73,8 @@ impl Handoffs {
 
     fn keep(&self, mut body: Bytes, reservation: Option<Arc<Reservation>>) -> Result<(), Refusal> {
         let about = body.try_get_u64();
-        let about = about.map_err(|_| Refusal::unavailable("peer", "it is about nothing"))?;
+        let about =
+            about.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
         let letter = Letter {
             since: Instant::now(),
             text: body,
@@ -91,8 +93,8 @@ impl Handoffs {
     }
 }
 
-/// Where other nodes leave them. Each instance of a component has one of its own, and all have the same
-/// letters behind it.
+/// Receives handoffs from peers. Each instance of a component has its own inbox; they share the
+/// pending handoffs.
 #[derive(Debug)]
 pub struct HandoffInbox(pub Arc<Handoffs>);
 
@@ -108,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_letter_waits_for_what_it_is_about_and_is_taken_once() {
+    async fn handoff_is_taken_once_and_expires() {
         let letters = Arc::new(Handoffs::default());
         let letterbox = HandoffInbox(letters.clone());
         let send = async |about| {
@@ -119,7 +121,7 @@ mod tests {
         send(8).await;
         assert_eq!(letters.take(7).unwrap().text, "text");
         assert!(letters.take(7).is_none());
-        // The other is not fetched: it goes with the next one that arrives.
+        // The unclaimed handoff is evicted when the next one arrives.
         tokio::time::advance(KEPT_FOR).await;
         send(9).await;
         assert_eq!(letters.lock().len(), 1);
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_letter_is_waited_for_until_it_is_late() {
+    async fn wait_for_handoff_ends_at_the_deadline() {
         let letters = Handoffs::default();
         let deadline = Instant::now() + Duration::from_secs(1);
         assert!(letters.wait_for(7, deadline).await.is_none());

@@ -1,5 +1,4 @@
-//! Which part of a component's work is this node's: all of it, or in a cluster its share; and what it
-//! leaves to the node whose a part is from now on.
+//! Shards a component's work across the cluster, and hands state off when an item changes owner.
 
 mod handoff;
 mod router;
@@ -18,35 +17,37 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How long a legacy is offered to a node that does not take it yet: a node that has just started may
-/// not have the component for a moment. It is less than a node takes to leave the cluster and end.
+/// How long a handoff is retried. A node that has just started may not run the component yet. This
+/// is shorter than a graceful shutdown.
 const OFFER_LIMIT: Duration = Duration::from_secs(5);
 
-/// How often it is offered.
+/// Delay between handoff attempts.
 const OFFER_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether the work is shared out in the cluster. A node that is in none does all of it.
+/// Distributes the component's work across the nodes of the cluster. Has no effect without
+/// `--cluster.enabled`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Clustering {
-    /// Whether it is.
+    /// Whether to distribute the work across the cluster.
     #[attr]
     pub enabled: bool,
 }
 
-/// A component's share of its work. Without clustering it is all of it, and never changes.
+/// This node's shard of a component's work. Without clustering it covers everything and never
+/// changes.
 pub struct Share {
     component: Arc<str>,
     clustered: Option<(ClusterNode, watch::Receiver<Arc<Owners>>)>,
 }
 
-/// What became of a legacy.
+/// The outcome of a handoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// There is nothing to leave, or nobody to leave it to.
+    /// There was no state to hand off, or no other owner.
     Nothing,
-    /// The heir has it.
+    /// The new owner accepted the state.
     Taken,
-    /// The heir did not take it in time.
+    /// The new owner did not accept the state in time.
     Lost,
 }
 
@@ -60,13 +61,13 @@ impl Share {
         }
     }
 
-    /// Where what the parts cost is counted, so that heavy ones can be given to nodes that do less.
+    /// Records the cost of items, so that heavy ones can be pinned to less loaded nodes.
     pub fn workload(&self) -> Workload {
         let tier = self.clustered.as_ref().map(|(tier, _)| tier);
         tier.map_or_else(Workload::default, |tier| tier.workload().clone())
     }
 
-    /// Leaves what is known of a part to the node whose it is now.
+    /// Hands an item's state off to its new owner.
     pub fn leave<L>(&self, key: RingKey, legacy: L) -> impl Future<Output = Left> + use<L>
     where
         L: Future<Output = Option<PeerRequest>>,
@@ -92,8 +93,8 @@ impl Share {
         }
     }
 
-    /// What the places of targets in their interval depend on beside the targets: in a cluster they
-    /// are the same on each node, so that a target that moves is asked when it would have been.
+    /// The seed for the offsets of targets within the scrape interval. It is the same on all nodes
+    /// of a cluster, so a target keeps its schedule when it moves.
     pub fn seed(&self) -> Vec<u8> {
         match &self.clustered {
             Some((tier, _)) if tier.is_clustered() => tier.cluster().as_bytes().to_vec(),
@@ -101,13 +102,13 @@ impl Share {
         }
     }
 
-    /// Whether there are other nodes that may have had a part of it.
+    /// Whether other nodes may own some of the items.
     pub fn has_others(&self) -> bool {
         let owners = self.clustered.as_ref().map(|(_, owners)| owners.borrow());
         owners.is_some_and(|owners| owners.shared().is_some())
     }
 
-    /// The other node whose a part is; none if it is this one's.
+    /// The owner of an item, unless it is this node.
     pub fn other(&self, key: RingKey) -> Option<String> {
         let (_, owners) = self.clustered.as_ref()?;
         let owners = owners.borrow();
@@ -117,7 +118,7 @@ impl Share {
             .map(str::to_owned)
     }
 
-    /// Whether another node works on a part.
+    /// Whether another node owns the item and runs this component.
     pub fn is_with_others(&self, key: RingKey) -> bool {
         let other = self.other(key);
         let works = |other: String| {
@@ -127,7 +128,7 @@ impl Share {
         other.and_then(works).unwrap_or_default()
     }
 
-    /// Says for each part whether it is in the share, and tells the others.
+    /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
     pub async fn take(&mut self, keys: &[RingKey]) -> Vec<bool> {
         let Some((tier, owners)) = &mut self.clustered else {
             return vec![true; keys.len()];
@@ -141,7 +142,7 @@ impl Share {
         owned
     }
 
-    /// Waits until the share may be another one.
+    /// Waits until ownership may have changed.
     pub async fn changed(&mut self) {
         if let Some((_, owners)) = &mut self.clustered
             && owners.changed().await.is_ok()
@@ -151,11 +152,12 @@ impl Share {
         std::future::pending().await
     }
 
-    /// Does work that only one node of a cluster may do, over and over, if it is this one's. Meanwhile the others
-    /// report that another one does it.
+    /// Runs `work` on exactly one node of the cluster, restarting it when ownership changes. The
+    /// other nodes report `elsewhere` as their health message.
     ///
     /// # Errors
-    /// If the work ends with one.
+    ///
+    /// If `work` fails.
     pub async fn alone<W>(
         ctx: &ComponentContext,
         elsewhere: &str,
@@ -185,7 +187,7 @@ impl Share {
         result
     }
 
-    /// Tells the others that nothing is in it any more.
+    /// Withdraws this node's claim on the component's items.
     pub async fn give_back(&self) {
         if let Some((tier, _)) = &self.clustered {
             tier.withdraw(&self.component).await;

@@ -1,4 +1,4 @@
-//! A request of remote write, from its headers to its answer.
+//! Handles remote write requests.
 
 use std::time::Duration;
 
@@ -29,23 +29,22 @@ use protos::{
 
 use super::{super::AHEAD_MILLISECONDS, Arguments};
 
-/// Where requests go, as in Alloy.
+/// The same path as in Alloy.
 const PATH: &str = "/api/v1/metrics/write";
 
-/// Bytes of a body on the wire: Prometheus sends some hundred kilobytes, and takes 32 MiB.
+/// Maximum compressed body size. Prometheus sends a few hundred kilobytes and accepts 32 MiB.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes of a body without compression.
+/// Maximum decompressed body size.
 const PLAIN_BYTES_MAX: u64 = 64 << 20;
 
-/// What was written, in the words of 2.0.
+/// The remote write 2.0 response headers that report what was written.
 const WRITTEN: [HeaderName; 3] = [
     HeaderName::from_static("x-prometheus-remote-write-samples-written"),
     HeaderName::from_static("x-prometheus-remote-write-histograms-written"),
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
-/// What answers requests.
 #[derive(Debug)]
 pub(super) struct Service {
     versions: Vec<Version>,
@@ -56,7 +55,7 @@ pub(super) struct Service {
     forwarded: Counter,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Debug, Default)]
 struct Taken {
     written: Written,
@@ -67,7 +66,7 @@ struct Taken {
 impl Receiver for Service {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         if head.uri.path() != PATH {
-            return say(StatusCode::NOT_FOUND, format!("no such path, use {PATH}"));
+            return say(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
         }
         if head.method != Method::POST {
             return answer::only_post();
@@ -142,8 +141,8 @@ impl Service {
         Ok(taken)
     }
 
-    /// The series in a body, and what was left out of it. A request that keeps all rules stays
-    /// compressed as it came.
+    /// Validates a body, and returns its valid series and what was rejected. A fully valid request
+    /// keeps its compressed form.
     fn series(
         &self,
         version: Version,
@@ -165,7 +164,7 @@ impl Service {
             accepted.rejected += ahead;
             accepted.reason.get_or_insert_with(|| {
                 format!(
-                    "a time is more than 10 minutes ahead of this clock: {}",
+                    "timestamp is more than 10 minutes in the future: {}",
                     left.series
                 )
             });
@@ -186,7 +185,7 @@ impl Service {
 }
 
 impl Taken {
-    /// 204, or 400 if something will never be taken.
+    /// Responds with 204, or with 400 if anything was rejected.
     fn answer(self) -> Answer {
         let mut answer = match (self.rejected, self.reason) {
             (0, None) => {
@@ -194,7 +193,7 @@ impl Taken {
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 answer
             }
-            // Exemplars, or a series without anything.
+            // Only exemplars or empty series were rejected.
             (0, Some(reason)) => say(StatusCode::BAD_REQUEST, reason),
             (rejected, reason) => {
                 let reason = reason.unwrap_or_default();
@@ -215,10 +214,11 @@ impl Taken {
     }
 }
 
-/// The message that a request holds.
+/// Determines the remote write version from the request headers.
 ///
 /// # Errors
-/// A sentence for a client that sends something else.
+///
+/// If the encoding or message type is unsupported.
 fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
     let text = |name: HeaderName| match headers.get(&name) {
         None => Ok(""),
@@ -227,16 +227,16 @@ fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
     let encoding = text(CONTENT_ENCODING)?;
     if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("snappy") {
         return Err(format!(
-            "content-encoding is {encoding:?}, only snappy is taken"
+            "unsupported content-encoding {encoding:?}: expected snappy"
         ));
     }
     let content_type = text(CONTENT_TYPE)?;
     let mut parts = content_type.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default();
-    // Senders of 1.0 exist that do not say what they send.
+    // Some 1.0 clients send no content type.
     if !kind.is_empty() && !kind.eq_ignore_ascii_case("application/x-protobuf") {
         return Err(format!(
-            "content-type is {content_type:?}, only application/x-protobuf is taken"
+            "unsupported content-type {content_type:?}: expected application/x-protobuf"
         ));
     }
     let proto = parts
@@ -250,10 +250,10 @@ fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
     };
     version
         .filter(|version| taken.contains(version))
-        .ok_or_else(|| format!("messages of type {proto:?} are not taken here"))
+        .ok_or_else(|| format!("protobuf message {proto:?} is not accepted"))
 }
 
-/// A refusal in remote write's words. Prometheus gives up what is answered with 4xx, also with 429.
+/// Converts a refusal to a response. Prometheus drops data on any 4xx status, including 429.
 fn refuse(refusal: &Refusal) -> Answer {
     let mut answer = answer::refuse(refusal);
     if answer.status() == StatusCode::TOO_MANY_REQUESTS {
@@ -276,7 +276,7 @@ mod tests {
     const BOTH: [Version; 2] = [Version::V1, Version::V2];
 
     #[test]
-    fn the_message_is_told_by_the_headers() {
+    fn headers_select_the_protocol_version() {
         let v1 = Ok(Version::V1);
         let v2 = Ok(Version::V2);
         for (content_type, encoding, expected) in [
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_may_come_back_is_never_told_429() {
+    fn retryable_refusal_is_503_not_429() {
         let retry_after = Duration::from_millis(1500);
         for (kind, status, delay) in [
             (RefusalKind::Unavailable { retry_after }, 503, Some("2")),
