@@ -36,12 +36,12 @@ fn status(options: &StatusOptions) -> ExitCode {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };
-    let (table, is_well) = describe(&answer);
+    let (table, is_healthy) = describe(&answer);
     let text = match options.json {
         true => format!("{answer:#}\n"),
         false => table,
     };
-    match is_well {
+    match is_healthy {
         true => print(&text),
         false => {
             print(&text);
@@ -51,12 +51,12 @@ fn status(options: &StatusOptions) -> ExitCode {
 }
 
 /// Returns the status text, and whether the cluster is healthy.
-fn describe(standing: &Value) -> (String, bool) {
+fn describe(cluster_status: &Value) -> (String, bool) {
     let mut text = String::new();
     let mut line = |cells: [&str; 7]| {
-        let [name, state, addr, version, work, owed, configuration] = cells;
+        let [name, state, addr, version, work, queued, configuration] = cells;
         let row = format!(
-            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {configuration}"
+            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {queued:>16} {configuration}"
         );
         let _ = writeln!(text, "{}", row.trim_end());
     };
@@ -70,7 +70,7 @@ fn describe(standing: &Value) -> (String, bool) {
         "CONFIGURATION",
     ]);
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for peer in standing["peers"].as_array().into_iter().flatten() {
+    for peer in cluster_status["peers"].as_array().into_iter().flatten() {
         let mark = if peer["isSelf"] == true { " *" } else { "" };
         let hash = word(&peer["configuration"]);
         // The API uses Alloy's terms; the log and the manual use these.
@@ -90,60 +90,60 @@ fn describe(standing: &Value) -> (String, bool) {
             hash.get(..12).unwrap_or(&hash),
         ]);
     }
-    let problems = problems(standing);
+    let problems = problems(cluster_status);
     for problem in &problems {
         let _ = writeln!(text, "{problem}");
     }
     (text, problems.is_empty())
 }
 
-fn problems(standing: &Value) -> Vec<String> {
+fn problems(cluster_status: &Value) -> Vec<String> {
     let list = |key: &str| {
-        let names = standing[key].as_array().into_iter().flatten();
+        let names = cluster_status[key].as_array().into_iter().flatten();
         let names: Vec<&str> = names.filter_map(Value::as_str).collect();
         names.join(", ")
     };
     let mut problems = Vec::new();
-    let mut say = |is: bool, sentence: String| {
+    let mut report = |is: bool, sentence: String| {
         if is {
             problems.push(sentence);
         }
     };
-    let fault = standing["gossipFault"].as_str();
-    say(
+    let fault = cluster_status["gossipFault"].as_str();
+    report(
         fault.is_some(),
         format!("gossip is down on this node: {}", fault.unwrap_or_default()),
     );
     let missing = list("missing");
-    say(
+    report(
         !missing.is_empty(),
         format!("unreachable members: {missing}"),
     );
     let conflicts = list("conflicts");
-    say(
+    report(
         !conflicts.is_empty(),
         format!("names used by more than one live member: {conflicts}"),
     );
     let configurations = list("configurations");
-    say(
+    report(
         !configurations.is_empty(),
         format!("members run different configurations: {configurations}"),
     );
-    let left_out = standing["leftOut"].as_u64().unwrap_or_default();
-    say(
+    let left_out = cluster_status["leftOut"].as_u64().unwrap_or_default();
+    report(
         left_out > 0,
         format!("{left_out} members exceed the cluster size limit and own nothing"),
     );
-    say(
-        standing["minority"] == true,
+    report(
+        cluster_status["minority"] == true,
         "no quorum: this node sees half of the known members or fewer".to_owned(),
     );
-    say(
-        standing["superseded"] == true,
+    report(
+        cluster_status["superseded"] == true,
         "a newer process with this node's name has taken over its shard".to_owned(),
     );
-    say(
-        standing["admitted"] == false,
+    report(
+        cluster_status["admitted"] == false,
         "the cluster is too small; scraping is paused (--cluster.wait-for-size)".to_owned(),
     );
     problems
@@ -255,19 +255,19 @@ fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String
 /// Parses a listen address, which needs a fixed port so that it can be advertised.
 fn socket(flag: &str, text: &str) -> Result<SocketAddr, String> {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
-    let wrong = |why: &str| format!("{flag}: {why}");
+    let invalid = |why: &str| format!("{flag}: {why}");
     let port: u16 = port
         .parse()
-        .map_err(|_| wrong("the port is not a valid number"))?;
+        .map_err(|_| invalid("the port is not a valid number"))?;
     if port == 0 {
-        return Err(wrong("a fixed, non-zero port is required"));
+        return Err(invalid("a fixed, non-zero port is required"));
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let ip = match host {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         host => host
             .parse()
-            .map_err(|_| wrong("the host must be an IP address, not a name"))?,
+            .map_err(|_| invalid("the host must be an IP address, not a name"))?,
     };
     Ok(SocketAddr::new(ip, port))
 }
@@ -359,7 +359,7 @@ mod tests {
         ];
         let options = read(&own).unwrap().unwrap();
         assert_eq!(options.listen, options.advertise);
-        for wrong in [
+        for invalid in [
             "--cluster.listen-addr=localhost:1",
             "--cluster.listen-addr=127.0.0.1:0",
             "--cluster.advertise-address=a:b:c",
@@ -370,10 +370,10 @@ mod tests {
                 "--cluster.enabled",
                 KEY,
                 "--cluster.advertise-interfaces=all",
-                wrong,
+                invalid,
             ];
             let error = read(&flags).unwrap_err();
-            let flag = wrong.split('=').next().unwrap();
+            let flag = invalid.split('=').next().unwrap();
             assert!(error.contains(flag), "{error}");
         }
         let nowhere = [
@@ -413,9 +413,9 @@ mod tests {
             "version": "0.1.0", "configuration": "0123456789abcdef", "owedBytes": 7,
             "workRate": 4096,
         });
-        let mut standing = json!({ "peers": [peer], "admitted": true, "missing": [] });
-        let (text, is_well) = describe(&standing);
-        assert!(is_well, "{text}");
+        let mut cluster_status = json!({ "peers": [peer], "admitted": true, "missing": [] });
+        let (text, is_healthy) = describe(&cluster_status);
+        assert!(is_healthy, "{text}");
         assert!(
             text.contains("a *")
                 && text.contains(" CONFIGURATION\n")
@@ -423,11 +423,11 @@ mod tests {
                 && text.contains(" 0123456789ab\n"),
             "{text}"
         );
-        standing["missing"] = json!(["b"]);
-        standing["gossipFault"] = json!("the port is taken");
-        standing["admitted"] = json!(false);
-        let (text, is_well) = describe(&standing);
-        assert!(!is_well);
+        cluster_status["missing"] = json!(["b"]);
+        cluster_status["gossipFault"] = json!("the port is taken");
+        cluster_status["admitted"] = json!(false);
+        let (text, is_healthy) = describe(&cluster_status);
+        assert!(!is_healthy);
         assert!(
             text.contains("unreachable members: b")
                 && text.contains("the port is taken")

@@ -195,7 +195,7 @@ async fn a_small_cluster_waits_and_a_name_is_taken_once() {
     })
     .await;
     let said = twin.said();
-    assert!(said.contains("has a member \"b\" already"), "{said}");
+    assert!(said.contains("already has a member named \"b\""), "{said}");
     shared_out(&nodes).await;
 }
 

@@ -78,7 +78,7 @@ async fn good_series_are_taken_and_bad_ones_named() {
         (
             5,
             series(&[("__name__", "in_microseconds")], &[(1.0, 1000 * THEN)]),
-            "ahead of this clock",
+            "in the future",
         ),
     ] {
         let rejected = bad.samples.len();

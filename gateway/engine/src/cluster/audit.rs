@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long a mismatch must last to be reported. Claims take time to propagate, so every membership
 /// change causes a brief one.
-const PATIENCE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Compares one component's keys with the keys that members have claimed.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Audit {
 
 /// Numbers of keys with no owner and with several owners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(super) struct AuditResult {
     pub(super) unowned: u64,
     pub(super) multiply_owned: u64,
 }
@@ -55,18 +55,18 @@ impl Audit {
 
     /// Reports a lasting mismatch. If some keys are unowned and others are owned twice, only the
     /// net difference is known; if that is zero, both are reported as 1.
-    pub(super) fn finding(self, now: Instant) -> Finding {
-        let is_new = |since: Instant| now.saturating_duration_since(since) < PATIENCE;
+    pub(super) fn finding(self, now: Instant) -> AuditResult {
+        let is_new = |since: Instant| now.saturating_duration_since(since) < GRACE_PERIOD;
         if self.differs_since.is_none_or(is_new) {
-            return Finding::default();
+            return AuditResult::default();
         }
         let (all, claimed) = (self.all.keys, self.claimed.keys);
         match all == claimed {
-            true => Finding {
+            true => AuditResult {
                 unowned: 1,
                 multiply_owned: 1,
             },
-            false => Finding {
+            false => AuditResult {
                 unowned: all.saturating_sub(claimed),
                 multiply_owned: claimed.saturating_sub(all),
             },
@@ -87,9 +87,9 @@ mod tests {
     #[tokio::test]
     async fn only_lasting_mismatches_are_reported() {
         let start = Instant::now();
-        let late = start + PATIENCE;
+        let late = start + GRACE_PERIOD;
         let audit = Audit::new(claim(0..10), start);
-        assert_eq!(audit.finding(start), Finding::default());
+        assert_eq!(audit.finding(start), AuditResult::default());
         let finding = |numbers: Vec<u8>| {
             let finding = audit.seen(claim(numbers), start).finding(late);
             (finding.unowned, finding.multiply_owned)
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(finding((1..10).chain([5]).collect()), (1, 1));
         // A match in between resets the timer.
         let passed = audit.seen(claim(0..10), start).seen(claim(0..9), late);
-        assert_eq!(passed.finding(late), Finding::default());
-        assert_eq!(passed.finding(late + PATIENCE).unowned, 1);
+        assert_eq!(passed.finding(late), AuditResult::default());
+        assert_eq!(passed.finding(late + GRACE_PERIOD).unowned, 1);
     }
 }

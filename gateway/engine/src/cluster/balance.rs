@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use ring::Cluster;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{tier::Shared, workload::Workload};
+use super::{node::Shared, workload::Workload};
 
 /// Number of windows for which ownership must be stable before keys are pinned. Reported loads
 /// average two windows, and members' windows are not aligned.
-const SETTLED: u32 = 3;
+const STABLE_WINDOWS: u32 = 3;
 
 /// Publishes this node's load once per window. The first member by name also pins heavy keys when
 /// the load is uneven.
@@ -33,7 +33,7 @@ pub(super) async fn run(
             settled = 0;
         }
         let view = shared.view();
-        if settled < SETTLED || !view.is_balancer() {
+        if settled < STABLE_WINDOWS || !view.is_balancer() {
             continue;
         }
         if let Some(pins) = view.improved_pins() {

@@ -50,7 +50,7 @@ fn by_name(view: &View) -> BTreeMap<&str, &Member> {
 }
 
 /// Logs the differences between two views.
-pub(super) fn say(before: &View, after: &View) {
+pub(super) fn log_changes(before: &View, after: &View) {
     for member in after.members() {
         let (name, address, state) = (&member.name, member.gossip, member.state);
         match before.member(name) {
@@ -131,7 +131,7 @@ pub(super) fn log_size(before: Option<&View>, after: &View) {
     }
 }
 
-pub(super) fn say_admission(admission: Admission, members: usize, wait: Wait) {
+pub(super) fn log_admission(admission: Admission, members: usize, wait: Wait) {
     let wanted = wait.size;
     match admission {
         Admission::Open => tracing::info!(members, "the cluster has reached its minimum size"),

@@ -6,62 +6,69 @@ use ring::{Pins, Ring, RingKey};
 #[derive(Clone, Debug)]
 pub struct Owners {
     /// `None` without a cluster, where this node owns everything.
-    place: Option<Place>,
+    membership: Option<Membership>,
 }
 
 #[derive(Clone, Debug)]
-struct Place {
+struct Membership {
     me: String,
     ring: Ring,
     /// Whether this node works on the targets that it owns: the cluster is large enough, and no
     /// newer process has its name.
-    takes: bool,
+    is_working: bool,
 }
 
 impl Owners {
     /// A node without a cluster.
     pub(super) fn alone() -> Self {
-        Self { place: None }
+        Self { membership: None }
     }
 
     /// The member `me` of a ring.
-    pub(super) fn member(me: String, ring: Ring, takes: bool) -> Self {
-        let place = Some(Place { me, ring, takes });
-        Self { place }
+    pub(super) fn member(me: String, ring: Ring, is_working: bool) -> Self {
+        let membership = Some(Membership {
+            me,
+            ring,
+            is_working,
+        });
+        Self { membership }
     }
 
     /// The ring, if there is a cluster.
     pub(super) fn ring(&self) -> Option<&Ring> {
-        self.place.as_ref().map(|place| &place.ring)
+        self.membership.as_ref().map(|membership| &membership.ring)
     }
 
     /// Whether this node should work on `key`. False while the cluster has no active member.
     pub fn has(&self, key: RingKey) -> bool {
-        let Some(place) = &self.place else {
+        let Some(membership) = &self.membership else {
             return true;
         };
-        place.takes && place.ring.owner(key) == Some(&place.me)
+        membership.is_working && membership.ring.owner(key) == Some(&membership.me)
     }
 
     /// This node's name and the ring, or `None` if no other node owns any key.
     pub fn shared(&self) -> Option<(&str, &Ring)> {
-        let place = self.place.as_ref()?;
-        let members = place.ring.members();
-        let is_shared = members.len() > 1 || members.first().is_some_and(|name| *name != place.me);
-        is_shared.then_some((&*place.me, &place.ring))
+        let membership = self.membership.as_ref()?;
+        let members = membership.ring.members();
+        let is_shared =
+            members.len() > 1 || members.first().is_some_and(|name| *name != membership.me);
+        is_shared.then_some((&*membership.me, &membership.ring))
     }
 
     /// Whether this snapshot is still valid for the given active members (sorted by name), pins and
     /// admission.
-    pub(super) fn holds<'a>(
+    pub(super) fn is_current<'a>(
         &self,
         active: impl Iterator<Item = &'a str>,
         pins: &Pins,
-        takes: bool,
+        is_working: bool,
     ) -> bool {
-        self.place.as_ref().is_some_and(|place| {
-            let ring = &place.ring;
-            place.takes == takes && ring.pins() == pins && ring.members().iter().eq(active)
+        self.membership.as_ref().is_some_and(|membership| {
+            let ring = &membership.ring;
+            membership.is_working == is_working
+                && ring.pins() == pins
+                && ring.members().iter().eq(active)
         })
     }
 }
@@ -70,9 +77,9 @@ impl Owners {
 mod tests {
     use super::*;
 
-    fn member(me: &str, members: &[&str], takes: bool) -> Owners {
+    fn member(me: &str, members: &[&str], is_working: bool) -> Owners {
         let ring = Ring::new(members.iter().map(|name| (*name).to_owned()));
-        Owners::member(me.to_owned(), ring, takes)
+        Owners::member(me.to_owned(), ring, is_working)
     }
 
     #[test]
@@ -95,10 +102,10 @@ mod tests {
     fn snapshot_is_stale_only_if_ownership_changes() {
         let owners = member("a", &["b", "a"], true);
         let (none, some) = (Pins::default(), "1\n0000000000000001, b".parse().unwrap());
-        assert!(owners.holds(["a", "b"].into_iter(), &none, true));
-        assert!(!owners.holds(["a"].into_iter(), &none, true));
-        assert!(!owners.holds(["a", "b"].into_iter(), &some, true));
-        assert!(!owners.holds(["a", "b"].into_iter(), &none, false));
-        assert!(!Owners::alone().holds([].into_iter(), &none, true));
+        assert!(owners.is_current(["a", "b"].into_iter(), &none, true));
+        assert!(!owners.is_current(["a"].into_iter(), &none, true));
+        assert!(!owners.is_current(["a", "b"].into_iter(), &some, true));
+        assert!(!owners.is_current(["a", "b"].into_iter(), &none, false));
+        assert!(!Owners::alone().is_current([].into_iter(), &none, true));
     }
 }

@@ -16,13 +16,13 @@ pub struct Ownership {
 
 /// The members before the last change. Their ring is large, so it is rebuilt on demand.
 #[derive(Clone, Debug)]
-pub(super) struct Former {
+pub(super) struct PreviousRing {
     members: Vec<String>,
     pins: Pins,
     until: SystemTime,
 }
 
-impl Former {
+impl PreviousRing {
     /// Records a ring that `next` replaces. Returns `None` if it was empty or has the same members.
     pub(super) fn of(ring: &Ring, next: &Ring) -> Option<Self> {
         let is_change = !ring.members().is_empty() && ring.members() != next.members();
@@ -48,18 +48,18 @@ mod tests {
     fn previous_owner_is_retained() {
         let ring = |names: &[&str]| Ring::new(names.iter().map(|name| (*name).to_owned()));
         let (none, two, three) = (ring(&[]), ring(&["a", "b"]), ring(&["a", "b", "c"]));
-        assert!(Former::of(&none, &two).is_none());
-        assert!(Former::of(&two, &two.clone()).is_none());
+        assert!(PreviousRing::of(&none, &two).is_none());
+        assert!(PreviousRing::of(&two, &two.clone()).is_none());
         let pins: Pins = "1\n0000000000000001, b".parse().unwrap();
         let pinned = two.clone().pinning(&pins);
         assert!(
-            Former::of(&two, &pinned).is_none(),
+            PreviousRing::of(&two, &pinned).is_none(),
             "the members are unchanged"
         );
-        let former = Former::of(&pinned, &three).unwrap();
+        let previous = PreviousRing::of(&pinned, &three).unwrap();
         for number in 0..100_u32 {
             let key = RingKey::of(&number.to_be_bytes());
-            let (owner, _) = former.owner(key).unwrap();
+            let (owner, _) = previous.owner(key).unwrap();
             assert_eq!(Some(&*owner), pinned.owner(key));
         }
     }

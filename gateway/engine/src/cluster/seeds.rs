@@ -55,26 +55,26 @@ impl Seeds {
 
     /// Resolves all entries. Returns the distinct addresses and the errors.
     #[boxed]
-    pub async fn look_up(&self) -> (Vec<SocketAddr>, Vec<String>) {
+    pub async fn resolve(&self) -> (Vec<SocketAddr>, Vec<String>) {
         let mut found = BTreeSet::new();
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         for seed in &self.seeds {
             let looked = match seed {
-                Seed::File(path) => self.in_file(path, &mut faults).await,
+                Seed::File(path) => self.in_file(path, &mut errors).await,
                 seed => self.of(seed).await,
             };
             match looked {
                 Ok(addresses) => found.extend(addresses),
-                Err(fault) => faults.push(fault),
+                Err(error) => errors.push(error),
             }
         }
-        (found.into_iter().collect(), faults)
+        (found.into_iter().collect(), errors)
     }
 
     async fn of(&self, seed: &Seed) -> Result<Vec<SocketAddr>, String> {
         match seed {
             Seed::Any(host, port) => match addresses(host, port.unwrap_or(self.port)).await {
-                Err(fault) if port.is_none() => services(host).await.map_err(|_| fault),
+                Err(error) if port.is_none() => services(host).await.map_err(|_| error),
                 found => found,
             },
             Seed::Addresses(host, port) => addresses(host, port.unwrap_or(self.port)).await,
@@ -89,7 +89,7 @@ impl Seeds {
     async fn in_file(
         &self,
         path: &PathBuf,
-        faults: &mut Vec<String>,
+        errors: &mut Vec<String>,
     ) -> Result<Vec<SocketAddr>, String> {
         let failed =
             |why: String| format!("cannot read join addresses from {}: {why}", path.display());
@@ -107,11 +107,11 @@ impl Seeds {
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let looked = match seed(line) {
                 Ok(seed) => self.of(&seed).await,
-                Err(fault) => Err(fault),
+                Err(error) => Err(error),
             };
             match looked {
                 Ok(addresses) => found.extend(addresses),
-                Err(fault) => faults.push(failed(fault)),
+                Err(error) => errors.push(failed(error)),
             }
         }
         Ok(found)
@@ -223,15 +223,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("members");
         let seeds = Seeds::parse([&*format!("file+{}", path.display())], 12345).unwrap();
-        let (found, faults) = seeds.look_up().await;
-        assert!(found.is_empty() && faults.len() == 1, "{faults:?}");
+        let (found, errors) = seeds.resolve().await;
+        assert!(found.is_empty() && errors.len() == 1, "{errors:?}");
         std::fs::write(&path, "# ours\n127.0.0.1\n\n127.0.0.2:7946\na:b:c\n").unwrap();
-        let (found, faults) = seeds.look_up().await;
+        let (found, errors) = seeds.resolve().await;
         let expected = ["127.0.0.1:12345", "127.0.0.2:7946"].map(|text| text.parse().unwrap());
         assert_eq!(found, expected);
         assert!(
-            faults.len() == 1 && faults[0].contains("a:b:c"),
-            "{faults:?}"
+            errors.len() == 1 && errors[0].contains("a:b:c"),
+            "{errors:?}"
         );
     }
 }

@@ -20,12 +20,12 @@ use tokio::{
 
 /// How long a handoff is retained. After that its series have expired in Prometheus, and a log
 /// position is out of date.
-const KEPT_FOR: Duration = Duration::from_secs(300);
+const RETENTION: Duration = Duration::from_secs(300);
 
 /// Builds a handoff request for the component with the same ID on another node.
-pub fn parcel(component: &str, signal: Signal, about: u64, text: &[u8]) -> PeerRequest {
+pub fn parcel(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRequest {
     let mut body = BytesMut::with_capacity(size_of::<u64>() + text.len());
-    body.put_u64(about);
+    body.put_u64(item);
     body.put_slice(text);
     PeerRequest {
         component: component.to_owned(),
@@ -55,34 +55,34 @@ pub struct Letter {
 
 impl Handoffs {
     /// Removes and returns the handoff for an item.
-    pub fn take(&self, about: u64) -> Option<Letter> {
-        self.lock().remove(&about)
+    pub fn take(&self, item: u64) -> Option<Letter> {
+        self.lock().remove(&item)
     }
 
     /// Like [`Handoffs::take`], but waits for the handoff until `deadline`.
-    pub async fn wait_for(&self, about: u64, deadline: Instant) -> Option<Letter> {
+    pub async fn wait_for(&self, item: u64, deadline: Instant) -> Option<Letter> {
         loop {
             let mut arrived = std::pin::pin!(self.arrived.notified());
             arrived.as_mut().enable();
-            if let Some(letter) = self.take(about) {
-                return Some(letter);
+            if let Some(handoff) = self.take(item) {
+                return Some(handoff);
             }
             timeout_at(deadline, arrived).await.ok()?;
         }
     }
 
     fn keep(&self, mut body: Bytes, reservation: Option<Arc<Reservation>>) -> Result<(), Refusal> {
-        let about = body.try_get_u64();
-        let about =
-            about.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
-        let letter = Letter {
+        let item = body.try_get_u64();
+        let item =
+            item.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
+        let handoff = Letter {
             since: Instant::now(),
             text: body,
             _reservation: reservation,
         };
         let mut waiting = self.lock();
-        waiting.retain(|_, letter| letter.since.elapsed() < KEPT_FOR);
-        waiting.insert(about, letter);
+        waiting.retain(|_, handoff| handoff.since.elapsed() < RETENTION);
+        waiting.insert(item, handoff);
         drop(waiting);
         self.arrived.notify_waiters();
         Ok(())
@@ -111,38 +111,38 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn handoff_is_taken_once_and_expires() {
-        let letters = Arc::new(Handoffs::default());
-        let letterbox = HandoffInbox(letters.clone());
-        let send = async |about| {
-            let parcel = parcel("a.b", Signal::Logs, about, b"text");
-            letterbox.take(parcel, None).await.unwrap();
+        let handoffs = Arc::new(Handoffs::default());
+        let inbox = HandoffInbox(handoffs.clone());
+        let send = async |item| {
+            let parcel = parcel("a.b", Signal::Logs, item, b"text");
+            inbox.take(parcel, None).await.unwrap();
         };
         send(7).await;
         send(8).await;
-        assert_eq!(letters.take(7).unwrap().text, "text");
-        assert!(letters.take(7).is_none());
+        assert_eq!(handoffs.take(7).unwrap().text, "text");
+        assert!(handoffs.take(7).is_none());
         // The unclaimed handoff is evicted when the next one arrives.
-        tokio::time::advance(KEPT_FOR).await;
+        tokio::time::advance(RETENTION).await;
         send(9).await;
-        assert_eq!(letters.lock().len(), 1);
-        let short = letters.keep(Bytes::from_static(b"short"), None);
+        assert_eq!(handoffs.lock().len(), 1);
+        let short = handoffs.keep(Bytes::from_static(b"short"), None);
         short.unwrap_err();
     }
 
     #[tokio::test(start_paused = true)]
     async fn wait_for_handoff_ends_at_the_deadline() {
-        let letters = Handoffs::default();
+        let handoffs = Handoffs::default();
         let deadline = Instant::now() + Duration::from_secs(1);
-        assert!(letters.wait_for(7, deadline).await.is_none());
+        assert!(handoffs.wait_for(7, deadline).await.is_none());
         let deadline = Instant::now() + Duration::from_secs(1);
         let send = async {
-            for about in [8, 7] {
-                let parcel = parcel("a.b", Signal::Logs, about, b"");
-                letters.keep(parcel.body, None).unwrap();
+            for item in [8, 7] {
+                let parcel = parcel("a.b", Signal::Logs, item, b"");
+                handoffs.keep(parcel.body, None).unwrap();
                 tokio::task::yield_now().await;
             }
         };
-        let (letter, ()) = tokio::join!(letters.wait_for(7, deadline), send);
-        assert!(letter.is_some());
+        let (handoff, ()) = tokio::join!(handoffs.wait_for(7, deadline), send);
+        assert!(handoff.is_some());
     }
 }

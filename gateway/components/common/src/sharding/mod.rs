@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a handoff is retried. A node that has just started may not run the component yet. This
 /// is shorter than a graceful shutdown.
-const OFFER_LIMIT: Duration = Duration::from_secs(5);
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay between handoff attempts.
-const OFFER_INTERVAL: Duration = Duration::from_millis(500);
+const HANDOFF_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Distributes the component's work across the nodes of the cluster. Has no effect without
 /// `--cluster.enabled`.
@@ -68,25 +68,25 @@ impl Share {
     }
 
     /// Hands an item's state off to its new owner.
-    pub fn leave<L>(&self, key: RingKey, legacy: L) -> impl Future<Output = Left> + use<L>
+    pub fn leave<L>(&self, key: RingKey, state: L) -> impl Future<Output = Left> + use<L>
     where
         L: Future<Output = Option<PeerRequest>>,
     {
         let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
-        let heir = tier.zip(self.other(key));
+        let successor = tier.zip(self.other(key));
         async move {
-            let Some((tier, heir)) = heir else {
+            let Some((tier, successor)) = successor else {
                 return Left::Nothing;
             };
-            let Some(parcel) = legacy.await else {
+            let Some(parcel) = state.await else {
                 return Left::Nothing;
             };
             let offer = async {
-                while tier.send(&heir, parcel.clone()).await.is_err() {
-                    sleep(OFFER_INTERVAL).await;
+                while tier.send(&successor, parcel.clone()).await.is_err() {
+                    sleep(HANDOFF_RETRY_INTERVAL).await;
                 }
             };
-            match timeout(OFFER_LIMIT, offer).await {
+            match timeout(HANDOFF_TIMEOUT, offer).await {
                 Ok(()) => Left::Taken,
                 Err(_) => Left::Lost,
             }

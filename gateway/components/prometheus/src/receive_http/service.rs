@@ -57,7 +57,7 @@ pub(super) struct Service {
 
 /// The outcome of a request.
 #[derive(Debug, Default)]
-struct Taken {
+struct WriteOutcome {
     written: Written,
     rejected: u64,
     reason: Option<String>,
@@ -66,17 +66,17 @@ struct Taken {
 impl Receiver for Service {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         if head.uri.path() != PATH {
-            return say(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
+            return text_response(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
         }
         if head.method != Method::POST {
             return answer::only_post();
         }
         let version = match version(&head.headers, &self.versions) {
             Ok(version) => version,
-            Err(message) => return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
+            Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
         match self.take(version, &head.headers, body).await {
-            Ok(taken) => taken.answer(),
+            Ok(outcome) => outcome.answer(),
             Err(refusal) => refuse(&refusal),
         }
     }
@@ -105,20 +105,21 @@ impl Service {
         version: Version,
         headers: &HeaderMap,
         body: Incoming,
-    ) -> Result<Taken, Refusal> {
+    ) -> Result<WriteOutcome, Refusal> {
         let tenant = self.entrance.tenant(headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
         let (accepted, series) = self.series(version, body, &mut share).map_err(refused)?;
-        let mut taken = Taken {
+        let mut outcome = WriteOutcome {
             written: series.written(),
             rejected: accepted.rejected,
             reason: accepted.reason,
         };
-        self.entrance.rejected(&tenant, "rejected", taken.rejected);
-        if taken.written == Written::default() {
-            return Ok(taken);
+        self.entrance
+            .rejected(&tenant, "rejected", outcome.rejected);
+        if outcome.written == Written::default() {
+            return Ok(outcome);
         }
         let bytes = (series.body().len() + series.frame().bytes.len()) as u64;
         let batch = Batch {
@@ -133,12 +134,12 @@ impl Service {
             Some(router) => answer::within(self.write_timeout, router.submit(batch)).await?,
             None => self.entrance.submit(batch).await?,
         };
-        self.forwarded.inc_by(taken.written.items());
+        self.forwarded.inc_by(outcome.written.items());
         if accepted.rejected > 0 {
-            taken.rejected += accepted.rejected;
-            taken.reason = taken.reason.or(accepted.message);
+            outcome.rejected += accepted.rejected;
+            outcome.reason = outcome.reason.or(accepted.message);
         }
-        Ok(taken)
+        Ok(outcome)
     }
 
     /// Validates a body, and returns its valid series and what was rejected. A fully valid request
@@ -184,7 +185,7 @@ impl Service {
     }
 }
 
-impl Taken {
+impl WriteOutcome {
     /// Responds with 204, or with 400 if anything was rejected.
     fn answer(self) -> Answer {
         let mut answer = match (self.rejected, self.reason) {
@@ -194,11 +195,11 @@ impl Taken {
                 answer
             }
             // Only exemplars or empty series were rejected.
-            (0, Some(reason)) => say(StatusCode::BAD_REQUEST, reason),
+            (0, Some(reason)) => text_response(StatusCode::BAD_REQUEST, reason),
             (rejected, reason) => {
                 let reason = reason.unwrap_or_default();
                 let text = format!("{rejected} samples were not written: {reason}");
-                say(StatusCode::BAD_REQUEST, text)
+                text_response(StatusCode::BAD_REQUEST, text)
             }
         };
         let Written {
@@ -219,7 +220,7 @@ impl Taken {
 /// # Errors
 ///
 /// If the encoding or message type is unsupported.
-fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
+fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String> {
     let text = |name: HeaderName| match headers.get(&name) {
         None => Ok(""),
         Some(value) => value.to_str().map_err(|_| format!("{name} is not ASCII")),
@@ -249,7 +250,7 @@ fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
         _ => None,
     };
     version
-        .filter(|version| taken.contains(version))
+        .filter(|version| accepted.contains(version))
         .ok_or_else(|| format!("protobuf message {proto:?} is not accepted"))
 }
 
@@ -262,7 +263,7 @@ fn refuse(refusal: &Refusal) -> Answer {
     answer
 }
 
-fn say(status: StatusCode, text: impl Into<String>) -> Answer {
+fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
     answer::plain(status, text.into() + "\n")
 }
 

@@ -10,28 +10,28 @@ use std::collections::VecDeque;
 const CALLS_MAX: usize = 2;
 
 /// Maximum requests per call. Beyond a few dozen there is no measurable gain.
-const PARCELS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 
 /// Maximum size of a call with several requests: what the owner can read without flow control
 /// pauses.
 const BYTES_MAX: usize = 4 << 20;
 
 /// A request that can be batched.
-pub(super) trait Carried {
+pub(super) trait Batchable {
     fn bytes(&self) -> usize;
 
     /// Whether the caller has stopped waiting for the response.
-    fn is_given_up(&self) -> bool;
+    fn is_cancelled(&self) -> bool;
 }
 
 /// The queued requests and the number of calls in flight.
 #[derive(Debug)]
-pub(super) struct Gather<T> {
+pub(super) struct RequestBatcher<T> {
     calls: usize,
     waiting: VecDeque<T>,
 }
 
-impl<T> Default for Gather<T> {
+impl<T> Default for RequestBatcher<T> {
     fn default() -> Self {
         Self {
             calls: 0,
@@ -40,7 +40,7 @@ impl<T> Default for Gather<T> {
     }
 }
 
-impl<T: Carried> Gather<T> {
+impl<T: Batchable> RequestBatcher<T> {
     /// Queues a request. Returns a batch if a new call can start now.
     pub(super) fn add(&mut self, item: T) -> Option<Vec<T>> {
         self.waiting.push_back(item);
@@ -53,26 +53,26 @@ impl<T: Carried> Gather<T> {
 
     /// Ends a call, and returns the next batch if any requests are queued.
     pub(super) fn next(&mut self) -> Option<Vec<T>> {
-        let mut load = Vec::new();
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        while load.len() < PARCELS_MAX
+        while batch.len() < REQUESTS_MAX
             && let Some(item) = self.waiting.pop_front()
         {
-            if item.is_given_up() {
+            if item.is_cancelled() {
                 continue;
             }
             bytes += item.bytes();
-            if !load.is_empty() && bytes > BYTES_MAX {
+            if !batch.is_empty() && bytes > BYTES_MAX {
                 self.waiting.push_front(item);
                 break;
             }
-            load.push(item);
+            batch.push(item);
         }
-        if load.is_empty() {
+        if batch.is_empty() {
             self.calls -= 1;
             return None;
         }
-        Some(load)
+        Some(batch)
     }
 }
 
@@ -84,18 +84,19 @@ mod tests {
     #[derive(Debug, PartialEq)]
     struct Item(Option<usize>);
 
-    impl Carried for Item {
+    impl Batchable for Item {
         fn bytes(&self) -> usize {
             self.0.unwrap_or_default()
         }
 
-        fn is_given_up(&self) -> bool {
+        fn is_cancelled(&self) -> bool {
             self.0.is_none()
         }
     }
 
-    fn sizes(load: Option<Vec<Item>>) -> Vec<usize> {
-        load.into_iter()
+    fn sizes(batch: Option<Vec<Item>>) -> Vec<usize> {
+        batch
+            .into_iter()
             .flatten()
             .filter_map(|item| item.0)
             .collect()
@@ -103,29 +104,29 @@ mod tests {
 
     #[test]
     fn requests_queue_only_at_the_call_limit() {
-        let mut gather = Gather::default();
+        let mut batcher = RequestBatcher::default();
         for size in 0..CALLS_MAX {
-            assert_eq!(sizes(gather.add(Item(Some(size)))), [size]);
+            assert_eq!(sizes(batcher.add(Item(Some(size)))), [size]);
         }
         for size in 10..13 {
-            assert_eq!(gather.add(Item(Some(size))), None);
+            assert_eq!(batcher.add(Item(Some(size))), None);
         }
-        assert_eq!(sizes(gather.next()), [10, 11, 12]);
+        assert_eq!(sizes(batcher.next()), [10, 11, 12]);
         for _ in 0..CALLS_MAX {
-            assert_eq!(gather.next(), None);
+            assert_eq!(batcher.next(), None);
         }
-        assert_eq!(sizes(gather.add(Item(Some(1)))), [1]);
+        assert_eq!(sizes(batcher.add(Item(Some(1)))), [1]);
     }
 
     #[test]
     fn batch_is_bounded_and_skips_cancelled_requests() {
-        let mut gather = Gather::default();
-        let busy = |gather: &mut Gather<Item>| {
-            while gather.calls < CALLS_MAX {
-                assert!(gather.add(Item(Some(1))).is_some());
+        let mut batcher = RequestBatcher::default();
+        let busy = |batcher: &mut RequestBatcher<Item>| {
+            while batcher.calls < CALLS_MAX {
+                assert!(batcher.add(Item(Some(1))).is_some());
             }
         };
-        busy(&mut gather);
+        busy(&mut batcher);
         for size in [
             Some(BYTES_MAX - 1),
             None,
@@ -133,19 +134,19 @@ mod tests {
             Some(1),
             Some(2 * BYTES_MAX),
         ] {
-            assert_eq!(gather.add(Item(size)), None);
+            assert_eq!(batcher.add(Item(size)), None);
         }
-        assert_eq!(sizes(gather.next()), [BYTES_MAX - 1, 1]);
-        assert_eq!(sizes(gather.next()), [1]);
+        assert_eq!(sizes(batcher.next()), [BYTES_MAX - 1, 1]);
+        assert_eq!(sizes(batcher.next()), [1]);
         assert_eq!(
-            sizes(gather.next()),
+            sizes(batcher.next()),
             [2 * BYTES_MAX],
             "an oversized request is sent alone"
         );
-        for _ in 0..=PARCELS_MAX {
-            assert_eq!(gather.add(Item(Some(1))), None);
+        for _ in 0..=REQUESTS_MAX {
+            assert_eq!(batcher.add(Item(Some(1))), None);
         }
-        assert_eq!(sizes(gather.next()).len(), PARCELS_MAX);
-        assert_eq!(sizes(gather.next()).len(), 1);
+        assert_eq!(sizes(batcher.next()).len(), REQUESTS_MAX);
+        assert_eq!(sizes(batcher.next()).len(), 1);
     }
 }

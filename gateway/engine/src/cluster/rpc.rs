@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     PeerRequest, Taken,
-    doors::PeerHandlers,
-    gather::{Carried, Gather},
-    parcel::{self, METHOD},
+    batcher::{Batchable, RequestBatcher},
+    handlers::PeerHandlers,
+    wire::{self, METHOD},
 };
 use crate::{
     batch::{Codec, MemoryBudget, Refusal, Reservation},
@@ -42,11 +42,11 @@ use crate::{
 };
 
 /// Maximum size of a call. It exceeds the request size limits of all receivers.
-const LOAD_BYTES_MAX: u64 = 256 << 20;
+const CALL_BYTES_MAX: u64 = 256 << 20;
 
 /// How long an owner may take to make a request durable. SDKs time out after ten seconds, and by
 /// then the data must be stored elsewhere.
-const TAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// HTTP/2 keepalive, which detects an unreachable node much sooner than TCP would.
 const PINGS: Pings = Pings {
@@ -72,91 +72,98 @@ pub enum NotTaken {
 
 /// Sends requests to peers.
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct PeerClient {
     identity: Arc<Identity>,
     views: watch::Receiver<Arc<View>>,
-    lines: Mutex<HashMap<String, Line>>,
+    connections: Mutex<HashMap<String, PeerConnection>>,
 }
 
 /// A connection to the address and certificate that a member has published.
 #[derive(Debug)]
-struct Line {
+struct PeerConnection {
     address: SocketAddr,
     certificate: Fingerprint,
     channel: Channel,
     /// One queue per component and signal, so that a slow pipeline on the peer delays only its own
     /// requests.
-    lanes: HashMap<(String, Signal), Arc<PeerChannel>>,
+    queues: HashMap<(String, Signal), Arc<PeerChannel>>,
 }
 
 /// The requests for one component on one member.
 #[derive(Debug)]
 struct PeerChannel {
     channel: Channel,
-    gather: Mutex<Gather<Waiting>>,
+    batcher: Mutex<RequestBatcher<PendingRequest>>,
 }
 
 /// A queued request and the channel for its response.
 #[derive(Debug)]
-struct Waiting {
-    parcel: PeerRequest,
+struct PendingRequest {
+    request: PeerRequest,
     answer: oneshot::Sender<Result<Taken, NotTaken>>,
 }
 
 // === impl PeerClient ===
 
-impl Post {
+impl PeerClient {
     pub(super) fn new(identity: Arc<Identity>, views: watch::Receiver<Arc<View>>) -> Self {
         Self {
             identity,
             views,
-            lines: Mutex::default(),
+            connections: Mutex::default(),
         }
     }
 
     /// Sends a request to a member, and returns once it is durable there.
-    pub(super) async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
-        let lane = self.lane(member, &parcel).map_err(NotTaken::Unreachable)?;
-        let answer = lane.send(parcel);
-        match timeout(TAKE_TIMEOUT, answer).await {
+    pub(super) async fn send(&self, member: &str, request: PeerRequest) -> Result<Taken, NotTaken> {
+        let queue = self
+            .queue(member, &request)
+            .map_err(NotTaken::Unreachable)?;
+        let answer = queue.send(request);
+        match timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(NotTaken::Unreachable("the call was aborted".to_owned())),
             Err(_) => {
-                let why = format!("member {member} did not respond within {TAKE_TIMEOUT:?}");
+                let why = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
                 Err(NotTaken::Unreachable(why))
             }
         }
     }
 
-    fn lane(&self, name: &str, parcel: &PeerRequest) -> Result<Arc<PeerChannel>, String> {
+    fn queue(&self, name: &str, request: &PeerRequest) -> Result<Arc<PeerChannel>, String> {
         let view = self.views.borrow().clone();
         let member = view.member(name);
         let (address, certificate) = member
-            .and_then(place)
+            .and_then(endpoint)
             .ok_or_else(|| format!("member {name} has no known peer address"))?;
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_present = lines
-            .get(name)
-            .is_some_and(|line| (line.address, line.certificate) == (address, certificate));
+        let mut connections = self
+            .connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_present = connections.get(name).is_some_and(|connection| {
+            (connection.address, connection.certificate) == (address, certificate)
+        });
         if !is_present {
-            let line = Line {
+            let connection = PeerConnection {
                 address,
                 certificate,
                 channel: self.dial(address, certificate)?,
-                lanes: HashMap::new(),
+                queues: HashMap::new(),
             };
-            lines.retain(|name, _| view.member(name).is_some());
-            lines.insert(name.to_owned(), line);
+            connections.retain(|name, _| view.member(name).is_some());
+            connections.insert(name.to_owned(), connection);
         }
-        let line = lines.get_mut(name).ok_or("the connection was removed")?;
-        let key = (parcel.component.clone(), parcel.signal);
-        let lane = line.lanes.entry(key).or_insert_with(|| {
+        let connection = connections
+            .get_mut(name)
+            .ok_or("the connection was removed")?;
+        let key = (request.component.clone(), request.signal);
+        let queue = connection.queues.entry(key).or_insert_with(|| {
             Arc::new(PeerChannel {
-                channel: line.channel.clone(),
-                gather: Mutex::default(),
+                channel: connection.channel.clone(),
+                batcher: Mutex::default(),
             })
         });
-        Ok(lane.clone())
+        Ok(queue.clone())
     }
 
     fn dial(&self, address: SocketAddr, certificate: Fingerprint) -> Result<Channel, String> {
@@ -184,46 +191,46 @@ impl Post {
 
 impl PeerChannel {
     /// Sends a request now, or with the next batch. The receiver yields its individual result.
-    fn send(self: Arc<Self>, parcel: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
+    fn send(self: Arc<Self>, request: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
         let (answer, answered) = oneshot::channel();
-        let load = self.gather(|gather| gather.add(Waiting { parcel, answer }));
-        if let Some(load) = load {
+        let batch = self.batcher(|batcher| batcher.add(PendingRequest { request, answer }));
+        if let Some(batch) = batch {
             // In a separate task, because the batch holds other callers' requests and this caller
             // may be cancelled.
-            tokio::spawn(async move { self.carry(load).await });
+            tokio::spawn(async move { self.send_batches(batch).await });
         }
         answered
     }
 
     /// Sends batches until the queue is empty.
-    async fn carry(&self, load: Vec<Waiting>) {
-        let mut next = Some(load);
-        while let Some(load) = next {
-            let (parcels, answers): (Vec<_>, Vec<_>) = load
+    async fn send_batches(&self, batch: Vec<PendingRequest>) {
+        let mut next = Some(batch);
+        while let Some(batch) = next {
+            let (requests, responses): (Vec<_>, Vec<_>) = batch
                 .into_iter()
-                .map(|waiting| (waiting.parcel, waiting.answer))
+                .map(|waiting| (waiting.request, waiting.answer))
                 .unzip();
-            let results = self.call(parcels).await;
-            for (answer, result) in answers.into_iter().zip(results) {
+            let results = self.call(requests).await;
+            for (answer, result) in responses.into_iter().zip(results) {
                 // A caller that stopped waiting has rerouted its data.
                 let _ = answer.send(result);
             }
-            next = self.gather(Gather::next);
+            next = self.batcher(RequestBatcher::next);
         }
     }
 
     /// Makes one call and returns the result of each request.
-    async fn call(&self, parcels: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
-        let count = parcels.len();
+    async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
+        let count = requests.len();
         let call = Call {
             path: PathAndQuery::from_static(METHOD),
             codec: Codec::Identity,
-            message: parcel::encode(parcels),
+            message: wire::encode(requests),
             headers: HeaderMap::new(),
-            timeout: TAKE_TIMEOUT,
+            timeout: REQUEST_TIMEOUT,
         };
         let not_taken = match self.channel.unary(call).await {
-            Ok(answer) => match parcel::read_answer(answer, count) {
+            Ok(answer) => match wire::decode_responses(answer, count) {
                 Some(results) => {
                     let results = results.into_iter();
                     return results
@@ -233,28 +240,28 @@ impl PeerChannel {
                 None => NotTaken::Unreachable("failed to decode the peer's response".to_owned()),
             },
             Err(Fault::NoAnswer(why)) => NotTaken::Unreachable(why.0),
-            Err(Fault::Status(status)) => NotTaken::Refused(parcel::refusal_of(&status)),
+            Err(Fault::Status(status)) => NotTaken::Refused(wire::refusal_of(&status)),
         };
         vec![Err(not_taken); count]
     }
 
-    fn gather<T>(&self, action: impl FnOnce(&mut Gather<Waiting>) -> T) -> T {
-        action(&mut self.gather.lock().unwrap_or_else(PoisonError::into_inner))
+    fn batcher<T>(&self, action: impl FnOnce(&mut RequestBatcher<PendingRequest>) -> T) -> T {
+        action(&mut self.batcher.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Carried for Waiting {
+impl Batchable for PendingRequest {
     fn bytes(&self) -> usize {
-        self.parcel.body.len()
+        self.request.body.len()
     }
 
-    fn is_given_up(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         self.answer.is_closed()
     }
 }
 
 /// A member's peer address and certificate fingerprint.
-fn place(member: &Member) -> Option<(SocketAddr, Fingerprint)> {
+fn endpoint(member: &Member) -> Option<(SocketAddr, Fingerprint)> {
     Some((member.peer?, Fingerprint(member.certificate?)))
 }
 
@@ -263,7 +270,7 @@ pub(super) async fn serve(
     listener: Listener,
     identity: &Identity,
     views: watch::Receiver<Arc<View>>,
-    counter: Counter,
+    service: PeerServer,
     stop: CancellationToken,
 ) -> Result<(), String> {
     let tls = identity.server(Arc::new(move |shown| {
@@ -280,20 +287,20 @@ pub(super) async fn serve(
         versions: Versions::Http2,
         tls: Some(tls).into(),
     };
-    server.serve_grpc(listener, counter, stop).await;
+    server.serve_grpc(listener, service, stop).await;
     Ok(())
 }
 
 /// Receives requests from peers.
 #[derive(Debug)]
-pub(super) struct Counter {
-    pub(super) doors: PeerHandlers,
+pub(super) struct PeerServer {
+    pub(super) handlers: PeerHandlers,
     pub(super) memory: MemoryBudget,
 }
 
 // === impl PeerServer ===
 
-impl grpc_server::Service for Counter {
+impl grpc_server::Service for PeerServer {
     async fn answer(&self, call: &mut grpc_server::Call) -> Response<Reply> {
         if call.head.method != Method::POST || call.head.uri.path() != METHOD {
             let mut response = Response::new(Reply::default());
@@ -303,27 +310,27 @@ impl grpc_server::Service for Counter {
         match self.take(call.body()).await {
             Ok(results) => grpc::succeed(grpc::frame(&Message {
                 compressed: false,
-                bytes: parcel::answer(results),
+                bytes: wire::encode_responses(results),
             })),
             Err(refusal) => grpc::refuse(grpc::status(&refusal)),
         }
     }
 }
 
-impl Counter {
+impl PeerServer {
     /// Handles the requests of a batch concurrently and independently.
     async fn take(
         &self,
         body: Pace<&mut CallBody>,
     ) -> Result<Vec<Result<Taken, Refusal>>, Refusal> {
         let (bytes, reservation) = self.read(body).await?;
-        let parcels = parcel::decode(bytes)?.into_iter();
-        let tasks = parcels.map(|parcel| {
+        let requests = wire::decode(bytes)?.into_iter();
+        let tasks = requests.map(|request| {
             let reservation = reservation.clone();
             async move {
-                let parcel = parcel?;
-                let door = self.doors.find(&parcel.component)?;
-                door.take(parcel, reservation).await
+                let request = request?;
+                let handler = self.handlers.find(&request.component)?;
+                handler.take(request, reservation).await
             }
         });
         Ok(join_all(tasks).await)
@@ -337,7 +344,7 @@ impl Counter {
         let mut share = Share::new(self.memory.clone());
         let message = {
             let mut admit = |bytes| share.take(bytes);
-            grpc::read(&mut body, LOAD_BYTES_MAX, &mut admit).await
+            grpc::read(&mut body, CALL_BYTES_MAX, &mut admit).await
         };
         let message = message.map_err(|error| match error {
             grpc::Error::Body(error) => share.unread(error),

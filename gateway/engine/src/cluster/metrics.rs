@@ -12,43 +12,43 @@ use prometheus_client::{
 };
 use ring::{Counts, Health, State};
 
-use super::{audit::Finding, peer::word, tier::Shared};
+use super::{audit::AuditResult, node::Shared, status::alloy_state};
 
 const STATES: [State; 3] = [State::Joining, State::Active, State::Leaving];
 
 /// Collects the metrics for as long as the node is a member.
 #[derive(Debug)]
-pub(super) struct Meters(pub(super) Weak<Shared>);
+pub(super) struct ClusterMetrics(pub(super) Weak<Shared>);
 
-impl Collector for Meters {
+impl Collector for ClusterMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         match self.0.upgrade() {
             Some(shared) => {
                 let cluster = shared.name.clone();
-                Page { encoder, cluster }.write(&shared)
+                MetricWriter { encoder, cluster }.write(&shared)
             }
             None => Ok(()),
         }
     }
 }
 
-struct Page<'a> {
+struct MetricWriter<'a> {
     encoder: DescriptorEncoder<'a>,
     cluster: String,
 }
 
-impl Page<'_> {
+impl MetricWriter<'_> {
     fn write(&mut self, shared: &Shared) -> fmt::Result {
         let view = shared.view();
         let me = view.member(view.me()).map_or(State::Joining, |me| me.state);
-        let info = [(word(me), 1.0)];
+        let info = [(alloy_state(me), 1.0)];
         self.by_state("cluster_node_info", "The state of this node", &info)?;
         let count = |state| {
             view.members()
                 .filter(|member| member.state == state)
                 .count()
         };
-        let peers = STATES.map(|state| (word(state), count(state) as f64));
+        let peers = STATES.map(|state| (alloy_state(state), count(state) as f64));
         self.by_state(
             "cluster_node_peers",
             "Number of cluster members by state",
@@ -143,8 +143,8 @@ impl Page<'_> {
         self.transport(shared.counts(), &gossip)
     }
 
-    fn findings(&mut self, findings: &[(String, Finding)]) -> fmt::Result {
-        let mut show = |name, help, number: fn(&Finding) -> u64| {
+    fn findings(&mut self, findings: &[(String, AuditResult)]) -> fmt::Result {
+        let mut show = |name, help, number: fn(&AuditResult) -> u64| {
             let kind = MetricType::Gauge;
             let mut family = self.encoder.encode_descriptor(name, help, None, kind)?;
             for (component, finding) in findings {

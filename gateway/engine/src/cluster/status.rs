@@ -71,7 +71,7 @@ impl Peer {
             name: member.name.clone(),
             addr: member.gossip.to_string(),
             is_self: member.name == me,
-            state: word(member.state),
+            state: alloy_state(member.state),
             peer_addr: member.peer.map(|address| address.to_string()),
             version: member.version.clone(),
             configuration: member.configuration.clone(),
@@ -110,7 +110,7 @@ impl Standing {
 }
 
 /// Alloy's name for a member state.
-pub(super) fn word(state: State) -> &'static str {
+pub(super) fn alloy_state(state: State) -> &'static str {
     match state {
         State::Joining => "viewer",
         State::Active => "participant",

@@ -22,14 +22,14 @@ use super::{
     Keys, NotTaken, Open, Owners, Ownership, PeerHandler, PeerRequest, Seeds, Standing, Taken,
     Wait, Workload,
     admission::Admission,
-    audit::{Audit, Finding},
+    audit::{Audit, AuditResult},
     balance,
-    doors::PeerHandlers,
-    events::{Events, log_size, say, say_admission},
-    greet::Greeter,
-    meters::Meters,
-    ownership::Former,
-    post::{self, Counter, Post},
+    events::{Events, log_admission, log_changes, log_size},
+    handlers::PeerHandlers,
+    join::Joiner,
+    metrics::ClusterMetrics,
+    ownership::PreviousRing,
+    rpc::{self, PeerClient, PeerServer},
 };
 use crate::{
     batch::MemoryBudget,
@@ -80,14 +80,14 @@ pub struct Options {
 #[derive(Clone, Debug)]
 pub struct ClusterNode {
     owners: watch::Receiver<Arc<Owners>>,
-    doors: PeerHandlers,
+    handlers: PeerHandlers,
     workload: Workload,
     node: Option<Arc<Node>>,
 }
 
 struct Node {
     shared: Arc<Shared>,
-    post: Post,
+    client: PeerClient,
     /// Aborted when the last handle is dropped.
     _tasks: JoinSet<()>,
 }
@@ -105,7 +105,7 @@ pub(super) struct Shared {
     transport: EncryptedUdp,
     owners: watch::Sender<Arc<Owners>>,
     /// The members before the last change.
-    former: Mutex<Option<Former>>,
+    previous: Mutex<Option<PreviousRing>>,
 }
 
 // === impl ClusterNode ===
@@ -117,7 +117,7 @@ impl ClusterNode {
         let (_, owners) = watch::channel(Arc::new(Owners::alone()));
         Self {
             owners,
-            doors: PeerHandlers::default(),
+            handlers: PeerHandlers::default(),
             workload: Workload::default(),
             node: None,
         }
@@ -137,13 +137,13 @@ impl ClusterNode {
         memory: &MemoryBudget,
     ) -> Result<Self, String> {
         let transport = EncryptedUdp::new(options.keys.read().await?);
-        let greeter = Greeter {
+        let joiner = Joiner {
             seeds: options.seeds,
-            at_once: options.join_peers_max,
+            peers_max: options.join_peers_max,
             interval: options.rejoin_interval,
         };
-        let seeds = greeter.pick().await;
-        if seeds.is_empty() && !greeter.seeds.is_empty() {
+        let seeds = joiner.pick().await;
+        if seeds.is_empty() && !joiner.seeds.is_empty() {
             tracing::warn!(
                 "no join address could be resolved yet; starting as a single-node cluster"
             );
@@ -183,15 +183,15 @@ impl ClusterNode {
             audits: Mutex::default(),
             transport,
             owners: sender,
-            former: Mutex::default(),
+            previous: Mutex::default(),
         });
-        metrics.collect(Box::new(Meters(Arc::downgrade(&shared))));
+        metrics.collect(Box::new(ClusterMetrics(Arc::downgrade(&shared))));
         let mut tasks = JoinSet::new();
         tasks.spawn(follow(shared.clone()));
         tasks.spawn(renew_keys(options.keys, shared.clone()));
         tasks.spawn({
             let cluster = cluster.clone();
-            async move { greeter.run(&cluster).await }
+            async move { joiner.run(&cluster).await }
         });
         let workload = match options.balance_interval {
             Duration::ZERO => Workload::default(),
@@ -202,16 +202,16 @@ impl ClusterNode {
                 workload
             }
         };
-        let doors = PeerHandlers::default();
+        let handlers = PeerHandlers::default();
         tasks.spawn({
-            let counter = Counter {
-                doors: doors.clone(),
+            let service = PeerServer {
+                handlers: handlers.clone(),
                 memory: memory.clone(),
             };
             let (identity, views) = (identity.clone(), shared.views.clone());
             async move {
                 let stop = CancellationToken::new();
-                if let Err(error) = post::serve(listener, &identity, views, counter, stop).await {
+                if let Err(error) = rpc::serve(listener, &identity, views, service, stop).await {
                     tracing::error!(
                         "the peer server failed, so other nodes cannot forward data to this \
                          one: {error}"
@@ -220,13 +220,13 @@ impl ClusterNode {
             }
         });
         let node = Arc::new(Node {
-            post: Post::new(identity, shared.views.clone()),
+            client: PeerClient::new(identity, shared.views.clone()),
             shared,
             _tasks: tasks,
         });
         Ok(Self {
             owners: receiver,
-            doors,
+            handlers,
             workload,
             node: Some(node),
         })
@@ -257,10 +257,10 @@ impl ClusterNode {
     pub fn ownership(&self, key: RingKey) -> Option<Ownership> {
         let shared = &self.node.as_ref()?.shared;
         let owners = shared.owners.borrow().clone();
-        let former = shared.former();
+        let previous = shared.previous();
         Some(Ownership {
             now: owners.ring()?.owner(key).map(str::to_owned),
-            before: former.as_ref().and_then(|former| former.owner(key)),
+            before: previous.as_ref().and_then(|previous| previous.owner(key)),
         })
     }
 
@@ -270,8 +270,8 @@ impl ClusterNode {
     }
 
     /// Registers a component's handler for peer requests until the returned guard is dropped.
-    pub fn open_door(&self, component: &str, door: Arc<dyn PeerHandler>) -> Open {
-        self.doors.open(component, door)
+    pub fn open_door(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+        self.handlers.open(component, handler)
     }
 
     /// Sends a request to a member, and returns once it is durable there.
@@ -280,9 +280,9 @@ impl ClusterNode {
     ///
     /// If the member did not confirm it.
     #[boxed]
-    pub async fn send(&self, member: &str, parcel: PeerRequest) -> Result<Taken, NotTaken> {
+    pub async fn send(&self, member: &str, request: PeerRequest) -> Result<Taken, NotTaken> {
         match &self.node {
-            Some(node) => node.post.send(member, parcel).await,
+            Some(node) => node.client.send(member, request).await,
             None => Err(NotTaken::Unreachable(
                 "clustering is not enabled".to_owned(),
             )),
@@ -418,12 +418,12 @@ impl Shared {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn former(&self) -> MutexGuard<'_, Option<Former>> {
-        self.former.lock().unwrap_or_else(PoisonError::into_inner)
+    fn previous(&self) -> MutexGuard<'_, Option<PreviousRing>> {
+        self.previous.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The audit results by component.
-    pub(super) fn findings(&self) -> Vec<(String, Finding)> {
+    pub(super) fn findings(&self) -> Vec<(String, AuditResult)> {
         let now = Instant::now();
         self.audits(|audits| {
             let finding =
@@ -456,17 +456,17 @@ impl Shared {
             admission,
         );
         if before != admission {
-            say_admission(admission, size(view), self.wait);
+            log_admission(admission, size(view), self.wait);
         }
         // Most views differ only in the members' load, which changes no owner.
         let current = self.owners.borrow().clone();
         let active = view.active().map(|member| &*member.name);
-        if current.holds(active, view.pins(), takes(view, admission)) {
+        if current.is_current(active, view.pins(), is_working(view, admission)) {
             return;
         }
         let ring = build_ring(view).await;
-        if let Some(former) = current.ring().and_then(|old| Former::of(old, &ring)) {
-            *self.former() = Some(former);
+        if let Some(previous) = current.ring().and_then(|old| PreviousRing::of(old, &ring)) {
+            *self.previous() = Some(previous);
         }
         self.owners
             .send_replace(Arc::new(owners(view, ring, admission)));
@@ -486,7 +486,7 @@ fn size(view: &View) -> usize {
 }
 
 /// Whether this node works on the targets that it owns.
-fn takes(view: &View, admission: Admission) -> bool {
+fn is_working(view: &View, admission: Admission) -> bool {
     admission.admits() && !view.is_superseded()
 }
 
@@ -499,7 +499,7 @@ async fn build_ring(view: &Arc<View>) -> Ring {
 }
 
 fn owners(view: &View, ring: Ring, admission: Admission) -> Owners {
-    Owners::member(view.me().to_owned(), ring, takes(view, admission))
+    Owners::member(view.me().to_owned(), ring, is_working(view, admission))
 }
 
 /// Applies each new view for as long as the node is a member.
@@ -520,7 +520,7 @@ async fn follow(shared: Arc<Shared>) {
         }
         let view = views.borrow_and_update().clone();
         shared.events.count(&known, &view);
-        say(&known, &view);
+        log_changes(&known, &view);
         shared.apply(&view).await;
         shared.audit(&view);
         known = view;

@@ -13,28 +13,28 @@ const ALONE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval after startup, when nodes that started together may have formed separate clusters,
 /// and without quorum, when the other members may have new addresses.
-const UNSURE_INTERVAL: Duration = Duration::from_secs(5);
+const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the startup phase lasts.
-const STARTED_FOR: Duration = Duration::from_secs(120);
+const STARTUP_PERIOD: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug)]
-pub(super) struct Greeter {
+pub(super) struct Joiner {
     pub(super) seeds: Seeds,
     /// Number of addresses contacted per round. 0 means all.
-    pub(super) at_once: usize,
+    pub(super) peers_max: usize,
     /// The interval in a stable cluster.
     pub(super) interval: Duration,
 }
 
-impl Greeter {
+impl Joiner {
     /// Resolves the join addresses and picks a random subset.
     pub(super) async fn pick(&self) -> Vec<SocketAddr> {
-        let (found, faults) = self.seeds.look_up().await;
-        for fault in faults {
+        let (found, errors) = self.seeds.resolve().await;
+        for fault in errors {
             tracing::warn!("failed to resolve a cluster join address: {fault}");
         }
-        match self.at_once {
+        match self.peers_max {
             0 => found,
             some => found
                 .choose_multiple(&mut rand::rng(), some)
@@ -54,8 +54,8 @@ impl Greeter {
                 let view = views.borrow();
                 if view.members().count() < 2 {
                     ALONE_INTERVAL
-                } else if view.is_minority() || began.elapsed() < STARTED_FOR {
-                    UNSURE_INTERVAL
+                } else if view.is_minority() || began.elapsed() < STARTUP_PERIOD {
+                    UNSETTLED_INTERVAL
                 } else {
                     self.interval
                 }

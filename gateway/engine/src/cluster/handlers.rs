@@ -22,7 +22,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the request is refused, in which case none of it is stored.
-    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_>;
+    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_>;
 }
 
 /// This node's handlers by component ID.
@@ -34,19 +34,19 @@ pub(super) struct PeerHandlers {
 /// Keeps a handler registered.
 #[must_use = "the handler is unregistered when this is dropped"]
 pub struct Open {
-    doors: PeerHandlers,
+    handlers: PeerHandlers,
     component: String,
-    door: Arc<dyn PeerHandler>,
+    handler: Arc<dyn PeerHandler>,
 }
 
 impl PeerHandlers {
     /// Registers a component's handler, replacing any previous one.
-    pub(super) fn open(&self, component: &str, door: Arc<dyn PeerHandler>) -> Open {
-        self.lock().insert(component.to_owned(), door.clone());
+    pub(super) fn open(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+        self.lock().insert(component.to_owned(), handler.clone());
         Open {
-            doors: self.clone(),
+            handlers: self.clone(),
             component: component.to_owned(),
-            door,
+            handler,
         }
     }
 
@@ -69,11 +69,11 @@ impl PeerHandlers {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        let mut open = self.doors.lock();
+        let mut open = self.handlers.lock();
         // A replaced component may stop after its successor has registered.
         if open
             .get(&self.component)
-            .is_some_and(|door| Arc::ptr_eq(door, &self.door))
+            .is_some_and(|handler| Arc::ptr_eq(handler, &self.handler))
         {
             open.remove(&self.component);
         }
@@ -82,6 +82,6 @@ impl Drop for Open {
 
 impl fmt::Debug for PeerHandlers {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Doors")
+        formatter.write_str("PeerHandlers")
     }
 }

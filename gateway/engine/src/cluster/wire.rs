@@ -53,17 +53,17 @@ const BODY: u32 = 5;
 const HEAD_BYTES: usize = 256;
 
 /// The field number of a batch's requests.
-const PARCELS: u32 = 1;
+const REQUESTS: u32 = 1;
 
 /// The requests of one call.
 #[derive(Clone, PartialEq, Message)]
-struct Load {
+struct WireBatch {
     #[prost(message, repeated, tag = "1")]
-    parcels: Vec<Wire>,
+    requests: Vec<WireRequest>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wire {
+struct WireRequest {
     #[prost(string, tag = "1")]
     component: String,
     #[prost(string, tag = "2")]
@@ -88,13 +88,13 @@ struct Header {
 
 /// One response per request, in the same order.
 #[derive(Clone, PartialEq, Message)]
-struct Answers {
+struct WireResponses {
     #[prost(message, repeated, tag = "1")]
-    answers: Vec<Answer>,
+    responses: Vec<WireResponse>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Answer {
+struct WireResponse {
     #[prost(uint64, tag = "1")]
     rejected: u64,
     #[prost(string, tag = "2")]
@@ -108,16 +108,16 @@ struct Answer {
 }
 
 /// Encodes a batch as a list of buffers, without copying the bodies.
-pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
-    let parts = |parcel: PeerRequest| {
-        let (start, body) = parcel.encode();
+pub(super) fn encode(requests: Vec<PeerRequest>) -> Vec<Bytes> {
+    let parts = |request: PeerRequest| {
+        let (start, body) = request.encode();
         let mut head = Vec::with_capacity(HEAD_BYTES);
-        encode_key(PARCELS, WireType::LengthDelimited, &mut head);
+        encode_key(REQUESTS, WireType::LengthDelimited, &mut head);
         encode_varint((start.len() + body.len()) as u64, &mut head);
         head.extend_from_slice(&start);
         [head.into(), body]
     };
-    parcels.into_iter().flat_map(parts).collect()
+    requests.into_iter().flat_map(parts).collect()
 }
 
 /// Decodes a batch, with one result per request. Bodies are neither copied nor validated.
@@ -126,8 +126,8 @@ pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
 ///
 /// If the batch itself is malformed.
 pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
-    let load = Load::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
-    Ok(load.parcels.into_iter().map(PeerRequest::read).collect())
+    let batch = WireBatch::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    Ok(batch.requests.into_iter().map(PeerRequest::read).collect())
 }
 
 fn unreadable(why: String) -> Refusal {
@@ -142,7 +142,7 @@ impl PeerRequest {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        let wire = Wire {
+        let wire = WireRequest {
             component: self.component,
             signal: self.signal.to_string(),
             tenant: self.tenant.as_str().to_owned(),
@@ -160,7 +160,7 @@ impl PeerRequest {
         (head, self.body)
     }
 
-    fn read(wire: Wire) -> Result<Self, Refusal> {
+    fn read(wire: WireRequest) -> Result<Self, Refusal> {
         let pairs = wire.metadata.into_iter();
         Ok(Self {
             component: wire.component,
@@ -177,19 +177,22 @@ impl PeerRequest {
 }
 
 /// Encodes the results of a batch.
-pub(super) fn answer(results: Vec<Result<Taken, Refusal>>) -> Bytes {
-    let answers = results.into_iter().map(Answer::from).collect();
-    Answers { answers }.encode_to_vec().into()
+pub(super) fn encode_responses(results: Vec<Result<Taken, Refusal>>) -> Bytes {
+    let responses = results.into_iter().map(WireResponse::from).collect();
+    WireResponses { responses }.encode_to_vec().into()
 }
 
 /// Decodes the results of a batch. Returns `None` unless there is one per request.
-pub(super) fn read_answer(bytes: Bytes, parcels: usize) -> Option<Vec<Result<Taken, Refusal>>> {
-    let answers = Answers::decode(bytes).ok()?.answers;
-    let is_complete = answers.len() == parcels;
-    is_complete.then(|| answers.into_iter().map(Answer::read).collect())
+pub(super) fn decode_responses(
+    bytes: Bytes,
+    requests: usize,
+) -> Option<Vec<Result<Taken, Refusal>>> {
+    let responses = WireResponses::decode(bytes).ok()?.responses;
+    let is_complete = responses.len() == requests;
+    is_complete.then(|| responses.into_iter().map(WireResponse::read).collect())
 }
 
-impl From<Result<Taken, Refusal>> for Answer {
+impl From<Result<Taken, Refusal>> for WireResponse {
     fn from(result: Result<Taken, Refusal>) -> Self {
         match result {
             Ok(taken) => Self {
@@ -210,7 +213,7 @@ impl From<Result<Taken, Refusal>> for Answer {
     }
 }
 
-impl Answer {
+impl WireResponse {
     fn read(self) -> Result<Taken, Refusal> {
         if self.code == Code::Ok as i32 {
             return Ok(Taken {
@@ -234,7 +237,7 @@ pub(super) fn refusal_of(status: &Status) -> Refusal {
 
 /// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
 /// from an intermediary and are retryable.
-fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
+fn refusal(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
     let retry_after = delay.unwrap_or(Refusal::RETRY_AFTER);
     let kind = match (code, delay) {
         (Code::InvalidArgument, _) => RefusalKind::Invalid,
@@ -246,7 +249,7 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
     Refusal {
         kind,
         reason: "owner",
-        message: format!("the owning cluster node refused part of the request: {words}").into(),
+        message: format!("the owning cluster node refused part of the request: {message}").into(),
     }
 }
 
@@ -254,7 +257,7 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
 mod tests {
     use super::*;
 
-    fn parcel(tenant: &str, body: &'static [u8]) -> PeerRequest {
+    fn request(tenant: &str, body: &'static [u8]) -> PeerRequest {
         PeerRequest {
             component: "otelcol.receiver.otlp.default".to_owned(),
             signal: Signal::Traces,
@@ -268,14 +271,14 @@ mod tests {
     #[test]
     fn requests_round_trip() {
         let sent = [
-            parcel("a", b"request"),
-            parcel("", b""),
-            parcel("b", b"other"),
+            request("a", b"request"),
+            request("", b""),
+            request("b", b"other"),
         ];
-        for load in [&sent[..1], &sent[..]] {
-            let read = decode(encode(load.to_vec()).concat().into()).unwrap();
+        for batch in [&sent[..1], &sent[..]] {
+            let read = decode(encode(batch.to_vec()).concat().into()).unwrap();
             let read: Vec<PeerRequest> = read.into_iter().map(Result::unwrap).collect();
-            assert_eq!(format!("{read:?}"), format!("{load:?}"));
+            assert_eq!(format!("{read:?}"), format!("{batch:?}"));
         }
         decode(Bytes::from_static(b"\xff")).unwrap_err();
         for wrong in [
@@ -311,9 +314,9 @@ mod tests {
         let mut results = vec![Ok(taken.clone()), Ok(Taken::default())];
         results.extend(kinds.map(refused));
         let count = results.len();
-        let bytes = answer(results);
-        assert_eq!(read_answer(bytes.clone(), count + 1), None);
-        let read = read_answer(bytes, count).unwrap();
+        let bytes = encode_responses(results);
+        assert_eq!(decode_responses(bytes.clone(), count + 1), None);
+        let read = decode_responses(bytes, count).unwrap();
         assert_eq!(read[..2], [Ok(taken), Ok(Taken::default())]);
         let read: Vec<RefusalKind> = read
             .into_iter()
