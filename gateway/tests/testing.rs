@@ -134,7 +134,7 @@ fn what_cannot_be_run_is_another_matter() {
         ),
         (
             "import.http \"m\" { url = \"http://127.0.0.1:9\" }\ntest \"a\" {\n\toutputs = {\"x\" = []}\n}",
-            "nobody is asked in a test",
+            "tests do not fetch",
         ),
         (LEVELS, "no test of that name"),
     ] {

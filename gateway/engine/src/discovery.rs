@@ -1,4 +1,5 @@
-//! Targets: what discovery finds and scraping asks, as values of the language.
+//! Targets, which discovery components produce and scrape components consume, as configuration
+//! values.
 
 mod group;
 mod name;
@@ -12,9 +13,10 @@ pub use refresh::Refresh;
 pub use target::Target;
 pub use texts::TextMap;
 
-/// Targets that one component may find. Each is some hundred bytes here and a scrape elsewhere; a
-/// source that says more is broken, or belongs to several nodes.
+/// Maximum targets per component. Each costs a few hundred bytes and a scrape; a larger source is
+/// broken or should be split across nodes.
 pub const TARGETS_MAX: usize = 100_000;
 
-/// Bytes of an answer or a file with targets: a hundred thousand with ten labels each fit.
+/// Maximum size of a response or file with targets. It fits a hundred thousand targets with ten
+/// labels each.
 pub const SOURCE_BYTES_MAX: usize = 64 << 20;

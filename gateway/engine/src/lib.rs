@@ -1,4 +1,4 @@
-//! What components stand on.
+//! The runtime that components are built on.
 //!
 //! ```text
 //! batch, discovery, relabel, telemetry <- net, trail <- cluster, ledger, storage <- services <- graph <- delivery
@@ -17,6 +17,6 @@ mod storage;
 pub mod telemetry;
 pub mod trail;
 
-/// For asynchronous functions that other crates call: they return a boxed future. An `async fn` without it is
-/// compiled anew in each crate that awaits it, with all that it awaits itself.
+/// Makes an async function return a boxed future. Use it on functions that other crates call:
+/// otherwise each crate that awaits the function compiles it again, with everything it awaits.
 pub use async_recursion::async_recursion as boxed;

@@ -1,8 +1,8 @@
-//! Relabelling: Prometheus's rules that change or drop a set of labels.
+//! Prometheus relabeling, for targets, series and log streams.
 //!
-//! One implementation for targets, series and streams of logs. Rules are compiled once; applying them
-//! to a set allocates nothing once its [`Scratch`] has grown. What each action does is what Prometheus
-//! 3 does, to the byte: whole matches only, `.` matches line feeds, names may be any UTF-8.
+//! Rules are compiled once, and applying them does not allocate once the [`Scratch`] has grown.
+//! Every action matches Prometheus 3 exactly: patterns are anchored, `.` matches newlines, and
+//! names may be any UTF-8.
 
 mod pattern;
 mod rule;
@@ -16,17 +16,16 @@ use std::{fmt, sync::Arc};
 use protos::prometheus::LabelSet;
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
-/// Rules in the order in which they are applied. Cheap to clone; also a value of the language, as
-/// `discovery.relabel` exports it.
+/// An ordered list of rules. Cheap to clone. It is also the value that `discovery.relabel` exports.
 #[derive(Clone, Debug, Default)]
 pub struct Rules(Arc<[Rule]>);
 
-/// Memory that applying rules needs, kept from set to set.
+/// Reusable buffers for applying rules.
 #[derive(Debug, Default)]
 pub struct Scratch {
     /// The values of the source labels, joined.
     pub(self) value: String,
-    /// What a template became.
+    /// An expanded template.
     pub(self) name: String,
     pub(self) text: String,
     pub(self) letters: String,
@@ -34,23 +33,23 @@ pub struct Scratch {
 }
 
 impl Rules {
-    /// Rules in this order.
+    /// Creates a list of rules.
     pub fn new(rules: impl IntoIterator<Item = Rule>) -> Self {
         Self(rules.into_iter().collect())
     }
 
-    /// Whether there is none.
+    /// Whether there are no rules.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The rules, in their order.
+    /// The rules in order.
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.0.iter()
     }
 
-    /// Changes the labels as the rules say. Whether the set is to be kept; if not, the rules behind
-    /// the one that dropped it were not applied.
+    /// Applies the rules, and returns whether to keep the label set. Rules after one that drops it
+    /// are not applied.
     pub fn apply(&self, labels: &mut LabelSet, scratch: &mut Scratch) -> bool {
         self.0.iter().all(|rule| rule.apply(labels, scratch))
     }

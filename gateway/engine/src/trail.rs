@@ -1,7 +1,11 @@
-//! Where the spans of traces went lately, for people who miss one.
+//! Tracks which components recently handled each trace, to troubleshoot missing traces.
+//!
+//! Tracking starts with the first query; until then a port only checks a flag. Batches are read off
+//! the request path, and are skipped and counted if they arrive too fast. Components that sample
+//! whole traces are queried directly.
 //!
 //! ```text
-//! ports --(while somebody asks)--> a few batches at most --> one task: ids --> Memory
+//! ports --(while tracking)--> bounded queue --> one task extracts trace IDs --> TraceIndex
 //! ```
 //!
 //! Until somebody asks, a port looks at one flag and that is all. What passes from then on is read beside the flow; what
@@ -25,14 +29,14 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use self::memory::Memory;
 pub use self::memory::Observation;
+use self::memory::TraceIndex;
 use crate::batch::{Batch, Payload, Refusal};
 
-/// A trace, by its id: 16 bytes, filled with zeros where the sender has less.
+/// A 16-byte trace ID. Shorter IDs are padded with zeros.
 pub type TraceId = [u8; 16];
 
-/// The trace of a span.
+/// The trace ID of a span.
 pub fn trace_id(span: protos::Span<'_>) -> TraceId {
     let (mut id, found) = (TraceId::default(), span.trace_id());
     let length = found.len().min(id.len());
@@ -40,16 +44,18 @@ pub fn trace_id(span: protos::Span<'_>) -> TraceId {
     id
 }
 
-/// For how long after the last question it is noted what passes: who looks for something asks again.
-const NOTED_FOR: Duration = Duration::from_secs(3600);
+/// How long tracking continues after the last query.
+const TRACKING_PERIOD: Duration = Duration::from_secs(3600);
 
-/// Batches that wait to be read. Nobody's request is to wait for it, and they are not part of the memory budget.
+/// Maximum batches waiting to be read. They never block a request and are outside the memory
+/// budget.
 const WAITING_MAX: usize = 64;
 
-/// How long a component may take to answer: one that waits for its outputs cannot do it.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+/// How long a component may take to answer a query. It cannot answer while it is blocked on its
+/// outputs.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is known of where traces went. Cheap to clone.
+/// Tracks recent traces. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Trail {
     shared: Arc<Shared>,
@@ -58,81 +64,81 @@ pub struct Trail {
 #[derive(Default)]
 struct Shared {
     is_on: AtomicBool,
-    /// Where batches go while it is on.
-    to: ArcSwapOption<mpsc::Sender<Passing>>,
-    /// Until when it is on. Held while that changes.
+    /// The queue of batches, while tracking is on.
+    to: ArcSwapOption<mpsc::Sender<QueuedBatch>>,
+    /// When tracking ends. Locked while it is switched on or off.
     until: Mutex<Option<Instant>>,
-    /// The order in which batches came to components.
+    /// Orders the arrivals of batches at components.
     sequence: AtomicU64,
-    /// Batches that were left out.
+    /// The number of skipped batches.
     missed: AtomicU64,
-    memory: Mutex<Memory>,
+    memory: Mutex<TraceIndex>,
     deciders: Mutex<Vec<(Arc<str>, mpsc::Sender<Question>)>>,
 }
 
-/// Spans that come to a component, or leave it.
-struct Passing {
-    course: Course,
+/// A batch entering or leaving a component.
+struct QueuedBatch {
+    event: BatchEvent,
     batch: Batch,
 }
 
-/// What happens to spans.
-struct Course {
+/// What happened to a batch at a component.
+struct BatchEvent {
     component: Arc<str>,
     at: SystemTime,
-    /// The place among all that is noted.
+    /// The position among all events.
     sequence: u64,
-    what: What,
+    outcome: BatchOutcome,
 }
 
-/// What became of a batch.
-enum What {
+/// The outcome of a batch.
+enum BatchOutcome {
     Taken,
     Refused(String),
     HandedOn,
 }
 
-/// A batch on its way into a component.
+/// A batch that is entering a component.
 pub(crate) struct Watched {
     batch: Batch,
     at: SystemTime,
     sequence: u64,
 }
 
-/// What somebody knows who decides about traces.
+/// A sampler's decision about a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It is not decided yet.
+    /// The decision is pending.
     Waits(String),
-    /// It was handed on.
+    /// The trace was sampled and forwarded.
     Kept(String),
-    /// It was not.
+    /// The trace was dropped.
     Dropped(String),
 }
 
-/// Asks a component for a trace. Who knows nothing of it gives none.
+/// A query to a sampler, which responds with `None` if it does not know the trace.
 pub struct Question {
-    /// The trace.
+    /// The trace ID.
     pub trace: TraceId,
-    /// Where the answer goes.
+    /// The channel for the response.
     pub answer: oneshot::Sender<Option<Decision>>,
 }
 
-/// What was noted of a trace.
+/// What is known about a trace.
 #[derive(Debug)]
 pub struct Trace {
-    /// Since when it is noted what passes.
+    /// When tracking started.
     pub since: SystemTime,
-    /// Batches that came too fast to be noted.
+    /// The number of batches that were skipped because they arrived too fast.
     pub missed: u64,
-    /// The components that saw it, in their order.
+    /// The components that saw the trace, in order.
     pub observations: Vec<Observation>,
-    /// What components say that decide about traces; none of those that have not answered.
+    /// The samplers' decisions; `None` for a sampler that did not respond.
     pub decisions: Vec<(Arc<str>, Option<Decision>)>,
 }
 
 impl Trail {
-    /// What is known of a trace. From now on what passes is noted.
+    /// Looks up a trace, and starts or extends tracking.
     pub async fn ask(&self, trace: &TraceId) -> Trace {
         self.turn_on();
         let decisions = self.question(trace).await;
@@ -146,7 +152,7 @@ impl Trail {
         }
     }
 
-    /// Where a component that decides about traces is asked, as long as it keeps this.
+    /// Registers a sampler, which receives queries until it drops the receiver.
     pub fn decider(&self, component: &Arc<str>) -> mpsc::Receiver<Question> {
         let (sender, receiver) = mpsc::channel(1);
         let mut deciders = self.shared.deciders();
@@ -167,9 +173,9 @@ impl Trail {
                 decider.send(question).await.ok()?;
                 answered.await.ok()
             };
-            match timeout(ANSWER_WAIT, answer).await {
+            match timeout(QUERY_TIMEOUT, answer).await {
                 Ok(Some(decision)) => decision.map(|known| (component, Some(known))),
-                // It has ended.
+                // The component has stopped.
                 Ok(None) => None,
                 Err(_) => Some((component, None)),
             }
@@ -180,7 +186,7 @@ impl Trail {
     fn turn_on(&self) {
         let shared = &self.shared;
         let mut until = shared.until();
-        let was_on = until.replace(Instant::now() + NOTED_FOR).is_some();
+        let was_on = until.replace(Instant::now() + TRACKING_PERIOD).is_some();
         if was_on {
             return;
         }
@@ -189,10 +195,10 @@ impl Trail {
         shared.missed.store(0, Ordering::Relaxed);
         shared.to.store(Some(Arc::new(sender)));
         shared.is_on.store(true, Ordering::Relaxed);
-        tokio::spawn(shared.clone().note(receiver));
+        tokio::spawn(shared.clone().record(receiver));
     }
 
-    /// Spans that come to a component, if anybody wants to know.
+    /// Captures an incoming batch of spans if tracking is on.
     pub(crate) fn watch(&self, batch: &Batch) -> Option<Watched> {
         let is_wanted = self.shared.is_on.load(Ordering::Relaxed)
             && matches!(&batch.payload, Payload::Otlp(otlp) if otlp.signal() == protos::Signal::Traces);
@@ -207,29 +213,29 @@ impl Trail {
         })
     }
 
-    /// Notes what a component did with spans that came to it.
+    /// Records whether a component accepted a batch.
     pub(crate) fn took(&self, component: &Arc<str>, watched: Watched, refusal: Option<&Refusal>) {
-        let what = match refusal {
-            None => What::Taken,
-            Some(refusal) => What::Refused(refusal.message.to_string()),
+        let outcome = match refusal {
+            None => BatchOutcome::Taken,
+            Some(refusal) => BatchOutcome::Refused(refusal.message.to_string()),
         };
-        self.pass(component, watched, what);
+        self.pass(component, watched, outcome);
     }
 
-    /// Notes spans that a component hands on.
+    /// Records a batch that a component forwards.
     pub(crate) fn hands_on(&self, component: &Arc<str>, batch: &Batch) {
         if let Some(watched) = self.watch(batch) {
-            self.pass(component, watched, What::HandedOn);
+            self.pass(component, watched, BatchOutcome::HandedOn);
         }
     }
 
-    fn pass(&self, component: &Arc<str>, watched: Watched, what: What) {
-        let passing = Passing {
-            course: Course {
+    fn pass(&self, component: &Arc<str>, watched: Watched, outcome: BatchOutcome) {
+        let passing = QueuedBatch {
+            event: BatchEvent {
                 component: component.clone(),
                 at: watched.at,
                 sequence: watched.sequence,
-                what,
+                outcome,
             },
             batch: watched.batch,
         };
@@ -243,7 +249,7 @@ impl Trail {
 }
 
 impl Shared {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
+    fn memory(&self) -> MutexGuard<'_, TraceIndex> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -255,29 +261,29 @@ impl Shared {
         self.deciders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes what passes until nobody has asked for long.
-    async fn note(self: Arc<Self>, mut passing: mpsc::Receiver<Passing>) {
+    /// Records batches until tracking expires.
+    async fn record(self: Arc<Self>, mut passing: mpsc::Receiver<QueuedBatch>) {
         loop {
             let until = self.until().unwrap_or_else(Instant::now);
             if let Ok(Some(passing)) = timeout_at(until, passing.recv()).await {
                 let shared = self.clone();
-                // To inflate and read a large batch takes milliseconds, which others would wait.
+                // Decompressing and parsing a large batch would block the runtime for milliseconds.
                 let _ = tokio::task::spawn_blocking(move || shared.read(&passing)).await;
             }
             let mut until = self.until();
             if until.is_none_or(|until| until <= Instant::now()) {
                 self.is_on.store(false, Ordering::Relaxed);
                 self.to.store(None);
-                *self.memory() = Memory::default();
+                *self.memory() = TraceIndex::default();
                 *until = None;
                 return;
             }
         }
     }
 
-    fn read(&self, passing: &Passing) {
+    fn read(&self, passing: &QueuedBatch) {
         if let Some(spans) = memory::traces(&passing.batch) {
-            self.memory().add(&passing.course, spans);
+            self.memory().add(&passing.event, spans);
         }
     }
 }
@@ -295,7 +301,7 @@ mod tests {
     use super::*;
     use crate::batch::{Context, Otlp};
 
-    /// Spans of traces with these numbers.
+    /// A batch with one span for each of these trace IDs.
     fn batch(traces: &[u8]) -> Batch {
         let spans = traces.iter().map(|trace| {
             serde_json::json!({ "traceId": format!("{trace:02x}").repeat(16), "spanId": "0b".repeat(8), "name": "x" })
@@ -315,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_noted_until_somebody_asks() {
+    async fn tracking_starts_with_the_first_query() {
         let (trail, component) = (Trail::default(), Arc::from("a.b.c"));
         assert!(trail.watch(&batch(&[1])).is_none());
         assert!(trail.ask(&[1; 16]).await.observations.is_empty());
@@ -344,18 +350,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_ends_when_nobody_asks_any_more() {
+    async fn tracking_expires_without_queries() {
         let trail = Trail::default();
         trail.ask(&[1; 16]).await;
         assert!(trail.watch(&batch(&[1])).is_some());
-        tokio::time::sleep(NOTED_FOR + Duration::from_secs(1)).await;
+        tokio::time::sleep(TRACKING_PERIOD + Duration::from_secs(1)).await;
         assert!(trail.watch(&batch(&[1])).is_none());
         trail.ask(&[1; 16]).await;
         assert!(trail.watch(&batch(&[1])).is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_decides_about_traces_is_asked() {
+    async fn samplers_are_queried() {
         let trail = Trail::default();
         let mut knows = trail.decider(&Arc::from("knows"));
         let _silent = trail.decider(&Arc::from("silent"));

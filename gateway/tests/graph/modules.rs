@@ -353,7 +353,7 @@ async fn custom_components_cannot_grow_without_bound() {
     );
     let found = refused(&engine, &deep).await;
     assert!(
-        found.contains("more than 32 custom components are inside of each other"),
+        found.contains("custom components are nested more than 32 levels deep"),
         "{found}"
     );
 }

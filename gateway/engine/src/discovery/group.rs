@@ -1,4 +1,4 @@
-//! Groups of targets as files and HTTP servers list them: addresses with labels in common.
+//! Parses target groups, as used by file and HTTP service discovery.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
@@ -10,25 +10,25 @@ use syntax::{FromValue, Value, ValueError, stdlib::parse_yaml_texts};
 
 use super::{TARGETS_MAX, Target};
 
-/// Where a group comes from: a label that its targets get.
+/// A label that records where a group came from.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     /// The label's name.
     pub label: &'static str,
-    /// Its value.
+    /// The label's value.
     pub value: &'a str,
 }
 
-/// A group, as `file_sd` and `http_sd` of Prometheus write it. A field that is not known is a mistake
-/// in writing, of which nobody would learn otherwise. `null` is what Go writes for what is empty.
+/// A target group in Prometheus's `file_sd` and `http_sd` format. Unknown fields are errors,
+/// because a typo would otherwise go unnoticed. Go writes `null` for empty values.
 #[derive(Debug, Default)]
 struct Group {
-    /// `host:port` each.
+    /// `host:port` addresses.
     targets: Option<Vec<Option<String>>>,
     labels: Option<BTreeMap<String, Option<String>>>,
 }
 
-/// Why a list of groups cannot be read: a sentence.
+/// The reason a list of target groups is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupError(String);
 
@@ -40,45 +40,48 @@ impl fmt::Display for GroupError {
 
 impl std::error::Error for GroupError {}
 
-/// The targets of a list of groups in JSON.
+/// Parses a JSON list of target groups.
 ///
 /// # Errors
-/// If it is no such list, or names too many targets.
+///
+/// If the list is invalid or has too many targets.
 pub fn parse_json(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupError> {
-    // Go reads on behind what is not UTF-8.
+    // Go tolerates invalid UTF-8.
     let text = of_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
-    let groups: Option<Vec<Option<Group>>> = serde_json::from_str(without_mark(&text))
-        .map_err(|error| GroupError(format!("it is no list of target groups: {error}")))?;
+    let groups: Option<Vec<Option<Group>>> = serde_json::from_str(strip_bom(&text))
+        .map_err(|error| GroupError(format!("invalid list of target groups: {error}")))?;
     flatten(groups.unwrap_or_default().into_iter().flatten(), source)
 }
 
-/// The same in YAML. Numbers and words such as `true` are labels as they are written.
+/// Parses a YAML list of target groups. Numbers and words such as `true` become label values
+/// verbatim.
 ///
 /// # Errors
-/// If it is no such list, or names too many targets.
+///
+/// If the list is invalid or has too many targets.
 pub fn parse_yaml(text: &[u8], source: Source<'_>) -> Result<Vec<Target>, GroupError> {
-    let wrong = |why: String| GroupError(format!("it is no list of target groups: {why}"));
+    let wrong = |why: String| GroupError(format!("invalid list of target groups: {why}"));
     let text = match of_utf16(text) {
         Some(text) => text,
         None => std::str::from_utf8(text)
             .map_err(|error| wrong(error.to_string()))?
             .into(),
     };
-    let list = parse_yaml_texts(without_mark(&text)).map_err(wrong)?;
+    let list = parse_yaml_texts(strip_bom(&text)).map_err(wrong)?;
     let list = Vec::<Value>::from_value(&list).map_err(|error| wrong(error.to_string()))?;
     let groups = list.iter().filter(|group| !matches!(group, Value::Null));
     let groups: Result<Vec<Group>, _> = groups.map(Group::from_value).collect();
     flatten(groups.map_err(wrong)?.into_iter(), source)
 }
 
-/// The mark with which Windows begins files.
-const MARK: char = '\u{feff}';
+/// The byte order mark that Windows tools write.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
-fn without_mark(text: &str) -> &str {
-    text.strip_prefix(MARK).unwrap_or(text)
+fn strip_bom(text: &str) -> &str {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
-/// A text in UTF-16, which has such a mark: PowerShell saves files so.
+/// Decodes UTF-16 with a byte order mark, which PowerShell writes.
 fn of_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
     let (unit, rest): (fn([u8; 2]) -> u16, _) = match text {
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
@@ -93,14 +96,14 @@ fn of_utf16(text: &[u8]) -> Option<Cow<'_, str>> {
 
 impl<'de> Deserialize<'de> for Group {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Members)
+        deserializer.deserialize_map(GroupVisitor)
     }
 }
 
-/// Reads the members of a group as Go does: by names in capitals, too, and the last of a name counts.
-struct Members;
+/// Reads a group's fields as Go does: names are case-insensitive, and the last duplicate wins.
+struct GroupVisitor;
 
-impl<'de> Visitor<'de> for Members {
+impl<'de> Visitor<'de> for GroupVisitor {
     type Value = Group;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -128,7 +131,7 @@ impl Group {
         let mut group = Self::default();
         for (name, value) in fields.iter() {
             let failed = |error: ValueError| match error.to_string() {
-                // It begins with the place inside.
+                // The message already starts with the nested path.
                 error if error.starts_with(['.', '[']) => format!("{name}{error}"),
                 error => format!("{name} {error}"),
             };
@@ -150,7 +153,7 @@ fn flatten(
     let address: Arc<str> = "__address__".into();
     let origin: (Arc<str>, Arc<str>) = (source.label.into(), source.value.into());
     for group in groups {
-        // The texts are shared by all targets of the group.
+        // All targets of the group share these strings.
         let labels: Vec<(Arc<str>, Arc<str>)> = group
             .labels
             .unwrap_or_default()
@@ -160,7 +163,7 @@ fn flatten(
         let places = group.targets.unwrap_or_default();
         if targets.len() + places.len() > TARGETS_MAX {
             return Err(GroupError(format!(
-                "it lists more than {TARGETS_MAX} targets: spread them over several sources"
+                "found more than {TARGETS_MAX} targets; split them across several sources"
             )));
         }
         for place in places.into_iter().flatten() {
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_says_the_same_as_json_and_keeps_numbers_as_they_are_written() {
+    fn yaml_matches_json_and_keeps_numbers_verbatim() {
         let text = "\
 - targets: ['a:1', \"b:2\"]
   labels: &l
@@ -229,8 +232,8 @@ mod tests {
             ("- target: [a]", "unknown field \"target\""),
             ("- targets: {a: b}", "targets should be"),
             ("- labels: {a: [b]}", "labels.a should be"),
-            ("- &a [*a]", "no list of target groups"),
-            ("[", "no list of target groups"),
+            ("- &a [*a]", "invalid list of target groups"),
+            ("[", "invalid list of target groups"),
         ] {
             let error = parse_yaml(text.as_bytes(), SOURCE).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_windows_saves_them() {
+    fn byte_order_marks_and_utf16_are_supported() {
         let expected = [Target::new([
             ("__address__", "a:1"),
             ("town", "K\u{f6}ln"),
@@ -249,7 +252,7 @@ mod tests {
         let json = "[{\"Targets\": [\"a:1\"], \"Labels\": {\"town\": \"K\u{f6}ln\"}}]\r\n";
         type Parse = fn(&[u8], Source<'_>) -> Result<Vec<Target>, GroupError>;
         for (text, parse) in [(yaml, parse_yaml as Parse), (json, parse_json)] {
-            let marked = format!("{MARK}{text}");
+            let marked = format!("{BYTE_ORDER_MARK}{text}");
             let units = || marked.encode_utf16();
             for saved in [
                 marked.clone().into_bytes(),
@@ -262,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_refused() {
+    fn invalid_input_is_rejected() {
         let rubbish = [
             "",
             "{}",
@@ -273,7 +276,7 @@ mod tests {
         ];
         for text in rubbish {
             let error = parse_json(text.as_bytes(), SOURCE).unwrap_err().to_string();
-            assert!(error.contains("no list of target groups"), "{error}");
+            assert!(error.contains("invalid list of target groups"), "{error}");
         }
         let many = vec!["\"a\""; TARGETS_MAX + 1].join(",");
         let error = parse_json(format!("[{{\"targets\":[{many}]}}]").as_bytes(), SOURCE);

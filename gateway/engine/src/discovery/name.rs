@@ -1,6 +1,6 @@
-//! Names and addresses as Prometheus writes them into labels.
+//! Formats label names and addresses as Prometheus does.
 
-/// A text as part of a label's name: whatever may not stand in one becomes an underscore.
+/// Replaces every character that is invalid in a label name with an underscore.
 pub fn sanitize(text: &str) -> String {
     let part = |letter: char| match letter {
         'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => letter,
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_are_those_of_prometheus() {
+    fn names_and_addresses_match_prometheus() {
         assert_eq!(sanitize("com.example/app-\u{e9}1"), "com_example_app__1");
         for (host, expected) in [("h", "h:1"), ("", ":1"), ("::1", "[::1]:1")] {
             assert_eq!(join_host_port(host, 1), expected);

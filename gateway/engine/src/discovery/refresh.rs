@@ -1,11 +1,11 @@
-//! What every component that looks for targets again and again has in common: the last good ones are
-//! kept, and what others refer to changes only when the targets do.
+//! State shared by all polling discovery components: the last successful result is retained, and
+//! the exports change only when the targets do.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Target;
 
-/// The targets that were found last.
+/// The most recently discovered targets.
 #[derive(Debug, Default)]
 pub struct Refresh {
     targets: Mutex<Vec<Target>>,
@@ -17,13 +17,13 @@ impl Refresh {
         self.lock().clone()
     }
 
-    /// Takes the targets that were found now, in any order. Whether they are others than before.
+    /// Stores newly discovered targets, in any order, and returns whether they have changed.
     pub fn take(&self, mut targets: Vec<Target>) -> bool {
         targets.sort();
         targets.dedup();
         let mut last = self.lock();
         let has_changed = *last != targets;
-        // The same ones stay where they are: others have them, too.
+        // Keep the old allocations if nothing changed, because other components share them.
         if has_changed {
             *last = targets;
         }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_other_targets_are_a_change() {
+    fn order_and_duplicates_are_not_a_change() {
         let target = |address: &str| Target::new([("__address__", address)]);
         let refresh = Refresh::default();
         assert!(!refresh.take(Vec::new()));

@@ -1,4 +1,4 @@
-//! A target: labels, of which some say where and how to ask it.
+//! A target: a set of labels, some of which specify where and how to scrape it.
 
 use std::{any::Any, collections::BTreeMap, fmt};
 
@@ -13,17 +13,17 @@ use super::TextMap;
 pub struct Target(TextMap);
 
 impl Target {
-    /// A target with these labels. Of two with the same name the last counts.
+    /// Creates a target. If a label name is repeated, the last value wins.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(labels: impl IntoIterator<Item = (N, V)>) -> Self {
         Self(TextMap::new(labels))
     }
 
-    /// The target that a set of labels is.
+    /// Creates a target from a label set.
     pub fn from_set(set: &LabelSet) -> Self {
         Self::new(set.iter())
     }
 
-    /// Puts the labels into `set`, which is emptied first.
+    /// Replaces the content of `set` with this target's labels.
     pub fn fill(&self, set: &mut LabelSet) {
         set.clear();
         for (name, value) in self.iter() {
@@ -31,27 +31,27 @@ impl Target {
         }
     }
 
-    /// Names and values in the order of the names.
+    /// The labels, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter()
     }
 
-    /// The value of a label; none if there is no such label.
+    /// The value of a label.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name)
     }
 
-    /// Where it is. No other target is there as long as one that was cloned of it exists.
+    /// The address of the shared allocation, which identifies the target while any clone exists.
     pub fn place(&self) -> usize {
         self.0.place()
     }
 
-    /// How many labels there are.
+    /// The number of labels.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -105,7 +105,8 @@ impl ToValue for Target {
     }
 }
 
-/// The value of a label, made of any value as Go shows it: targets are often made of decoded JSON or YAML.
+/// A label value, formatted from any value as Go would. Targets often come from decoded JSON or
+/// YAML.
 struct Label(String);
 
 impl FromValue for Label {
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_a_map_in_the_language() {
+    fn target_converts_to_and_from_an_object() {
         let target = Target::new([("job", "node"), ("__address__", "h:1"), ("job", "last")]);
         assert_eq!(target.get("job"), Some("last"));
         assert_eq!((target.get("x"), target.len()), (None, 2));
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_made_of_any_value() {
+    fn any_value_becomes_a_label() {
         let list = Value::array([Value::from("a"), Value::from(1_i64)]);
         let inner = Value::object([("y", Value::from(2.5)), ("x", list.clone())]);
         let target = Value::object([
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_and_back() {
+    fn label_set_round_trips() {
         let target = Target::new([("b", "2"), ("a", "1")]);
         let mut set = LabelSet::new();
         set.push("old", "x");

@@ -1,4 +1,4 @@
-//! Texts by their names, in little memory: ten thousands of maps with the same names have these once.
+//! A compact string map. Maps with the same keys share one copy of them.
 
 use std::{
     cmp::Ordering,
@@ -10,56 +10,56 @@ use std::{
 
 use xxhash_rust::xxh64::xxh64;
 
-/// The fewest lists of names that are looked through for those that nobody has any more.
+/// Minimum size of the intern table before unused entries are removed.
 const NAMES_MIN: usize = 1_024;
 
-/// Texts by their names, sorted by these. Cheap to clone.
+/// A string map sorted by key. Cheap to clone.
 #[derive(Clone)]
 pub struct TextMap(Arc<Map>);
 
 struct Map {
-    names: Arc<Texts>,
-    values: Texts,
+    names: Arc<StringList>,
+    values: StringList,
 }
 
-/// Texts in a row, and where each ends.
+/// Concatenated strings and their end offsets.
 #[derive(PartialEq, Eq, Hash)]
-struct Texts {
+struct StringList {
     all: Box<str>,
     ends: Box<[u32]>,
 }
 
-/// The lists of names that somebody has, by their hashes.
+/// The interned key lists, by hash.
 static NAMES: Mutex<Option<Names>> = Mutex::new(None);
 
 #[derive(Default)]
 struct Names {
-    lists: HashMap<u64, Weak<Texts>>,
-    /// How many there are when they are looked through.
+    lists: HashMap<u64, Weak<StringList>>,
+    /// The size at which unused entries are next removed.
     limit: usize,
 }
 
 impl TextMap {
-    /// A map of these pairs. Of two with the same name the last counts.
+    /// Creates a map. If a key is repeated, the last value wins.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         let mut pairs: Vec<(N, V)> = pairs.into_iter().collect();
         pairs.reverse();
         pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
         pairs.dedup_by(|later, earlier| later.0.as_ref() == earlier.0.as_ref());
-        let names = Texts::new(pairs.iter().map(|(name, _)| name.as_ref()));
-        let values = Texts::new(pairs.iter().map(|(_, value)| value.as_ref()));
+        let names = StringList::new(pairs.iter().map(|(name, _)| name.as_ref()));
+        let values = StringList::new(pairs.iter().map(|(_, value)| value.as_ref()));
         Self(Arc::new(Map {
             names: shared(names),
             values,
         }))
     }
 
-    /// Names and values in the order of the names.
+    /// The entries, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.names.iter().zip(self.0.values.iter())
     }
 
-    /// The value of a name; none if there is no such name.
+    /// The value of a key.
     pub fn get(&self, name: &str) -> Option<&str> {
         let names = &self.0.names;
         let (mut from, mut to) = (0, names.ends.len());
@@ -74,28 +74,28 @@ impl TextMap {
         None
     }
 
-    /// Where it is. No other map is there as long as one that was cloned of it exists.
+    /// The address of the shared allocation, which identifies the map while any clone exists.
     pub fn place(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 
-    /// How many names there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.0.names.ends.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-impl Texts {
+impl StringList {
     fn new<'a>(texts: impl Iterator<Item = &'a str> + Clone) -> Self {
         let mut all = String::with_capacity(texts.clone().map(str::len).sum());
         let end = |text: &str| {
             all.push_str(text);
-            // Nobody has four gigabytes in one map.
+            // A map never reaches 4 GiB.
             u32::try_from(all.len()).unwrap_or(u32::MAX)
         };
         let ends = texts.map(end).collect();
@@ -115,8 +115,8 @@ impl Texts {
     }
 }
 
-/// The same list as somebody has already, if one has it.
-fn shared(names: Texts) -> Arc<Texts> {
+/// Interns a key list.
+fn shared(names: StringList) -> Arc<StringList> {
     let hash = xxh64(names.all.as_bytes(), names.ends.len() as u64);
     let mut known = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     let known = known.get_or_insert_default();
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_found_by_their_names() {
+    fn lookup_by_key() {
         let map = TextMap::new([("b", "2"), ("a", ""), ("ä", "3"), ("b", "last")]);
         let pairs: Vec<_> = map.iter().collect();
         assert_eq!(pairs, [("a", ""), ("b", "last"), ("ä", "3")]);
@@ -196,11 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn the_same_names_are_there_once() {
+    fn equal_keys_are_shared() {
         let [one, two] = ["1", "2"].map(|value| TextMap::new([("once a", value), ("once b", "")]));
         assert!(Arc::ptr_eq(&one.0.names, &two.0.names));
         assert!(one != two && one < two);
-        // The same texts in a row are other names.
+        // The same concatenation with different boundaries is a different key list.
         let other = TextMap::new([("once ", "1"), ("aonce b", "")]);
         assert_ne!(one, other);
     }

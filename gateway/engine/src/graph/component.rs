@@ -1,4 +1,4 @@
-//! What a component is to the engine.
+//! The interface between the engine and components.
 
 use std::{future::Future, sync::Arc};
 
@@ -8,48 +8,50 @@ use tokio_util::sync::CancellationToken;
 use super::{Health, HealthReport, HealthState, Port, export::Publisher};
 use crate::{batch::Consumer, services::Services};
 
-/// One kind of component: a file of its family and a row of its table.
+/// A type of component.
 ///
-/// A component opens no channel, counts no flow and retries nothing: that is the engine's. It
-/// makes one decision and says what comes of it.
+/// The engine handles connections between components, flow accounting and restarts, so a component
+/// contains only its own logic.
 pub trait Component: Sized + Send + Sync + 'static {
-    /// What stands in its block.
+    /// The arguments in its block.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
-    /// What other components can refer to.
+    /// The values that other components can reference.
     type Exports: syntax::Exports + 'static;
 
-    /// Makes a component from its arguments. Has no side effects beyond reading what the arguments
-    /// name: a graph that is only checked, or that turns out to be bad, is built and dropped.
+    /// Builds a component from its arguments. It must have no side effects other than reading files
+    /// that the arguments name, because validation and failed reloads build components and drop
+    /// them.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the arguments and what to do.
+    ///
+    /// If the arguments are invalid. The message should say how to fix them.
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String>;
 
-    /// What the component offers to others at this moment.
+    /// The current exports.
     fn exports(&self) -> Self::Exports;
 
-    /// What it shows of itself to people at this moment, beside its health: blocks, each with its
-    /// name. Secrets have no place in it.
+    /// Named blocks of debug information for the UI and API. They must not contain secrets.
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         Vec::new()
     }
 
-    /// The targets whose last scrape failed, if it scrapes and there are any. They do not make it unhealthy.
+    /// The targets whose last scrape failed, if any. They do not make the component unhealthy.
     fn targets_down(&self) -> Option<TargetsDown> {
         None
     }
 
-    /// Who takes the batches that arrive at the component's exported input, if it has one.
+    /// The consumer behind the component's exported input, if it has one.
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
         None
     }
 
-    /// Works until told to stop, then lets go of what it holds. Side effects begin here.
+    /// Runs until `stop` is cancelled, then releases its resources. Side effects start here.
     ///
     /// # Errors
-    /// Why it cannot go on; the engine shows it as the component's health and starts it again
-    /// after a pause.
+    ///
+    /// If it cannot continue. The engine reports the error as its health and restarts it after a
+    /// backoff.
     fn run(
         self: Arc<Self>,
         stop: CancellationToken,
@@ -61,27 +63,28 @@ pub trait Component: Sized + Send + Sync + 'static {
     }
 }
 
-/// Targets of a component that cannot be scraped.
+/// A summary of a component's failing targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetsDown {
-    /// How many.
+    /// The number of failing targets.
     pub count: usize,
-    /// Of how many that this node scrapes.
+    /// The number of targets that this node scrapes.
     pub all: usize,
-    /// The first of them, and why.
+    /// The first failing target and its error.
     pub first: String,
 }
 
-/// A component whose exports are elsewhere: before they are there, nothing can be made that uses them.
+/// A component that must fetch its exports before its dependents can be built.
 pub trait Fetch: Component {
-    /// Fetches them for the first time.
+    /// Performs the initial fetch.
     ///
     /// # Errors
-    /// Why they are not there; a configuration with the component cannot be loaded then.
+    ///
+    /// If it fails, in which case the configuration is not loaded.
     fn fetch(&self) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// The place of a component in the graph: its name, its ports, and the node's services.
+/// A component's ID, its ports, and the process-wide services.
 #[derive(Clone, Debug)]
 pub struct ComponentContext {
     pub(super) id: Arc<str>,
@@ -92,7 +95,7 @@ pub struct ComponentContext {
 }
 
 impl ComponentContext {
-    /// A place outside of any graph, for a test of what stands in one.
+    /// Creates a context outside any graph, for tests.
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
         let port = Arc::new(Port::new(id.clone(), &services));
@@ -106,39 +109,40 @@ impl ComponentContext {
         }
     }
 
-    /// The component's name in the configuration: `otelcol.exporter.otlp.default`.
+    /// The component ID, such as `otelcol.exporter.otlp.default`.
     pub fn id(&self) -> &Arc<str> {
         &self.id
     }
 
-    /// What the process offers to all components.
+    /// The services shared by all components.
     pub fn services(&self) -> &Services {
         &self.services
     }
 
-    /// The component's own input, to be exported. It stays the same when the component is rebuilt,
-    /// so that nobody upstream notices.
+    /// The component's input, for its exports. It survives rebuilds, so upstream components are
+    /// unaffected.
     pub fn input(&self) -> Arc<Port> {
         self.port.clone()
     }
 
-    /// What an instance of the component leaves to the next one, when its arguments change: state that
-    /// is costly to gather again. Of one type for a component, empty at first, and gone with its name.
+    /// State that survives a change of arguments, for data that is expensive to rebuild. It has one
+    /// type per component, starts as the default value, and is dropped when the component is
+    /// removed.
     pub fn reload_state<T: std::any::Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.port.reload_state()
     }
 
-    /// Whether a component stands there already, and all is well with it.
+    /// Whether an instance with this ID is already running and healthy.
     pub fn works(&self) -> bool {
         self.health.get().state == HealthState::Healthy
     }
 
-    /// Tells the engine that the exports have changed; what depends on them is evaluated again.
+    /// Publishes new exports, which causes dependents to be re-evaluated.
     pub fn publish(&self, exports: &impl syntax::Exports) {
         self.publisher.publish(&self.id, exports.to_object());
     }
 
-    /// Says how the component is, beside what the engine sees of it by itself.
+    /// Reports the component's own health, which is combined with what the engine observes.
     pub fn report(&self, health: Health) {
         self.health.set(health);
     }

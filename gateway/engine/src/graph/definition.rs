@@ -1,4 +1,4 @@
-//! A kind of component without its type, as the table lists it and the engine handles it.
+//! Type-erased component definitions.
 
 use std::{any::Any, fmt, future::Future, pin::Pin, sync::Arc};
 
@@ -8,23 +8,23 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Component, ComponentContext, Fetch, Import, Part, TargetsDown,
     import::{self, Read},
-    late::Late,
+    late::DeferredComponent,
 };
 use crate::batch::Consumer;
 
-/// How far a component is from being finished, in Alloy's words.
+/// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stability {
-    /// May change or vanish.
+    /// May change or be removed.
     Experimental,
-    /// Will stay, may change.
+    /// May change, but will not be removed.
     PublicPreview,
-    /// Stays as it is.
+    /// Stable.
     GenerallyAvailable,
 }
 
 impl Stability {
-    /// The word of `--stability.level`.
+    /// The value for `--stability.level`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Experimental => "experimental",
@@ -34,51 +34,51 @@ impl Stability {
     }
 }
 
-/// Whether a block of this kind carries a name of its own.
+/// Whether blocks of a type have a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Label {
-    /// A component: any number of blocks, each with its label.
+    /// A component: any number of labelled blocks.
     Required,
     /// A configuration block such as `logging`: at most one, without a label.
     None,
 }
 
-/// A row of a table of components.
+/// An entry in the component registry.
 #[derive(Clone, Copy)]
 pub struct Definition {
     /// The name in the configuration, `otelcol.exporter.otlp`.
     pub name: &'static str,
-    /// How finished it is.
+    /// The stability level.
     pub stability: Stability,
     /// Whether its blocks have labels.
     pub label: Label,
-    /// The arguments that it takes.
+    /// The schema of its arguments.
     pub arguments: fn() -> &'static Schema,
-    /// The values that it offers.
+    /// The schema of its exports.
     pub exports: fn() -> &'static Schema,
-    /// What it does in a test of a configuration. It asks nobody there unless somebody has thought about it.
+    /// Its behaviour under `corten test`. The default does no I/O.
     pub part: Part,
     pub(super) decode: fn(&Body, &mut Decoder<'_>) -> Option<Box<dyn Arguments>>,
-    /// For what has to fetch its exports before others can be made.
+    /// Set if it must fetch its exports before its dependents can be built.
     pub(super) open: Option<Open>,
-    /// For what brings a module.
+    /// Set if it imports a module.
     pub(super) read: Option<Read>,
-    /// Whether the graph runs without it as long as files are missing that its arguments name.
+    /// Whether the graph may run without it while files named in its arguments are missing.
     pub(super) is_patient: bool,
 }
 
-/// The row of a component that is generally available.
+/// Defines a generally available component.
 pub const fn component<C: Component>(name: &'static str) -> Definition {
     Definition::component::<C>(name, Stability::GenerallyAvailable)
 }
 
-/// The row of a block without a label that is generally available.
+/// Defines a generally available configuration block.
 pub const fn block<C: Component>(name: &'static str) -> Definition {
     Definition::block::<C>(name, Stability::GenerallyAvailable)
 }
 
 impl Definition {
-    /// The row of a component.
+    /// Defines a component.
     pub const fn component<C: Component>(name: &'static str, stability: Stability) -> Self {
         Self {
             name,
@@ -94,7 +94,7 @@ impl Definition {
         }
     }
 
-    /// The row of a component that has to fetch its exports before others can be made.
+    /// Defines a component that must fetch its exports before its dependents can be built.
     pub const fn fetching<C: Fetch>(name: &'static str, stability: Stability) -> Self {
         Self {
             open: Some(open::<C>),
@@ -102,8 +102,8 @@ impl Definition {
         }
     }
 
-    /// The same for a component that may begin later than the others: when the files are there that its
-    /// arguments name. It offers nothing that others could refer to.
+    /// Lets the component start late, once the files named in its arguments exist. It must have no
+    /// exports.
     #[must_use]
     pub const fn patient(self) -> Self {
         Self {
@@ -112,8 +112,8 @@ impl Definition {
         }
     }
 
-    /// The same for a component that has to do with nothing but the data that it gets: it does in a test what it
-    /// always does.
+    /// Marks a component that depends only on its input, so that it runs normally under
+    /// `corten test`.
     #[must_use]
     pub const fn runs_in_tests(self) -> Self {
         Self {
@@ -122,8 +122,8 @@ impl Definition {
         }
     }
 
-    /// The same for one that reads a file when a configuration is loaded, or that changes what it sends: its requests
-    /// stay in the log of a test, and are what is compared.
+    /// Marks a component that only handles calls under `corten test`: it reads a file at load time,
+    /// or it is an exporter whose requests stay in the test's WAL to be compared.
     #[must_use]
     pub const fn serves_in_tests(self) -> Self {
         Self {
@@ -132,7 +132,7 @@ impl Definition {
         }
     }
 
-    /// The row of an import of a module.
+    /// Defines a module import.
     pub const fn import<C: Import>(name: &'static str, stability: Stability) -> Self {
         Self {
             read: Some(import::read::<C>),
@@ -140,7 +140,7 @@ impl Definition {
         }
     }
 
-    /// The row of a configuration block, of which there is one at most.
+    /// Defines a configuration block, which may appear at most once.
     pub const fn block<C: Component>(name: &'static str, stability: Stability) -> Self {
         Self {
             label: Label::None,
@@ -150,18 +150,17 @@ impl Definition {
 }
 
 impl Definition {
-    /// Whether it has to fetch its exports before a configuration with it can be loaded.
+    /// Whether it must fetch its exports before a configuration can be loaded.
     pub fn fetches(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Whether it brings a module.
+    /// Whether it imports a module.
     pub(super) fn is_import(&self) -> bool {
         self.read.is_some()
     }
 
-    /// The exports before there is a component: each is there, and no more is known of it than
-    /// what kind of handle it is, if it is one.
+    /// Placeholder exports for a component that is not built. Only their capsule types are known.
     pub(super) fn unknown_exports(&self) -> Value {
         let fields = (self.exports)().fields.iter();
         let unknown = |field: &'static Field| Value::unknown_of(&field.type_name);
@@ -184,15 +183,15 @@ fn decode<C: Component>(body: &Body, decoder: &mut Decoder<'_>) -> Option<Box<dy
     Some(Box::new(Decoded::<C>(arguments)))
 }
 
-/// The decoded arguments of some component.
+/// The decoded arguments of any component.
 pub(super) trait Arguments: Send + Sync {
-    /// Whether a component with the other arguments would be the same.
+    /// Whether both arguments would build the same component.
     fn equals(&self, other: &dyn Arguments) -> bool;
 
-    /// Makes a component of them.
+    /// Builds the component.
     fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, String>;
 
-    /// Stands for a component that cannot be made of them yet.
+    /// Creates a placeholder that builds the component later.
     fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance>;
 
     fn as_any(&self) -> &dyn Any;
@@ -200,7 +199,7 @@ pub(super) trait Arguments: Send + Sync {
 
 struct Decoded<C: Component>(C::Arguments);
 
-/// The arguments of a component of this type, if they are.
+/// Downcasts arguments to those of `C`.
 pub(super) fn decoded<C: Component>(arguments: &dyn Arguments) -> Option<&C::Arguments> {
     let decoded = arguments.as_any().downcast_ref::<Decoded<C>>()?;
     Some(&decoded.0)
@@ -219,7 +218,7 @@ impl<C: Component> Arguments for Decoded<C> {
     }
 
     fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance> {
-        Arc::new(Late::<C>::new(self.0.clone(), ctx))
+        Arc::new(DeferredComponent::<C>::new(self.0.clone(), ctx))
     }
 
     fn as_any(&self) -> &dyn Any {
@@ -227,15 +226,15 @@ impl<C: Component> Arguments for Decoded<C> {
     }
 }
 
-/// Makes a component that fetches its exports for the first time.
+/// Builds a component and performs its initial fetch.
 pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
 
-/// Such a component in the making.
+/// The future of an initial fetch.
 pub(super) type Opened = Pin<Box<dyn Future<Output = Result<Arc<dyn Instance>, String>> + Send>>;
 
 fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
-        .ok_or_else(|| "the arguments are of another kind of component".to_owned())
+        .ok_or_else(|| "the arguments belong to a different component type".to_owned())
         .and_then(|arguments| C::build(arguments.clone(), ctx));
     Box::pin(async move {
         let component = Arc::new(built?);
@@ -244,7 +243,7 @@ fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     })
 }
 
-/// A component that was built, of whatever kind.
+/// A built component of any type.
 pub(super) trait Instance: Send + Sync {
     fn exports(&self) -> Value;
     fn debug_info(&self) -> Vec<(&'static str, Object)>;
@@ -258,7 +257,7 @@ pub(super) trait Instance: Send + Sync {
         None
     }
 
-    /// Whether it stands for a component that could not be made yet.
+    /// Whether this is a placeholder for a component that cannot be built yet.
     fn is_late(&self) -> bool {
         false
     }

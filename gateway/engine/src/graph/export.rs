@@ -1,7 +1,7 @@
-//! How a running component tells the engine that its exports have changed.
+//! Notifies the engine when a running component's exports change.
 //!
-//! Each instance has a publisher of its own, with a number: what an instance says that has been
-//! replaced meanwhile must not overwrite what its successor exports.
+//! Each instance has a numbered publisher, so that a replaced instance cannot overwrite its
+//! successor's exports.
 
 use std::sync::{
     Arc,
@@ -15,14 +15,14 @@ use tokio::{sync::mpsc, time::Instant};
 #[derive(Debug)]
 pub(super) struct Published {
     pub(super) id: Arc<str>,
-    /// Which instance of the component says so.
+    /// The instance that published them.
     pub(super) instance: u64,
     pub(super) exports: Value,
-    /// When it said so.
+    /// When they were published.
     pub(super) at: Instant,
 }
 
-/// The sending half; the engine holds the other.
+/// The sending half of the channel to the engine.
 #[derive(Clone, Debug)]
 pub(super) struct Publisher {
     sender: mpsc::UnboundedSender<Published>,
@@ -32,7 +32,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// A publisher that counts what waits there.
+    /// Creates a publisher that counts unprocessed updates in `waiting`.
     pub(super) fn new(waiting: Arc<AtomicU64>) -> (Self, mpsc::UnboundedReceiver<Published>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (instance, last) = (0, Arc::default());
@@ -45,7 +45,7 @@ impl Publisher {
         (publisher, receiver)
     }
 
-    /// The publisher of an instance that is about to be built.
+    /// Creates the publisher for a new instance.
     pub(super) fn of_next_instance(&self) -> Self {
         let instance = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         Self {
@@ -54,14 +54,14 @@ impl Publisher {
         }
     }
 
-    /// The number of the instance that it belongs to.
+    /// The instance number.
     pub(super) fn instance(&self) -> u64 {
         self.instance
     }
 
     pub(super) fn publish(&self, id: &Arc<str>, exports: Value) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        // Without an engine nobody depends on the exports any more.
+        // If the engine is gone, so are the dependents.
         let _ = self.sender.send(Published {
             id: id.clone(),
             instance: self.instance,

@@ -1,4 +1,4 @@
-//! Hands a batch to every consumer at once; all take it, or none.
+//! Sends a batch to several consumers concurrently. Either all accept it or none does.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use futures::future::join_all;
 use super::{ComponentContext, Port};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged};
 
-/// The consumers to which an output leads.
+/// The consumers of an output.
 #[derive(Clone, Debug, Default)]
 pub struct Fanout {
     ports: Arc<[Arc<Port>]>,
-    /// Where onlookers see what is handed on.
+    /// The port on which live debugging sees the forwarded data.
     origin: Option<Arc<Port>>,
 }
 
 impl Fanout {
-    /// An output that leads to these ports.
+    /// Creates an output to these ports.
     pub fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Self {
         Self {
             ports: ports.into_iter().collect(),
@@ -24,7 +24,7 @@ impl Fanout {
         }
     }
 
-    /// The same as an output of the component that stands here.
+    /// Attributes the output to a component.
     pub fn of(mut self, ctx: &ComponentContext) -> Self {
         if !self.is_empty() {
             ctx.port.hands_on();
@@ -33,7 +33,7 @@ impl Fanout {
         self
     }
 
-    /// Whether it leads nowhere.
+    /// Whether there are no consumers.
     pub fn is_empty(&self) -> bool {
         self.ports.is_empty()
     }
@@ -47,7 +47,7 @@ impl Consumer for Fanout {
         match &*self.ports {
             [] => {
                 let mut staged = Staged::nothing();
-                // A source has it in its account already.
+                // A source has already accounted for these items.
                 if let Some(origin) = self.origin.as_ref().filter(|origin| origin.takes()) {
                     let (tenant, items) = (&batch.context.tenant, batch.items());
                     staged
@@ -68,8 +68,8 @@ impl Consumer for Fanout {
     }
 }
 
-/// One branch's result with the next one's: a refusal beats what is staged, and a refusal that
-/// passes by itself beats one that does not, so that nothing is given up too early.
+/// Merges the results of two branches. A refusal overrides success, and a retryable refusal
+/// overrides a permanent one, so that no data is dropped prematurely.
 fn combine(
     one: Result<Staged, Refusal>,
     other: Result<Staged, Refusal>,

@@ -1,4 +1,4 @@
-//! How a component is: the worst of what evaluation, running and the component itself say.
+//! A component's health: the worst of its evaluation, its task and its own report.
 
 use std::{
     collections::VecDeque,
@@ -6,27 +6,27 @@ use std::{
     time::SystemTime,
 };
 
-/// Changes of a component's state that are kept: the story of a bad night.
+/// The length of the health history.
 const CHANGES_MAX: usize = 20;
 
 /// One of Alloy's four states, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthState {
-    /// Works as it should.
+    /// The component works.
     Healthy,
-    /// Nothing is known yet.
+    /// The health is not known yet.
     Unknown,
-    /// Something is wrong; the message says what.
+    /// The component has a problem, which the message describes.
     Unhealthy,
-    /// It ended, and will not start again by itself.
+    /// The component has stopped and will not restart.
     Exited,
 }
 
 impl HealthState {
-    /// All of them.
+    /// All states.
     pub const ALL: [Self; 4] = [Self::Healthy, Self::Unknown, Self::Unhealthy, Self::Exited];
 
-    /// The word in Alloy's API and metrics.
+    /// The name in Alloy's API and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
@@ -37,19 +37,19 @@ impl HealthState {
     }
 }
 
-/// A state with the reason for it and the time since when it holds.
+/// A health state with its reason and time.
 #[derive(Clone, Debug)]
 pub struct Health {
     /// The state.
     pub state: HealthState,
-    /// A sentence for a person.
+    /// A human-readable reason.
     pub message: String,
-    /// When it was found.
+    /// When it was reported.
     pub updated: SystemTime,
 }
 
 impl Health {
-    /// A state as of now.
+    /// Creates a health value with the current time.
     pub fn new(state: HealthState, message: impl Into<String>) -> Self {
         Self {
             state,
@@ -58,34 +58,33 @@ impl Health {
         }
     }
 
-    /// All is well.
+    /// Creates a healthy value.
     pub fn healthy(message: impl Into<String>) -> Self {
         Self::new(HealthState::Healthy, message)
     }
 
-    /// Something is wrong.
+    /// Creates an unhealthy value.
     pub fn unhealthy(message: impl Into<String>) -> Self {
         Self::new(HealthState::Unhealthy, message)
     }
 }
 
-/// Where the health of one component is gathered; shared by everyone who has a say in it.
+/// Collects one component's health from all of its sources.
 #[derive(Clone, Debug)]
 pub struct HealthReport {
-    said: Arc<Mutex<Said>>,
+    sources: Arc<Mutex<ReportedHealth>>,
 }
 
 #[derive(Debug)]
-struct Said {
+struct ReportedHealth {
     evaluated: Health,
     running: Health,
     reported: Option<Health>,
-    /// The states that came of it, the present one last, each with its first reason.
+    /// The state history, oldest first, each with its first reason.
     changes: VecDeque<Health>,
 }
 
-impl Said {
-    /// The worst of all that was said.
+impl ReportedHealth {
     fn worst(&self) -> &Health {
         let all = [
             Some(&self.evaluated),
@@ -96,8 +95,8 @@ impl Said {
         worst.unwrap_or(&self.running)
     }
 
-    /// Remembers the state if it is another than before.
-    fn note(&mut self) {
+    /// Appends the current state to the history if it has changed.
+    fn record_change(&mut self) {
         let state = self.worst().state;
         if self.changes.back().is_none_or(|last| last.state != state) {
             self.changes.push_back(self.worst().clone());
@@ -109,61 +108,61 @@ impl Said {
 }
 
 impl HealthReport {
-    /// The report of a component that was just made.
+    /// The report of a new component.
     pub(super) fn new() -> Self {
         let unknown = || Health::new(HealthState::Unknown, "component created");
-        let said = Said {
+        let sources = ReportedHealth {
             evaluated: unknown(),
             running: unknown(),
             reported: None,
             changes: VecDeque::from([unknown()]),
         };
         Self {
-            said: Arc::new(Mutex::new(said)),
+            sources: Arc::new(Mutex::new(sources)),
         }
     }
 
-    /// What the component says of itself.
+    /// Sets the health that the component reports itself.
     pub fn set(&self, health: Health) {
-        self.with(|said| said.reported = Some(health));
+        self.with(|sources| sources.reported = Some(health));
     }
 
-    /// What came of evaluating its block.
+    /// Sets the result of evaluating the component's block.
     pub(super) fn evaluated(&self, health: Health) {
-        self.with(|said| said.evaluated = health);
+        self.with(|sources| sources.evaluated = health);
     }
 
-    /// What its task does; a new start forgets what the last run said of itself.
+    /// Sets the state of the component's task, and clears the previous run's own report.
     pub(super) fn running(&self, health: Health) {
-        self.with(|said| {
-            said.reported = None;
-            said.running = health;
+        self.with(|sources| {
+            sources.reported = None;
+            sources.running = health;
         });
     }
 
-    /// The worst of all that was said.
+    /// The worst of all sources.
     pub fn get(&self) -> Health {
-        self.with(|said| said.worst().clone())
+        self.with(|sources| sources.worst().clone())
     }
 
-    /// Since when it is in the state that it is in.
+    /// When the component entered its current state.
     pub fn since(&self) -> SystemTime {
-        self.with(|said| match said.changes.back() {
+        self.with(|sources| match sources.changes.back() {
             Some(health) => health.updated,
-            None => said.worst().updated,
+            None => sources.worst().updated,
         })
     }
 
-    /// The states that it was in, the present one first, each with the first reason for it.
+    /// The state history, newest first, each with its first reason.
     pub fn changes(&self) -> Vec<Health> {
-        self.with(|said| said.changes.iter().rev().cloned().collect())
+        self.with(|sources| sources.changes.iter().rev().cloned().collect())
     }
 
-    fn with<T>(&self, action: impl FnOnce(&mut Said) -> T) -> T {
-        // A panic elsewhere cannot leave a health half written.
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = action(&mut said);
-        said.note();
+    fn with<T>(&self, action: impl FnOnce(&mut ReportedHealth) -> T) -> T {
+        // A panic cannot leave the state inconsistent.
+        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = action(&mut sources);
+        sources.record_change();
         result
     }
 }
@@ -173,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_word_counts() {
+    fn worst_state_wins() {
         let report = HealthReport::new();
         assert_eq!(report.get().state, HealthState::Unknown);
         report.evaluated(Health::healthy("evaluated"));
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_lasts_as_long_as_it_is_the_same() {
+    fn since_changes_only_with_the_state() {
         let report = HealthReport::new();
         report.evaluated(Health::healthy("evaluated"));
         report.running(Health::healthy("started"));

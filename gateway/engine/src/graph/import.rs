@@ -1,4 +1,4 @@
-//! What imports are to the engine: components whose exports are modules.
+//! Imports: components that export a module.
 
 use std::{any::Any, sync::LazyLock};
 
@@ -9,24 +9,24 @@ use super::{
     definition::{self, Arguments},
 };
 
-/// A component that brings a module. When it publishes another one, the engine puts all that is
-/// made of it in the place of what was made of the one before, or leaves that as it is.
+/// A component that provides a module. When it publishes new content, the engine replaces
+/// everything built from the old content, or keeps all of it if that fails.
 pub trait Import: Fetch<Exports = Module> {
-    /// Reads the module without the network, to check what is made of it. None where only a
-    /// gateway that runs fetches it. The name is for a module that has none of its own.
+    /// Reads the module without network access, for validation. Returns `None` if only a running
+    /// gateway can fetch it. `name` is used if the module has no file name.
     fn read(arguments: &Self::Arguments, name: &str) -> Option<Result<Module, String>>;
 }
 
 /// The content of a module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Module {
-    /// Its files, which are read as one.
+    /// The files, which are evaluated together.
     pub files: Vec<SourceFile>,
-    /// Where its files are: `module_path`. None where they are wherever who imports it is.
+    /// The value of `module_path`, or `None` to inherit the importer's.
     pub path: Option<String>,
-    /// Whether it comes from a web server; then it cannot import files of this machine.
+    /// Whether it comes from a web server, in which case it cannot import local files.
     pub remote: bool,
-    /// Whether it must not be shown, not even a line of it in an error.
+    /// Whether it is a secret, which error messages must not quote.
     pub secret: bool,
 }
 
@@ -54,11 +54,11 @@ impl CapsuleValue for Module {
     }
 }
 
-/// Expressions cannot refer to it; it is what blocks are named after.
+/// Expressions cannot reference a module; only block names can.
 impl syntax::Exports for Module {
     fn schema() -> &'static Schema {
         static NOTHING: LazyLock<Schema> = LazyLock::new(|| Schema {
-            doc: "Nothing that an expression could refer to.",
+            doc: "An import has no exports.",
             fields: Vec::new(),
         });
         &NOTHING
@@ -69,7 +69,7 @@ impl syntax::Exports for Module {
     }
 }
 
-/// [`Import::read`] without the import's type.
+/// A type-erased [`Import::read`].
 pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<Module, String>>;
 
 pub(super) fn read<C: Import>(

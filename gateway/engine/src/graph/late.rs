@@ -1,5 +1,5 @@
-//! A component that is made when the files that its arguments name are there. Nobody else has to wait for it: the
-//! graph runs meanwhile, and says that it is unhealthy.
+//! Defers building a component until the files named in its arguments exist. Meanwhile the rest of
+//! the graph runs, and the component is unhealthy.
 
 use std::{
     future::Future,
@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{batch::Consumer, boxed};
 
-/// Stands for a component that offers nothing to others, until there is one.
-pub(super) struct Late<C: Component>(Arc<Waiting<C>>);
+/// A placeholder for a component without exports that cannot be built yet.
+pub(super) struct DeferredComponent<C: Component>(Arc<Waiting<C>>);
 
 struct Waiting<C: Component> {
     arguments: C::Arguments,
@@ -27,7 +27,7 @@ struct Waiting<C: Component> {
     made: OnceLock<Arc<C>>,
 }
 
-impl<C: Component> Late<C> {
+impl<C: Component> DeferredComponent<C> {
     pub(super) fn new(arguments: C::Arguments, ctx: ComponentContext) -> Self {
         Self(Arc::new(Waiting {
             arguments,
@@ -38,10 +38,10 @@ impl<C: Component> Late<C> {
 }
 
 impl<C: Component> Waiting<C> {
-    /// The component, as soon as it can be made; none if it is told to stop before.
+    /// Waits until the component can be built. Returns `None` if it is stopped first.
     async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
         if self.made.get().is_none() {
-            until_made(&self.ctx, stop, &|| self.make()).await?;
+            retry_build(&self.ctx, stop, &|| self.make()).await?;
         }
         self.made.get().cloned()
     }
@@ -53,9 +53,9 @@ impl<C: Component> Waiting<C> {
     }
 }
 
-/// Tries to make a component until that succeeds; nothing if it is told to stop before.
+/// Retries `make` until it succeeds. Returns `None` if it is stopped first.
 #[boxed]
-async fn until_made(
+async fn retry_build(
     ctx: &ComponentContext,
     stop: &CancellationToken,
     make: &(dyn Fn() -> Result<(), String> + Send + Sync),
@@ -70,11 +70,11 @@ async fn until_made(
         stop.run_until_cancelled(sleep(pause)).await?;
         pause = (pause * 2).min(PAUSE_MAX);
     }
-    ctx.report(Health::healthy("what it was waiting for is there"));
+    ctx.report(Health::healthy("the required files are now available"));
     Some(())
 }
 
-impl<C: Component> Instance for Late<C> {
+impl<C: Component> Instance for DeferredComponent<C> {
     fn exports(&self) -> Value {
         Value::Object(Object::default())
     }

@@ -1,4 +1,4 @@
-//! What the engine says of itself, under the names that Alloy's controller uses.
+//! Engine metrics, named like those of Alloy's controller.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -20,41 +20,41 @@ use tokio::time::Instant;
 use super::{HealthReport, HealthState};
 use crate::telemetry::Metrics;
 
-/// Alloy's bounds of the time that an evaluation takes, in seconds.
+/// Alloy's histogram buckets for evaluation time, in seconds.
 const BOUNDS: [f64; 12] = [
     0.005, 0.025, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0,
 ];
 
-/// From here on an evaluation is slow, and its component is named.
+/// Evaluations longer than this are attributed to their component.
 const SLOW: Duration = Duration::from_secs(60);
 
-/// The labels that tell Alloy's controllers from each other. Time and evaluations are counted for
-/// all graphs of the process together.
+/// The labels that identify a controller in Alloy. Corten reports the evaluations of all graphs
+/// together.
 const CONTROLLER: [(&str, &str); 2] = [("controller_path", "/"), ("controller_id", "")];
 
-/// The meters of an engine. Cheap to clone.
+/// The metrics of an engine. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Meters {
     shared: Arc<Shared>,
-    /// The prefix of the engine's ids.
+    /// The engine's ID prefix.
     graph: Arc<str>,
 }
 
 struct Shared {
-    /// Of the components of each graph, by the prefix of its ids.
+    /// Component health per graph, by ID prefix.
     healths: Mutex<BTreeMap<Arc<str>, Vec<HealthReport>>>,
-    /// Loads and evaluations under way.
+    /// Loads and evaluations in progress.
     evaluating: AtomicU64,
     evaluation: Histogram,
     wait: Histogram,
-    /// Changed exports that were not looked at yet.
+    /// Export updates that have not been processed.
     waiting: Arc<AtomicU64>,
     /// Seconds spent on slow evaluations, by component.
     slow: Mutex<HashMap<Arc<str>, f64>>,
 }
 
 impl Meters {
-    /// Meters behind `/metrics`, with the count of changed exports that wait.
+    /// Registers the metrics. `waiting` counts the unprocessed export updates.
     pub(super) fn new(metrics: &Metrics, waiting: Arc<AtomicU64>) -> Self {
         let shared = Arc::new(Shared {
             healths: Mutex::default(),
@@ -71,7 +71,7 @@ impl Meters {
         }
     }
 
-    /// The same meters for another graph of the process.
+    /// A handle on the same metrics for another graph.
     pub(super) fn of(&self, graph: &Arc<str>) -> Self {
         Self {
             shared: self.shared.clone(),
@@ -79,28 +79,27 @@ impl Meters {
         }
     }
 
-    /// The prefix of the graph's ids.
     pub(super) fn graph(&self) -> &Arc<str> {
         &self.graph
     }
 
-    /// The count of changed exports that wait.
+    /// The counter of unprocessed export updates.
     pub(super) fn waiting(&self) -> &Arc<AtomicU64> {
         &self.shared.waiting
     }
 
-    /// The components that run from now on.
+    /// Sets the running components.
     pub(super) fn running(&self, healths: Vec<HealthReport>) {
         lock(&self.shared.healths).insert(self.graph.clone(), healths);
     }
 
-    /// The graph is being evaluated until this is dropped.
+    /// Marks the graph as being evaluated until the guard is dropped.
     pub(super) fn evaluating(&self) -> Evaluating {
         self.shared.evaluating.fetch_add(1, Ordering::Relaxed);
         Evaluating(self.shared.clone())
     }
 
-    /// One component is being evaluated until this is dropped.
+    /// Times one component's evaluation until the guard is dropped.
     pub(super) fn evaluate(&self, id: &Arc<str>) -> Evaluation {
         Evaluation {
             shared: self.shared.clone(),
@@ -109,7 +108,7 @@ impl Meters {
         }
     }
 
-    /// Exports that changed at this moment wait no longer.
+    /// Records that an export update published at `since` has been processed.
     pub(super) fn waited(&self, since: Instant) {
         self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
         self.shared.wait.observe(since.elapsed().as_secs_f64());
@@ -159,7 +158,7 @@ impl Collector for Exposed {
         let shared = &self.0;
         let mut family = encoder.encode_descriptor(
             "corten_component_controller_running_components",
-            "Components that run, by their health",
+            "Number of running components by health",
             None,
             MetricType::Gauge,
         )?;
@@ -178,12 +177,12 @@ impl Collector for Exposed {
         for (name, help, value) in [
             (
                 "corten_component_controller_evaluating",
-                "Evaluations of the graph that are under way",
+                "Number of graph evaluations in progress",
                 &shared.evaluating,
             ),
             (
                 "corten_component_evaluation_queue_size",
-                "Changed exports whose users were not evaluated again yet",
+                "Number of export updates whose dependents have not been re-evaluated yet",
                 &shared.waiting,
             ),
         ] {
@@ -194,12 +193,12 @@ impl Collector for Exposed {
         for (name, help, histogram) in [
             (
                 "corten_component_evaluation_seconds",
-                "Time that evaluating a component took",
+                "Time spent evaluating a component",
                 &shared.evaluation,
             ),
             (
                 "corten_component_dependencies_wait_seconds",
-                "Time that changed exports waited until their users were evaluated again",
+                "Time between an export update and the re-evaluation of its dependents",
                 &shared.wait,
             ),
         ] {
@@ -208,7 +207,7 @@ impl Collector for Exposed {
         }
         let mut family = encoder.encode_descriptor(
             "corten_component_evaluation_slow_seconds",
-            "Time that evaluations took which were longer than a minute",
+            "Total time of component evaluations that took longer than a minute",
             None,
             MetricType::Counter,
         )?;
@@ -221,6 +220,6 @@ impl Collector for Exposed {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere cannot leave any of them half changed.
+    // A panic cannot leave the data inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

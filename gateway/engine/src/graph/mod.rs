@@ -1,4 +1,7 @@
-//! The engine: it turns a configuration into running components and owns all that is between them.
+//! Turns a configuration into running components and connects them.
+//!
+//! A reload takes the same steps alongside the running graph, and only the last step has side
+//! effects.
 //!
 //! ```text
 //! text --parse--> blocks --plan--> nodes in dependency order --evaluate--> arguments

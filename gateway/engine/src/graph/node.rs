@@ -1,4 +1,4 @@
-//! A node of the graph: a block, what it was evaluated to, and what runs for it.
+//! A graph node: a block, its evaluated exports, and its running component.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,25 +22,25 @@ pub(super) struct Node {
     pub(super) planned: PlannedNode,
     pub(super) exports: Value,
     pub(super) health: HealthReport,
-    /// What runs; nothing where the node is only a value.
+    /// The component, or `None` if the node is only a value.
     pub(super) work: Option<Work>,
-    /// Whether it is made of something else than it should be.
+    /// Whether its inputs have changed in a way that needs a graph change.
     pub(super) stale: bool,
-    /// What an import has fetched and nothing was made of yet.
+    /// An import's new content that has not been applied yet.
     pub(super) candidate: Option<Value>,
 }
 
-/// What runs for a node.
+/// A node's component instance and task.
 pub(super) struct Work {
     pub(super) arguments: Box<dyn Arguments>,
     pub(super) instance: Arc<dyn Instance>,
-    /// The number of the instance; only its exports count.
+    /// The instance number. Exports from other instances are ignored.
     pub(super) number: u64,
     pub(super) port: Arc<Port>,
     pub(super) task: Option<Task>,
 }
 
-/// What stays of a component's name when its instance changes.
+/// The parts of a component that outlive its instances.
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) port: Arc<Port>,
@@ -48,7 +48,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The place of a component that was not there before.
+    /// Creates them for a new component.
     pub(super) fn new(node: &PlannedNode, services: &Services) -> Self {
         let services = services_of(node, services);
         Self {
@@ -57,7 +57,7 @@ impl Place {
         }
     }
 
-    /// The place of a component that is there, if it can stay.
+    /// Reuses those of a running component, if possible.
     pub(super) fn of(present: &Node, node: &PlannedNode) -> Option<Self> {
         let work = present.work.as_ref();
         let work = work.filter(|_| present.planned.measured == node.measured)?;
@@ -67,7 +67,7 @@ impl Place {
         })
     }
 
-    /// What a new instance is told of where it stands.
+    /// Creates the context for a new instance.
     pub(super) fn ctx(
         &self,
         node: &PlannedNode,
@@ -84,7 +84,6 @@ impl Place {
     }
 }
 
-/// The services that a node is given.
 fn services_of(node: &PlannedNode, services: &Services) -> Services {
     match node.measured {
         true => services.of(&node.id),
@@ -92,16 +91,16 @@ fn services_of(node: &PlannedNode, services: &Services) -> Services {
     }
 }
 
-/// What a block was evaluated to.
+/// The result of evaluating a block.
 pub(super) struct Evaluated {
-    /// None where they are wrong, which the diagnostics say, or depend on a value not known yet.
+    /// `None` if they are invalid, which the diagnostics report, or depend on an unknown value.
     pub(super) arguments: Option<Box<dyn Arguments>>,
-    /// The files that the arguments name, and where they do.
+    /// The files named in the arguments, with their source spans.
     pub(super) files: Vec<(Span, String)>,
 }
 
 impl PlannedNode {
-    /// Evaluates the block's expressions and decodes them into the arguments of its kind.
+    /// Evaluates the block's expressions and decodes its arguments.
     pub(super) fn evaluate(
         &self,
         definition: &Definition,
@@ -117,7 +116,7 @@ impl PlannedNode {
         Evaluated { arguments, files }
     }
 
-    /// Warns of old names, and of each variable that is asked for and not set on this machine.
+    /// Warns about deprecated names and unset environment variables.
     pub(super) fn warn(&self, diagnostics: &mut Diagnostics) {
         let shadowed = |name: &str| {
             let mut names = self.references.iter().map(|reference| &reference.name);
@@ -133,7 +132,8 @@ impl PlannedNode {
         }
     }
 
-    /// Warns of each named file that cannot be read on this machine; whether there is one.
+    /// Warns about each named file that cannot be read on this host, and returns whether there is
+    /// any.
     pub(super) fn lacks_files(
         &self,
         files: &[(Span, String)],
@@ -143,8 +143,8 @@ impl PlannedNode {
         for (span, path) in files.iter().filter(|(_, path)| !path.is_empty()) {
             if let Err(error) = std::fs::File::open(path) {
                 let message = format!("cannot read {path} on this machine: {error}");
-                let note = "note: what needs it does not work where it cannot be read; what depends on \
-                            its content is not checked here";
+                let note = "note: the component needs this file at run time; values that depend on \
+                     its content are not checked here";
                 diagnostics.push(Diagnostic::warning(&self.source, *span, message).with_note(note));
                 lacks = true;
             }
@@ -152,7 +152,7 @@ impl PlannedNode {
         lacks
     }
 
-    /// Makes the component, and says where it stands if it cannot be made.
+    /// Builds the component. An error points to its block.
     pub(super) fn build(
         &self,
         arguments: &dyn Arguments,
@@ -163,7 +163,7 @@ impl PlannedNode {
             .map_err(|message| self.error(format!("failed to build {}: {message}", self.id)))
     }
 
-    /// The row of the table that it is of, if it is of one.
+    /// Its registry entry, if it has one.
     pub(super) fn definition(&self) -> Option<&'static Definition> {
         match self.kind {
             Kind::Component(definition) | Kind::Import(definition) => Some(definition),
@@ -173,7 +173,7 @@ impl PlannedNode {
 }
 
 impl Node {
-    /// A node for which something runs.
+    /// Creates a node with a component.
     pub(super) fn working(
         planned: PlannedNode,
         work: Work,
@@ -190,7 +190,7 @@ impl Node {
         }
     }
 
-    /// A node that is a value.
+    /// Creates a node that is only a value.
     pub(super) fn value(planned: PlannedNode, exports: Value, health: HealthReport) -> Self {
         health.evaluated(Health::healthy("component evaluated"));
         health.running(Health::healthy(match planned.kind {
@@ -207,12 +207,12 @@ impl Node {
         }
     }
 
-    /// Whether the graph has to be changed for it.
+    /// Whether it has a pending graph change.
     pub(super) fn waits(&self) -> bool {
         self.stale || self.candidate.is_some()
     }
 
-    /// Whether the component that runs is the one that would be made for another block.
+    /// Whether the running component has the same type and arguments as `other`.
     pub(super) fn would_be(&self, other: &PlannedNode, arguments: &dyn Arguments) -> bool {
         let same_kind = match (self.planned.definition(), other.definition()) {
             (Some(one), Some(other)) => std::ptr::eq(one, other),
@@ -224,8 +224,8 @@ impl Node {
             && work.is_some_and(|work| work.arguments.equals(arguments))
     }
 
-    /// Takes over from a running instance of the same name, or starts as a new one. Traffic goes
-    /// to the new instance at once; it runs as soon as the old one has let go.
+    /// Starts the component. Traffic goes to it at once, and its task runs when the predecessor has
+    /// stopped.
     pub(super) fn start(&mut self, predecessor: Option<Task>, stop_deadline: Duration) {
         self.health
             .evaluated(Health::healthy("component evaluated"));
@@ -243,7 +243,7 @@ impl Node {
         }
     }
 
-    /// Is there without running; `serves` is whether it takes data.
+    /// Installs the component without running it. `serves` is whether it accepts data.
     pub(super) fn stand(&self, serves: bool) {
         self.health
             .evaluated(Health::healthy("component evaluated"));
@@ -252,41 +252,41 @@ impl Node {
         }
     }
 
-    /// Takes its task out of it, for a successor to wait for.
+    /// Removes the task, so that a successor can wait for it.
     pub(super) fn take_task(&mut self) -> Option<Task> {
         self.work.as_mut()?.task.take()
     }
 
-    /// Whether it has started, now and later.
+    /// Subscribes to its start status.
     pub(super) fn start_watch(&self) -> Option<watch::Receiver<Start>> {
         self.work.as_ref()?.task.as_ref().map(Task::start_watch)
     }
 
-    /// Whether it waits for files before there is a component.
+    /// Whether it is a placeholder that waits for files.
     pub(super) fn is_late(&self) -> bool {
         let work = self.work.as_ref();
         work.is_some_and(|work| work.instance.is_late())
     }
 
-    /// Whether others can hand it data.
+    /// Whether it has an input.
     pub(super) fn takes_data(&self) -> bool {
         let work = self.work.as_ref();
         work.is_some_and(|work| work.instance.consumer().is_some())
     }
 
-    /// Whether it has taken a batch that is neither committed nor refused yet.
+    /// Whether it has a batch in flight that is neither committed nor refused.
     pub(super) fn is_in_use(&self) -> bool {
         self.work.as_ref().is_some_and(|work| work.port.is_in_use())
     }
 
-    /// Takes nothing more; upstream is told to come back later.
+    /// Stops accepting data. Senders get a retryable refusal.
     pub(super) fn close(&self) {
         if let Some(work) = &self.work {
             work.port.lead_to(None);
         }
     }
 
-    /// Ends it; upstream is told to come back later.
+    /// Stops the component. Senders get a retryable refusal.
     pub(super) async fn stop(mut self, deadline: Duration) {
         if let Some(task) = self.take_task() {
             task.stop(&self.planned.id, deadline).await;

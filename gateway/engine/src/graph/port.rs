@@ -1,7 +1,7 @@
-//! A component's input, as others see it: counted, spanned, tapped, once for all components.
+//! A component's input, which adds metrics, tracing and live debugging for every component.
 //!
-//! The port belongs to the component's name, not to its instance. A reload points it to a new
-//! instance while the components upstream keep the same handle, so they need not be touched.
+//! A port belongs to the component ID, not to an instance. A reload points it to the new instance,
+//! so upstream components keep their handles and need no restart.
 
 use std::{
     any::Any,
@@ -28,14 +28,14 @@ use crate::{
     trail::Trail,
 };
 
-/// Batches that a slow onlooker may be behind before it misses some. They are not part of the memory
-/// budget, for nobody's request is to wait for an onlooker.
+/// How many batches a live debugging subscriber may lag before it misses some. They are outside the
+/// memory budget, so that a subscriber never blocks a request.
 const TAP_CAPACITY: usize = 16;
 
-/// What an onlooker gets: batches as they pass.
+/// A live debugging subscription.
 pub type Tap = broadcast::Receiver<Batch>;
 
-/// The way into a component, and the place where one looks at what comes out of it.
+/// A component's input, and the tap on its output.
 pub struct Port {
     id: Arc<str>,
     target: ArcSwapOption<Target>,
@@ -46,15 +46,15 @@ pub struct Port {
     /// Whether the component has outputs.
     hands_on: AtomicBool,
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
-    /// One more reference than there are batches whose commit may still come.
-    under_way: Arc<()>,
+    /// Has one reference per uncommitted batch, plus one.
+    in_flight: Arc<()>,
 }
 
 /// Sized, so that it can be swapped atomically.
 struct Target(Arc<dyn Consumer>);
 
 impl Port {
-    /// The port of the component of this name, leading nowhere yet.
+    /// Creates a port without a consumer.
     pub(super) fn new(id: Arc<str>, services: &Services) -> Self {
         let flow = Flow::new(&id, services.metrics());
         let (taken, _) = broadcast::channel(TAP_CAPACITY);
@@ -68,24 +68,23 @@ impl Port {
             handed_on,
             hands_on: AtomicBool::new(false),
             reload_state: OnceLock::new(),
-            under_way: Arc::default(),
+            in_flight: Arc::default(),
         }
     }
 
-    /// Leads to another instance from now on; batches under way stay where they are.
+    /// Switches to another consumer. Batches in flight are unaffected.
     pub(super) fn lead_to(&self, consumer: Option<Arc<dyn Consumer>>) {
         self.target
             .store(consumer.map(|consumer| Arc::new(Target(consumer))));
     }
 
-    /// Shows each batch that passes from now on; an onlooker who is too slow misses some, and
-    /// never holds the flow up.
+    /// Subscribes to incoming batches. A slow subscriber misses some and never causes backpressure.
     pub fn tap(&self) -> Tap {
         self.taken.subscribe()
     }
 
-    /// Shows what the component makes of its batches: what it hands on, or what it takes where it
-    /// is the last. None if no batches flow through it.
+    /// Subscribes to the component's output, or to its input if it has no outputs. Returns `None`
+    /// if it handles no batches.
     pub fn live(&self) -> Option<Tap> {
         if self.hands_on.load(Ordering::Relaxed) {
             return Some(self.handed_on.subscribe());
@@ -93,60 +92,61 @@ impl Port {
         self.target.load().is_some().then(|| self.tap())
     }
 
-    /// Shows what the component hands on, also where that goes nowhere.
+    /// Subscribes to the component's output, even if that has no consumers.
     pub fn handed_on(&self) -> Tap {
         self.handed_on.subscribe()
     }
 
-    /// The component has an output.
+    /// Records that the component has an output.
     pub(super) fn hands_on(&self) {
         self.hands_on.store(true, Ordering::Relaxed);
     }
 
-    /// Shows a batch that the component hands on.
+    /// Publishes an outgoing batch to subscribers.
     pub(super) fn show_handed_on(&self, batch: &Batch) {
-        show(&self.handed_on, batch);
+        publish(&self.handed_on, batch);
         self.trail.hands_on(&self.id, batch);
     }
 
-    /// Whether others hand batches to the component.
+    /// Whether the component has an input.
     pub(super) fn takes(&self) -> bool {
         self.target.load().is_some()
     }
 
-    /// Whether it has taken a batch that is neither committed nor refused yet.
+    /// Whether a batch is in flight that is neither committed nor refused.
     pub(super) fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.under_way) > 1
+        Arc::strong_count(&self.in_flight) > 1
     }
 
-    /// Whether the component hands on what it takes, or part of it.
+    /// Whether the component forwards data.
     pub(super) fn has_outputs(&self) -> bool {
         self.hands_on.load(Ordering::Relaxed)
     }
 
-    /// Items that it took since its name is there, in the order of [`Signal::ALL`].
+    /// The items accepted since the component was added, indexed like [`Signal::ALL`].
     pub(super) fn taken_items(&self) -> [u64; Signal::ALL.len()] {
         self.flow.counters.each_ref().map(|[_, taken]| taken.get())
     }
 
-    /// What one instance leaves to the next, made when it is first asked for.
+    /// State that survives a rebuild, created on first use.
     ///
     /// # Panics
-    /// If it is asked for as two types.
+    ///
+    /// If it is requested with two different types.
     pub(super) fn reload_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         let reload_state = self.reload_state.get_or_init(|| Arc::new(T::default()));
         let reload_state = reload_state.clone().downcast();
-        reload_state.expect("a component leaves one type of thing")
+        reload_state.expect("a component's reload state has one type")
     }
 
-    /// The name of the component behind it.
+    /// The component ID.
     pub fn id(&self) -> &Arc<str> {
         &self.id
     }
 }
 
-/// Notes in the present span what became of a batch.
-fn note(result: &Result<Staged, Refusal>) {
+/// Records a refusal in the current span.
+fn record_refusal(result: &Result<Staged, Refusal>) {
     if let Err(refusal) = result {
         let span = Span::current();
         span.record("otel.status_code", "ERROR");
@@ -154,12 +154,12 @@ fn note(result: &Result<Staged, Refusal>) {
     }
 }
 
-fn show(onlookers: &broadcast::Sender<Batch>, batch: &Batch) {
-    if onlookers.receiver_count() > 0 {
+fn publish(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
+    if subscribers.receiver_count() > 0 {
         let mut shown = batch.clone();
         shown.context.reservation = None;
-        // An error means that the last onlooker has just gone.
-        let _ = onlookers.send(shown);
+        // An error means that the last subscriber has just left.
+        let _ = subscribers.send(shown);
     }
 }
 
@@ -178,18 +178,18 @@ impl Consumer for Port {
             ),
         };
         let taken = async move {
-            let under_way = self.under_way.clone();
+            let in_flight = self.in_flight.clone();
             let target = self.target.load_full().ok_or_else(|| {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
-            show(&self.taken, &batch);
+            publish(&self.taken, &batch);
             let (signal, items) = (batch.signal(), batch.items());
             let watched = self.trail.watch(&batch);
             let mut result = target.0.consume(batch).await;
             if let Ok(staged) = &mut result {
-                staged.under_way.push(under_way);
+                staged.in_flight.push(in_flight);
             }
-            note(&result);
+            record_refusal(&result);
             if let Some(watched) = watched {
                 self.trail.took(&self.id, watched, result.as_ref().err());
             }
@@ -206,10 +206,10 @@ impl fmt::Debug for Port {
     }
 }
 
-/// The items that passed, by signal and by what became of them.
+/// Item counters by signal and outcome.
 struct Flow {
     counters: [[Counter; 2]; Signal::ALL.len()],
-    /// The component's metrics stay for as long as its name does.
+    /// Keeps the component's metrics registered for as long as its ID exists.
     _metrics: Metrics,
 }
 
@@ -224,7 +224,7 @@ impl Flow {
     fn new(id: &str, metrics: &Metrics) -> Self {
         let family: Family<FlowLabels, Counter> = metrics.family(
             "corten_component_items",
-            "Items handed to a component, by what became of the hand-over",
+            "Number of items sent to a component, by outcome",
         );
         let counter = |signal: Signal, outcome| {
             let component_id = id.to_owned();
@@ -247,7 +247,7 @@ impl Flow {
     }
 }
 
-/// A port as a value of the language: `otelcol.exporter.otlp.default.input`.
+/// A port as a configuration value, such as `otelcol.exporter.otlp.default.input`.
 #[derive(Clone, Debug)]
 pub struct ConsumerHandle(pub Arc<Port>);
 

@@ -1,4 +1,4 @@
-//! What is the same for all components that take a batch, change it, and hand it on.
+//! The common implementation of components that modify a batch and forward it.
 
 use std::{future::Future, sync::Arc};
 
@@ -7,36 +7,38 @@ use tokio_util::sync::CancellationToken;
 use super::{Component, ComponentContext, Port};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Effects, Refusal, Staged};
 
-/// One batch in, and one of the same family out.
+/// Transforms one batch into another of the same family.
 ///
-/// Items that it leaves out are in the ledger without its doing anything, and a batch of which nothing is
-/// left goes no further.
+/// Items that it removes are recorded in the ledger automatically, and an empty batch is not
+/// forwarded.
 pub trait Processor: Sized + Send + Sync + 'static {
-    /// What stands in the component's block.
+    /// The arguments in the component's block.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
-    /// What other components can refer to.
+    /// The values that other components can reference.
     type Exports: syntax::Exports + 'static;
 
-    /// The reason under which the ledger has the items that it leaves out without naming another.
+    /// The ledger reason for removed items, unless the processor records another.
     const DROP_REASON: &'static str = "processed";
 
-    /// Who takes what it has processed.
+    /// The consumer of processed batches.
     fn outputs(arguments: &Self::Arguments, ctx: &ComponentContext) -> Box<dyn Consumer>;
 
-    /// Makes one, without side effects.
+    /// Builds the processor, without side effects.
     ///
     /// # Errors
-    /// What is wrong with the arguments.
+    ///
+    /// If the arguments are invalid.
     fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
 
-    /// What it offers to others, among that its input.
+    /// The exports, which include the input.
     fn exports(&self, input: Arc<Port>) -> Self::Exports;
 
-    /// Changes a batch. What it adds to `effects` counts when the batch is durable.
+    /// Modifies a batch. Entries added to `effects` apply once the batch is durable.
     ///
     /// # Errors
-    /// If the batch is refused as a whole.
+    ///
+    /// If the whole batch is refused.
     fn process(
         &self,
         batch: &mut Batch,
@@ -44,10 +46,11 @@ pub trait Processor: Sized + Send + Sync + 'static {
         effects: &mut Effects,
     ) -> impl Future<Output = Result<(), Refusal>> + Send;
 
-    /// What it does beside batches, as [`Component::run`].
+    /// Background work, like [`Component::run`].
     ///
     /// # Errors
-    /// Why it cannot go on.
+    ///
+    /// If it cannot continue.
     fn run(
         &self,
         _site: &ComponentContext,
@@ -60,7 +63,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     }
 }
 
-/// The component that a processor is.
+/// Adapts a [`Processor`] to a [`Component`].
 pub struct Processing<P> {
     processor: P,
     ctx: ComponentContext,

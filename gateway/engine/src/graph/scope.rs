@@ -1,11 +1,11 @@
-//! The names that a block's expressions can see: the exports of the nodes that it refers to, and
-//! the variables of its space.
+//! The names visible to a block's expressions: the exports of referenced nodes, and the scope's
+//! variables.
 
 use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, Scope, Value};
 
-/// Exports by the dotted names of their nodes, before variables.
+/// Exports by dotted node name. They shadow variables.
 #[derive(Debug, Default)]
 pub(super) struct NodeScope {
     exports: HashMap<Arc<str>, Value>,
@@ -13,7 +13,7 @@ pub(super) struct NodeScope {
 }
 
 impl NodeScope {
-    /// A scope in which each of the given nodes can be named.
+    /// Creates a scope with these nodes and variables.
     pub(super) fn new(
         variables: &Object,
         exports: impl IntoIterator<Item = (Arc<str>, Value)>,

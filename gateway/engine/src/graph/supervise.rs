@@ -1,4 +1,5 @@
-//! Keeps a component running: a failure or a panic is its health and a pause, never the end.
+//! Keeps a component running. An error or panic makes it unhealthy, and it restarts after a
+//! backoff.
 
 use std::{
     future::Future,
@@ -14,31 +15,31 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Health, HealthReport, HealthState, definition::Instance};
 
-/// The first pause before a failed component starts again.
+/// The initial restart backoff.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The longest pause: an operator who repaired the cause should not wait longer than this.
+/// The maximum restart backoff, which bounds the wait after an operator has fixed the cause.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// How long a run must last until the component counts as started. What cannot start, because
-/// another process has its port, finds out at once; and every restart of the gateway waits for this.
+/// How long a run must last to count as started. Failures such as a port in use are immediate, and
+/// every gateway start waits for this.
 const STARTED_AFTER: Duration = Duration::from_millis(10);
 
-/// The same for a component that has failed to start before: its word has lost some of its weight.
+/// The longer period that applies after a failed start.
 const RECOVERED_AFTER: Duration = Duration::from_millis(500);
 
-/// A run that ends with an error before this has not started after all: finding the address of a
-/// name may take as long. Once a run has lasted longer, a failure is a matter of health.
+/// A failure within this time still counts as a failed start, because a DNS lookup can take that
+/// long. Later failures affect only health.
 const START_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a component has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Start {
-    /// It has just been told to, or waits for its predecessor.
+    /// It is starting, or waiting for its predecessor.
     Pending,
-    /// It runs, or has run for long enough before it failed.
+    /// It is running, or ran long enough before it failed.
     Done,
-    /// It could not, for this reason, and will try again.
+    /// It failed with this error and will retry.
     Failed(String),
 }
 
@@ -51,7 +52,7 @@ pub(super) struct Task {
 }
 
 impl Task {
-    /// Starts the component as soon as its predecessor, if there is one, has let go.
+    /// Starts the component once its predecessor, if any, has stopped.
     pub(super) fn start(
         id: Arc<str>,
         instance: Arc<dyn Instance>,
@@ -78,12 +79,12 @@ impl Task {
         Self { stop, done, start }
     }
 
-    /// Whether the component has started, now and later.
+    /// Subscribes to the start status.
     pub(super) fn start_watch(&self) -> watch::Receiver<Start> {
         self.start.clone()
     }
 
-    /// Tells the component to stop and waits until it has, or until its time is up.
+    /// Stops the component, and aborts it after `deadline`.
     pub(super) async fn stop(mut self, id: &str, deadline: Duration) {
         self.stop.cancel();
         if tokio::time::timeout(deadline, &mut self.done)
@@ -163,7 +164,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_failing_component_starts_again_and_says_why() {
+    async fn failed_component_restarts_and_reports_the_error() {
         let (starts, stop) = (AtomicU32::new(0), CancellationToken::new());
         let health = HealthReport::new();
         let start = || -> Run {
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_run_for_long_has_started_though_it_fails_later() {
+    async fn late_failure_is_not_a_failed_start() {
         let stop = CancellationToken::new();
         let (begun, started) = watch::channel(Start::Pending);
         let health = HealthReport::new();

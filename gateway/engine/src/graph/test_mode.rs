@@ -1,5 +1,4 @@
-//! A graph that is tried out apart from the world: its components get data and hand data on, and none of them asks
-//! anybody or sends anything.
+//! Test mode: a graph whose components process data but do no external I/O.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -7,34 +6,35 @@ use syntax::{Object, Value, stdlib::Library};
 
 use super::{Module, Port};
 
-/// What a component does in a graph that is tried out.
+/// A component's behaviour in test mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// What it always does: it has to do with nothing but the data that it gets.
+    /// It runs normally, because it depends only on its input.
     Runs,
-    /// What others ask of it, and nothing by itself. So what an exporter takes stays in the log.
+    /// It handles calls but runs no task. An exporter's data therefore stays in the WAL.
     Serves,
-    /// Nothing: it is only built, for what it exports. Somebody else may stand in for it.
+    /// It is built only for its exports. The test may capture its input.
     Stands,
 }
 
-/// How a graph is tried out.
+/// The settings of test mode.
 #[derive(Clone, Debug)]
 pub struct TestMode {
-    /// What components do, by the name of their kind.
+    /// The behaviour of each component type.
     pub part: fn(&str) -> Part,
-    /// The handle of a type, by its name, that leads to a component; none for what is no such handle.
+    /// Wraps a port in the capsule type with this name. Returns `None` if that is not a receiver
+    /// type.
     pub handle: fn(&str, &Arc<Port>) -> Option<Value>,
-    /// What components export in place of what they would find out, by their ids.
+    /// Exports that replace discovered or fetched ones, by component ID.
     pub exports: HashMap<String, Object>,
-    /// What imports import in place of what they would fetch, by their ids.
+    /// Modules that replace fetched ones, by import ID.
     pub modules: HashMap<String, Module>,
-    /// What expressions can use.
+    /// The functions available to expressions.
     pub library: Library,
 }
 
 impl TestMode {
-    /// The exports of a component, with those in their place that are given.
+    /// A component's exports, with the test's overrides applied.
     pub(super) fn exports(&self, id: &str, own: Value) -> Value {
         let Some(given) = self.exports.get(id) else {
             return own;

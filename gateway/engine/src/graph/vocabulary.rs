@@ -1,36 +1,34 @@
-//! The names that a block at the top level can have: those that work here, and those that only
-//! Alloy has, so that a configuration that uses one is told so instead of being asked for its
-//! spelling.
+//! The registry of top-level block names. It includes those that only Alloy supports, so that they
+//! are reported as unsupported and not as typos.
 
 use syntax::did_you_mean;
 
 use super::{Definition, Stability};
 
-/// What a configuration may consist of.
+/// The blocks that a configuration may contain.
 #[derive(Clone, Copy, Debug)]
 pub struct ComponentRegistry {
-    /// The blocks that work here, by name.
+    /// The supported blocks.
     pub definitions: &'static [Definition],
-    /// The blocks that Alloy has, by name, whether they work here or not.
+    /// All of Alloy's blocks, whether supported or not.
     pub alloy: &'static [Known],
 }
 
-/// A block that Alloy has.
+/// A block that exists in Alloy.
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
     /// `otelcol.processor.transform`
     pub name: &'static str,
-    /// How finished it is in Alloy; none for what its community maintains.
+    /// Its stability level in Alloy, or `None` for a community component.
     pub stability: Option<Stability>,
-    /// Why it is left out here, if that is on purpose.
+    /// The reason Corten omits it, if that is intentional.
     pub reason: Option<&'static str>,
 }
 
-/// Blocks that are not in the table of definitions, since they are part of the language: they make
-/// custom components and repeat others.
+/// Blocks that are part of the language and have no definition.
 pub const STRUCTURAL: &[&str] = &["argument", "declare", "export", "foreach"];
 
-/// Names that Alloy or the Agent before it had, and what does the same now.
+/// Removed Alloy and Grafana Agent names, and their replacements.
 const RENAMED: &[(&str, &str)] = &[
     ("module.file", "import.file"),
     ("module.git", "import.git"),
@@ -45,14 +43,14 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 
 impl Known {
-    /// The same for one that is left out on purpose.
+    /// Marks the block as intentionally unsupported.
     #[must_use]
     pub const fn left_out(self, reason: &'static str) -> Self {
         let reason = Some(reason);
         Self { reason, ..self }
     }
 
-    /// A block of Alloy's own.
+    /// A block maintained by Alloy.
     pub const fn new(name: &'static str, stability: Stability) -> Self {
         let stability = Some(stability);
         Self {
@@ -62,7 +60,7 @@ impl Known {
         }
     }
 
-    /// A component that Alloy's community maintains.
+    /// A community component.
     pub const fn community(name: &'static str) -> Self {
         let stability = None;
         Self {
@@ -72,29 +70,29 @@ impl Known {
         }
     }
 
-    /// The words of Alloy's documentation for how finished it is.
+    /// The stability level as Alloy's documentation names it.
     pub fn stability(&self) -> &'static str {
         self.stability.map_or("community", Stability::as_str)
     }
 }
 
 impl ComponentRegistry {
-    /// The definition of a block, if it works here.
+    /// The definition of a supported block.
     pub fn definition(&self, name: &str) -> Option<&'static Definition> {
         self.definitions.iter().find(|row| row.name == name)
     }
 
-    /// Alloy's block of that name.
+    /// Looks up one of Alloy's blocks.
     pub fn known(&self, name: &str) -> Option<&'static Known> {
         self.alloy.iter().find(|known| known.name == name)
     }
 
-    /// Whether a block of this name works here.
+    /// Whether a block name is supported.
     pub fn has(&self, name: &str) -> bool {
         self.definition(name).is_some() || STRUCTURAL.contains(&name)
     }
 
-    /// What to say of a name that does not work here, and what may help.
+    /// The error message for an unsupported name, and a hint.
     pub(super) fn explain(&self, name: &str) -> (String, Option<String>) {
         if let Some(known) = self.known(name) {
             let what = if name.contains('.') && !name.starts_with("import.") {

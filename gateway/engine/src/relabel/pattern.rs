@@ -1,28 +1,28 @@
-//! Go's regular expressions, compiled: all that a user writes goes through here.
+//! Compiles user-supplied regular expressions in Go syntax.
 
 use std::fmt;
 
 use regex::{CaptureLocations, Regex, RegexBuilder};
 use syntax::pattern::translate;
 
-/// Bytes of a pattern: far above what people write, and generated lists of names can be long.
+/// Maximum pattern size. Generated lists of names can be long.
 const PATTERN_BYTES: usize = 64 << 10;
 
-/// Bytes of the compiled form. A pattern with nested repetitions can ask for any amount.
+/// Maximum compiled size. Nested repetitions can otherwise use any amount of memory.
 const COMPILED_BYTES: usize = 16 << 20;
 
-/// Bytes of the automaton that is built while matching, for each thread.
+/// The size of the lazy DFA's cache, per thread.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// A pattern that matches whole texts, compiled.
+/// A compiled, fully anchored regular expression.
 #[derive(Clone)]
 pub struct Pattern {
     source: String,
-    /// None for `(.*)`, the default, which matches everything and captures it.
+    /// `None` for the default `(.*)`, which matches and captures everything.
     regex: Option<Regex>,
 }
 
-/// Why a pattern cannot be used: a sentence.
+/// The reason a regular expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternError(String);
 
@@ -34,15 +34,15 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-/// What a pattern captured of a text.
+/// The capture groups of a match.
 pub(super) enum Captures {
-    /// All of it, as group 0 and 1.
+    /// The whole string, as groups 0 and 1.
     Whole,
     Groups(CaptureLocations),
 }
 
 impl Captures {
-    /// The text of a group; empty if it took no part.
+    /// The text of a group, or an empty string if it did not participate.
     pub(super) fn group<'t>(&self, number: usize, text: &'t str) -> &'t str {
         match self {
             Self::Whole if number < 2 => text,
@@ -56,18 +56,19 @@ impl Captures {
 }
 
 impl Pattern {
-    /// The pattern that a rule has when none is given.
+    /// The default pattern of a rule.
     pub const DEFAULT: &'static str = "(.*)";
 
-    /// Compiles a pattern in Go's syntax, which is to match whole texts.
+    /// Compiles a Go regular expression that must match the whole string.
     ///
     /// # Errors
-    /// If it is no pattern, or one of which the compiled form is too large.
+    ///
+    /// If it is invalid or too large.
     pub fn new(source: &str) -> Result<Self, PatternError> {
         if source.len() > PATTERN_BYTES {
             return Err(PatternError(format!(
-                "the pattern has {} bytes, of which {PATTERN_BYTES} are allowed: split it over \
-                 several rules",
+                "the pattern is {} bytes long and the maximum is {PATTERN_BYTES}; split it \
+                 across several rules",
                 source.len()
             )));
         }
@@ -81,17 +82,17 @@ impl Pattern {
         })
     }
 
-    /// The pattern as it was given.
+    /// The pattern's source.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Whether it matches the whole text.
+    /// Whether it matches the whole string.
     pub fn is_match(&self, text: &str) -> bool {
         self.regex.as_ref().is_none_or(|regex| regex.is_match(text))
     }
 
-    /// What it captures, if it matches the whole text.
+    /// The capture groups, if it matches the whole string.
     pub(super) fn captures(&self, text: &str) -> Option<Captures> {
         let Some(regex) = &self.regex else {
             return Some(Captures::Whole);
@@ -101,7 +102,7 @@ impl Pattern {
         Some(Captures::Groups(groups))
     }
 
-    /// The number of the group of that name.
+    /// The index of a named group.
     pub(super) fn group_number(&self, name: &str) -> Option<usize> {
         let regex = self.regex.as_ref()?;
         regex.capture_names().position(|found| found == Some(name))
@@ -120,14 +121,15 @@ impl fmt::Debug for Pattern {
     }
 }
 
-/// Compiles a pattern in Go's syntax, which is to be looked for anywhere in a text.
+/// Compiles a Go regular expression that may match anywhere in a string.
 ///
 /// # Errors
-/// As [`Pattern::new`].
+///
+/// As for [`Pattern::new`].
 pub fn search(source: &str) -> Result<Regex, PatternError> {
     if source.len() > PATTERN_BYTES {
         return Err(PatternError(format!(
-            "the pattern has {} bytes, of which {PATTERN_BYTES} are allowed",
+            "the pattern is {} bytes long and the maximum is {PATTERN_BYTES}",
             source.len()
         )));
     }
@@ -150,7 +152,7 @@ fn explain(error: &regex::Error) -> String {
         regex::Error::CompiledTooBig(limit) => {
             format!("it compiles to more than {limit} bytes: repeat less, or split it")
         }
-        // The library shows the pattern in several lines; its last says what is wrong.
+        // The regex crate's message has several lines, and the last one states the error.
         error => {
             let text = error.to_string();
             let last = text.lines().last().unwrap_or_default();
@@ -164,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_in_go() {
+    fn patterns_match_as_in_go() {
         let table: &[(&str, &[&str], &[&str])] = &[
             ("a|b", &["a", "b"], &["ab", "xa", "ax", ""]),
             (".*", &["", "a\nb"], &[]),
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_patterns_are_refused_with_a_reason() {
+    fn invalid_patterns_report_the_cause() {
         let table = [
             ("a(b", "missing closing )"),
             ("1**.*", "invalid nested repetition operator: `**`"),

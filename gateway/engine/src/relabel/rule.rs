@@ -1,4 +1,4 @@
-//! One rule: its checks, and what it does to a set of labels.
+//! Validates and applies one relabeling rule.
 
 use std::fmt::{self, Write};
 
@@ -7,68 +7,68 @@ use protos::prometheus::LabelSet;
 
 use super::{Scratch, pattern::Pattern, template::Template};
 
-/// What a rule does.
+/// The action of a relabeling rule.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Action {
-    /// Writes to a label what a pattern made of others.
+    /// Sets `target_label` to `replacement` if `regex` matches the source labels.
     #[default]
     #[keyword("replace")]
     Replace,
-    /// Keeps what matches.
+    /// Keeps the item only if `regex` matches the source labels.
     #[keyword("keep")]
     Keep,
-    /// Drops what matches.
+    /// Drops the item if `regex` matches the source labels.
     #[keyword("drop")]
     Drop,
-    /// Keeps where two values are the same.
+    /// Keeps the item only if the source labels equal `target_label`.
     #[keyword("keepequal")]
     KeepEqual,
-    /// Drops where two values are the same.
+    /// Drops the item if the source labels equal `target_label`.
     #[keyword("dropequal")]
     DropEqual,
-    /// Writes a hash modulo a number to a label.
+    /// Sets `target_label` to the hash of the source labels modulo `modulus`.
     #[keyword("hashmod")]
     HashMod,
-    /// Copies labels to others of which the name is made by a pattern.
+    /// Copies labels whose names match `regex` to the names given by `replacement`.
     #[keyword("labelmap")]
     LabelMap,
-    /// Takes the labels away of which the name matches.
+    /// Removes labels whose names match `regex`.
     #[keyword("labeldrop")]
     LabelDrop,
-    /// Takes the labels away of which the name does not match.
+    /// Removes labels whose names do not match `regex`.
     #[keyword("labelkeep")]
     LabelKeep,
-    /// Writes values in lower case to a label.
+    /// Sets `target_label` to the source labels in lower case.
     #[keyword("lowercase")]
     Lowercase,
-    /// Writes values in upper case to a label.
+    /// Sets `target_label` to the source labels in upper case.
     #[keyword("uppercase")]
     Uppercase,
 }
 
-/// What a rule is made of.
+/// The settings of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// What it does.
+    /// The action to perform.
     pub action: Action,
-    /// The labels that are looked at.
+    /// The labels whose values are joined and matched.
     pub source_labels: Vec<String>,
-    /// What stands between their values when they are joined.
+    /// The separator between the joined values.
     pub separator: String,
-    /// What the joined values, or the names, must match.
+    /// The regular expression to match against the joined values or the label names.
     pub regex: String,
-    /// The modulus of hashes.
+    /// The modulus for `hashmod`.
     pub modulus: u64,
-    /// The label that is written, or compared.
+    /// The label to set or compare.
     pub target_label: String,
-    /// What is written.
+    /// The value to write, which may refer to capture groups.
     pub replacement: String,
 }
 
-/// The separator when none is given.
+/// The default separator.
 pub(super) const SEPARATOR: &str = ";";
 
-/// The replacement when none is given.
+/// The default replacement.
 pub(super) const REPLACEMENT: &str = "$1";
 
 impl Default for Settings {
@@ -85,12 +85,12 @@ impl Default for Settings {
     }
 }
 
-/// What is wrong with a rule: the argument, and a sentence about it.
+/// An invalid argument of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleError {
     /// The argument's name.
     pub argument: &'static str,
-    /// What to do about it.
+    /// The problem and how to fix it.
     pub message: String,
 }
 
@@ -102,7 +102,7 @@ impl fmt::Display for RuleError {
 
 impl std::error::Error for RuleError {}
 
-/// A rule, compiled.
+/// A compiled rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
     settings: Settings,
@@ -126,7 +126,8 @@ impl Rule {
     /// Compiles a rule.
     ///
     /// # Errors
-    /// If it could do nothing sensible: the argument at fault, and why.
+    ///
+    /// If an argument is missing, invalid or has no effect for the action.
     pub fn new(settings: Settings) -> Result<Self, RuleError> {
         check(&settings)?;
         let pattern = Pattern::new(&settings.regex);
@@ -142,7 +143,7 @@ impl Rule {
         })
     }
 
-    /// Changes the labels. Whether the set is to be kept.
+    /// Applies the rule, and returns whether to keep the label set.
     pub fn apply(&self, labels: &mut LabelSet, scratch: &mut Scratch) -> bool {
         let target = &self.settings.target_label;
         match self.settings.action {
@@ -203,7 +204,7 @@ impl Rule {
         labels.set(&scratch.name, &scratch.text);
     }
 
-    /// Copies labels. What a copy overwrites was looked at before.
+    /// Implements `labelmap`. All names are matched before any label is overwritten.
     fn map(&self, labels: &mut LabelSet, scratch: &mut Scratch) {
         labels.sort();
         scratch.renamed.clear();
@@ -224,7 +225,7 @@ impl Rule {
     }
 }
 
-/// What a hash is taken modulo of: the last eight bytes of MD5, as Prometheus has it for ever.
+/// The last eight bytes of the MD5 digest, as in Prometheus.
 fn hash(value: &str) -> u64 {
     let digest = Md5::digest(value.as_bytes());
     digest[8..]
@@ -237,7 +238,7 @@ fn letters(value: &str, change: fn(char) -> char, out: &mut String) {
     out.extend(value.chars().map(change));
 }
 
-/// Lower case letter by letter, as Go does it: a letter stays one letter.
+/// Lowercases one character to exactly one character, as Go does.
 fn lower(letter: char) -> char {
     match letter {
         'İ' => 'i',
@@ -245,8 +246,8 @@ fn lower(letter: char) -> char {
     }
 }
 
-/// Upper case letter by letter. Greek letters with an iota below have one, which is written beside the
-/// letter where more letters are allowed.
+/// Uppercases one character to exactly one character. Greek letters with an iota subscript need the
+/// simple mapping, because the full mapping expands them.
 fn upper(letter: char) -> char {
     let offset = match letter {
         '\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}' => 8,
@@ -263,7 +264,7 @@ fn single(mut letters: impl Iterator<Item = char>, unchanged: char) -> char {
     }
 }
 
-/// The rules for rules, which are Alloy's.
+/// Validates a rule as Alloy does.
 fn check(settings: &Settings) -> Result<(), RuleError> {
     let wrong = |argument, message: String| Err(RuleError { argument, message });
     let action = settings.action;
@@ -319,7 +320,8 @@ fn check(settings: &Settings) -> Result<(), RuleError> {
     }
 }
 
-/// A name that is made of groups: letters, digits and underscores beside them, no digit first.
+/// Validates a label name template: letters, digits, underscores and group references, not starting
+/// with a digit.
 fn check_template(argument: &'static str, template: &str) -> Result<(), RuleError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let bytes = template.as_bytes();
@@ -345,8 +347,8 @@ fn check_template(argument: &'static str, template: &str) -> Result<(), RuleErro
         false => Err(RuleError {
             argument,
             message: format!(
-                "is {template:?}, of which no label name comes: write letters, digits, underscores \
-                 and groups like $1 or ${{1}}"
+                "is {template:?}, which cannot produce a valid label name; use letters, \
+                 digits, underscores and groups like $1 or ${{1}}"
             ),
         }),
     }

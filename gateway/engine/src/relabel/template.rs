@@ -1,9 +1,9 @@
-//! Texts with `$1` and `${name}`, which what a pattern captured is put into.
+//! Replacement templates with `$1` and `${name}`.
 
 use super::pattern::{Captures, Pattern};
 
-/// A text with groups, by Go's rules: a name is as long as letters, digits and underscores go (`$1x` is
-/// the group `1x`), `$$` is a dollar, and so is one that no name follows.
+/// A template that follows Go's rules: a name extends over all letters, digits and underscores
+/// (`$1x` is the group `1x`), and both `$$` and a `$` without a name are a literal dollar sign.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Template {
     pieces: Vec<Piece>,
@@ -16,7 +16,7 @@ enum Piece {
 }
 
 impl Template {
-    /// The template for what `pattern` captures.
+    /// Parses a template for the groups of `pattern`.
     pub(super) fn new(source: &str, pattern: &Pattern) -> Self {
         let mut pieces = Vec::new();
         let mut text = String::new();
@@ -34,7 +34,7 @@ impl Template {
                 continue;
             };
             rest = behind;
-            // A group that does not exist is empty.
+            // An unknown group expands to nothing.
             if let Some(number) = number(name).or_else(|| pattern.group_number(name)) {
                 if !text.is_empty() {
                     pieces.push(Piece::Text(std::mem::take(&mut text)));
@@ -49,7 +49,7 @@ impl Template {
         Self { pieces }
     }
 
-    /// Replaces `out` with the text for what was captured of `value`.
+    /// Replaces `out` with the expansion for a match on `value`.
     pub(super) fn expand(&self, captures: &Captures, value: &str, out: &mut String) {
         out.clear();
         for piece in &self.pieces {
@@ -61,7 +61,7 @@ impl Template {
     }
 }
 
-/// The name of the group that is behind a dollar, and what follows it.
+/// Splits the text after a `$` into the group name and the rest.
 fn name(behind: &str) -> Option<(&str, &str)> {
     let (inner, is_braced) = match behind.strip_prefix('{') {
         Some(inner) => (inner, true),
@@ -80,7 +80,7 @@ fn name(behind: &str) -> Option<(&str, &str)> {
     (!name.is_empty()).then_some((name, rest))
 }
 
-/// The number that a name is; one with a leading zero is none.
+/// Parses a group number. A name with a leading zero is not a number.
 fn number(name: &str) -> Option<usize> {
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
     let has_zero = name.len() > 1 && name.starts_with('0');
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_found_as_go_finds_them() {
+    fn templates_expand_as_in_go() {
         let pattern = Pattern::new("(?P<first>a+)(b)?").unwrap();
         let captures = pattern.captures("aa").unwrap();
         let table = [

@@ -1,4 +1,4 @@
-//! Rules against what Prometheus does with them.
+//! Compares relabeling with Prometheus.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::*;
 
-/// Rules and labels, with what Prometheus 3.14's `model/relabel` made of them.
+/// Rules and labels, with the output of Prometheus 3.14's `model/relabel`.
 const GOLDEN: &str = include_str!("golden.json");
 
 #[derive(Deserialize)]
@@ -14,7 +14,7 @@ struct Case {
     name: String,
     rules: Vec<Given>,
     labels: BTreeMap<String, String>,
-    /// None if they are dropped.
+    /// `None` if the label set is dropped.
     expect: Option<BTreeMap<String, String>>,
 }
 
@@ -75,7 +75,7 @@ fn map(labels: &LabelSet) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn rules_do_what_they_do_in_prometheus() {
+fn rules_match_prometheus() {
     let cases: Vec<Case> = serde_json::from_str(GOLDEN).unwrap();
     assert!(cases.len() > 50);
     let mut scratch = Scratch::default();
@@ -96,7 +96,7 @@ fn rules_do_what_they_do_in_prometheus() {
 }
 
 #[test]
-fn senseless_rules_are_refused_by_argument() {
+fn invalid_rules_name_the_argument() {
     let of = |action| Settings {
         action,
         ..Settings::default()
@@ -181,7 +181,7 @@ fn senseless_rules_are_refused_by_argument() {
 }
 
 #[test]
-fn rules_are_a_value_of_the_language() {
+fn rules_convert_to_and_from_a_value() {
     let rules = Rules::new([Rule::new(Settings {
         action: Action::Keep,
         ..Settings::default()

@@ -1,11 +1,11 @@
-//! Metrics in Prometheus's first text format, for those who do not ask for OpenMetrics.
+//! The classic Prometheus text format, for clients that do not request OpenMetrics.
 
 use std::fmt::Write;
 
-/// The content type of what [`classic`] gives.
+/// The content type of the output of [`classic`].
 pub const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Whether who sends this `Accept` header wants OpenMetrics.
+/// Whether an `Accept` header prefers OpenMetrics.
 pub fn wants_open_metrics(accept: &str) -> bool {
     let quality = |kind: &str| {
         let entries = accept.split(',').filter_map(|entry| {
@@ -21,8 +21,8 @@ pub fn wants_open_metrics(accept: &str) -> bool {
     open > 0.0 && open >= quality("text/plain")
 }
 
-/// A page of OpenMetrics in the first format: counters are called as their series are, and what it has no words
-/// for is left out: units, examples, times of creation.
+/// Converts OpenMetrics to the classic format. Counter families take the name of their series, and
+/// units, exemplars and creation timestamps are omitted.
 pub fn classic(open_metrics: &str) -> String {
     let mut page = String::with_capacity(open_metrics.len());
     let mut help = None;
@@ -63,7 +63,7 @@ pub fn classic(open_metrics: &str) -> String {
     page
 }
 
-/// Where the name and the labels of a series end: a value in quotes may have any letters.
+/// The offset at which a series' name and labels end. Quoted values may contain any character.
 fn end_of_series(line: &str) -> usize {
     let (mut is_quoted, mut is_escaped) = (false, false);
     for (at, letter) in line.char_indices() {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_has_the_words_of_the_first_format() {
+    fn converts_to_the_classic_format() {
         let open = "# HELP lines Lines of \\\"all\\\".\n# TYPE lines counter\n\
                     lines_total{text=\"a } # {b=\\\"\"} 5 # {id=\"x\"} 1.0 2.0\nlines_created 7\n\
                     # TYPE build info\nbuild_info{v=\"1\"} 1\n\
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn open_metrics_go_to_who_asks_for_them() {
+    fn accept_header_selects_the_format() {
         for (accept, expected) in [
             ("", false),
             ("*/*", false),

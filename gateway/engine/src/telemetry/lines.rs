@@ -1,8 +1,8 @@
-//! Corten's own log lines on their way to standard error and into a bounded buffer, from which
-//! whoever wants them takes them.
+//! Writes Corten's own log lines to standard error, and buffers them for the `logging` block's
+//! `write_to`.
 //!
-//! A line that comes of handling lines must not become one more to be handled. So what is logged while
-//! a task handles them quietly is written and not buffered, and so is what only shows telemetry.
+//! To prevent a feedback loop, lines logged while forwarding lines, and lines that only display
+//! telemetry, are written but not buffered.
 
 use std::{
     collections::VecDeque,
@@ -22,31 +22,31 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::logs::SHOWN;
 
-/// Lines that wait: what a busy minute at level `info` makes.
+/// Maximum buffered lines: about a busy minute at level `info`.
 const LINES_MAX: usize = 4096;
 
-/// Bytes that they may have together.
+/// Maximum buffered bytes.
 const BYTES_MAX: usize = 4 << 20;
 
 tokio::task_local! {
     static QUIET: ();
 }
 
-/// Runs a future whose own lines are not buffered.
+/// Runs a future without buffering the lines that it logs.
 pub async fn quietly<F: Future>(future: F) -> F::Output {
     QUIET.scope((), future).await
 }
 
-/// A line as it was written, without its end.
+/// A log line, without its line ending.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnLine {
-    /// When, in nanoseconds since 1970.
+    /// The time in nanoseconds since the Unix epoch.
     pub time_nanoseconds: i64,
-    /// What.
+    /// The formatted line.
     pub text: String,
 }
 
-/// The buffer. Cheap to clone.
+/// The buffer of log lines. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Lines {
     shared: Arc<Shared>,
@@ -63,11 +63,11 @@ struct Buffer {
     lines: VecDeque<OwnLine>,
     bytes: usize,
     lost: u64,
-    /// Whether anything is kept: at first, because the configuration may want the lines of the
-    /// start; later if it does.
+    /// Whether lines are buffered. This is true at startup, because the configuration may forward
+    /// them.
     is_open: bool,
-    /// Who wants lines at present, by number; zero is nobody yet.
-    wanted_by: u64,
+    /// The number of the current subscription, or 0 if there has been none.
+    subscription: u64,
 }
 
 impl Default for Buffer {
@@ -77,7 +77,7 @@ impl Default for Buffer {
             bytes: 0,
             lost: 0,
             is_open: true,
-            wanted_by: 0,
+            subscription: 0,
         }
     }
 }
@@ -91,7 +91,7 @@ impl Buffer {
                 break;
             };
             self.bytes -= oldest.text.len();
-            self.lost += u64::from(self.wanted_by > 0);
+            self.lost += u64::from(self.subscription > 0);
         }
     }
 
@@ -103,33 +103,32 @@ impl Buffer {
 }
 
 impl Lines {
-    /// Keeps lines for who asks here, from now on and those that wait already. Whoever wanted them
-    /// before gets no more.
+    /// Subscribes to buffered and future lines, replacing any previous subscription.
     pub fn want(&self) -> WantedLines {
         let mut buffer = self.shared.buffer();
-        buffer.wanted_by += 1;
+        buffer.subscription += 1;
         buffer.is_open = true;
         WantedLines {
             shared: self.shared.clone(),
-            number: buffer.wanted_by,
+            number: buffer.subscription,
         }
     }
 
-    /// A configuration runs: if it does not want the lines, none are kept.
+    /// Stops buffering if the first configuration did not subscribe.
     pub fn configured(&self) {
         let mut buffer = self.shared.buffer();
-        if buffer.wanted_by == 0 {
+        if buffer.subscription == 0 {
             buffer.close();
         }
     }
 
-    /// The count of lines that were lost, for `/metrics`.
+    /// The collector for the number of dropped lines.
     pub fn collector(&self) -> Box<dyn Collector> {
-        Box::new(Lost(self.shared.clone()))
+        Box::new(DroppedCounter(self.shared.clone()))
     }
 }
 
-/// The lines that somebody wants, until this is dropped.
+/// A subscription to log lines.
 #[derive(Debug)]
 pub struct WantedLines {
     shared: Arc<Shared>,
@@ -137,13 +136,14 @@ pub struct WantedLines {
 }
 
 impl WantedLines {
-    /// Waits for lines and takes up to this many, oldest first; none once somebody else wants them.
+    /// Waits for lines and returns at most `most`, oldest first. Returns none once the subscription
+    /// is replaced.
     pub async fn take(&self, most: usize) -> Vec<OwnLine> {
         loop {
             let more = self.shared.more.notified();
             {
                 let mut buffer = self.shared.buffer();
-                if buffer.wanted_by != self.number {
+                if buffer.subscription != self.number {
                     return Vec::new();
                 }
                 if !buffer.lines.is_empty() {
@@ -154,16 +154,16 @@ impl WantedLines {
         }
     }
 
-    /// Takes what waits, without waiting for more.
+    /// Returns the buffered lines without waiting.
     pub fn rest(&self) -> Vec<OwnLine> {
         let mut buffer = self.shared.buffer();
-        match buffer.wanted_by == self.number {
+        match buffer.subscription == self.number {
             true => take(&mut buffer, LINES_MAX),
             false => Vec::new(),
         }
     }
 
-    /// Counts lines that were taken and could not be handed on.
+    /// Counts lines that could not be forwarded.
     pub fn lose(&self, lines: usize) {
         self.shared.buffer().lost += lines as u64;
     }
@@ -172,7 +172,7 @@ impl WantedLines {
 impl Drop for WantedLines {
     fn drop(&mut self) {
         let mut buffer = self.shared.buffer();
-        if buffer.wanted_by == self.number {
+        if buffer.subscription == self.number {
             buffer.close();
         }
     }
@@ -187,7 +187,7 @@ fn take(buffer: &mut Buffer, most: usize) -> Vec<OwnLine> {
 
 impl Shared {
     fn buffer(&self) -> MutexGuard<'_, Buffer> {
-        // A panic elsewhere cannot leave the buffer half changed.
+        // A panic cannot leave the buffer inconsistent.
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -208,13 +208,13 @@ impl Shared {
     }
 }
 
-/// Writes lines to standard error and keeps them.
+/// Writes lines to standard error and to the buffer.
 #[derive(Debug)]
-pub(super) struct Pen {
+pub(super) struct LogWriter {
     lines: Lines,
 }
 
-impl Pen {
+impl LogWriter {
     pub(super) fn new(lines: Lines) -> Self {
         Self { lines }
     }
@@ -222,35 +222,35 @@ impl Pen {
 
 /// Writes one line.
 #[derive(Debug)]
-pub(super) struct Stroke<'a> {
+pub(super) struct LineWriter<'a> {
     keeps: Option<&'a Shared>,
 }
 
-impl<'a> MakeWriter<'a> for Pen {
-    type Writer = Stroke<'a>;
+impl<'a> MakeWriter<'a> for LogWriter {
+    type Writer = LineWriter<'a>;
 
-    fn make_writer(&'a self) -> Stroke<'a> {
+    fn make_writer(&'a self) -> LineWriter<'a> {
         let is_quiet = QUIET.try_with(|()| ()).is_ok();
-        Stroke {
+        LineWriter {
             keeps: (!is_quiet).then_some(&*self.lines.shared),
         }
     }
 
-    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Stroke<'a> {
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LineWriter<'a> {
         match metadata.target() {
-            SHOWN => Stroke { keeps: None },
+            SHOWN => LineWriter { keeps: None },
             _ => self.make_writer(),
         }
     }
 }
 
-impl io::Write for Stroke<'_> {
-    /// The subscriber hands over a line at once.
+impl io::Write for LineWriter<'_> {
+    /// The subscriber writes one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(shared) = self.keeps {
             shared.keep(line);
         }
-        // A standard error that nobody reads any more is no reason to keep nothing.
+        // A closed standard error must not stop buffering.
         let _ = io::stderr().write_all(line);
         Ok(line.len())
     }
@@ -260,19 +260,19 @@ impl io::Write for Stroke<'_> {
     }
 }
 
-struct Lost(Arc<Shared>);
+struct DroppedCounter(Arc<Shared>);
 
-impl fmt::Debug for Lost {
+impl fmt::Debug for DroppedCounter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Lost")
+        formatter.write_str("DroppedCounter")
     }
 }
 
-impl Collector for Lost {
+impl Collector for DroppedCounter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         ConstCounter::new(self.0.buffer().lost).encode(encoder.encode_descriptor(
             "corten_logging_lines_dropped",
-            "Lines of Corten's own log that the receivers of its write_to did not get",
+            "Number of Corten's own log lines that were not forwarded to the write_to receivers",
             None,
             MetricType::Counter,
         )?)
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_lines_of_the_start_are_kept_for_who_wants_them() {
+    async fn startup_lines_are_kept_for_the_first_subscriber() {
         let lines = Lines::default();
         lines.shared.keep(b"starting\n");
         let wanted = lines.want();
@@ -296,7 +296,7 @@ mod tests {
         lines.shared.keep(b"ready\n");
         assert_eq!(texts(&wanted.take(1).await), ["starting"]);
         assert_eq!(texts(&wanted.take(9).await), ["ready"]);
-        // A successor takes over, and the one before it takes nothing away.
+        // A new subscription takes over, and dropping the old one does not affect it.
         let next = lines.want();
         lines.shared.keep(b"reloaded\n");
         assert!(wanted.take(9).await.is_empty());
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_are_counted() {
+    fn overflow_drops_and_counts_the_oldest_lines() {
         let lines = Lines::default();
         let wanted = lines.want();
         for number in 0..LINES_MAX + 3 {
@@ -332,11 +332,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_logged_quietly_is_not_kept() {
+    async fn quiet_lines_are_not_buffered() {
         let lines = Lines::default();
-        let pen = Pen::new(lines.clone());
-        assert!(pen.make_writer().keeps.is_some());
-        let kept = quietly(async { pen.make_writer().keeps.is_some() }).await;
+        let writer = LogWriter::new(lines.clone());
+        assert!(writer.make_writer().keeps.is_some());
+        let kept = quietly(async { writer.make_writer().keeps.is_some() }).await;
         assert!(!kept);
     }
 }

@@ -1,11 +1,10 @@
-//! Whether people may watch what flows: off unless the configuration says otherwise, for what is
-//! shown are the data themselves.
+//! The switch for live debugging. It is off by default, because it exposes the telemetry itself.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// The permission, shared by who gives it and who asks. Cheap to clone.
+/// Whether live debugging is enabled. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct LiveDebugging {
     allowed: Arc<watch::Sender<bool>>,
@@ -21,19 +20,19 @@ impl Default for LiveDebugging {
 }
 
 impl LiveDebugging {
-    /// Gives the permission or takes it back; who watches already sees no more then.
+    /// Enables or disables it. Disabling ends existing sessions.
     pub fn allow(&self, allowed: bool) {
         self.allowed.send_replace(allowed);
     }
 
-    /// Whether it is given.
+    /// Whether it is enabled.
     pub fn is_allowed(&self) -> bool {
         *self.allowed.borrow()
     }
 
-    /// Returns once it is not given.
+    /// Waits until it is disabled.
     pub async fn forbidden(&self) {
-        // An error means that nobody can give it any more, and then it is not given.
+        // A closed channel means that it can never be enabled again.
         let _ = self.allowed.subscribe().wait_for(|allowed| !allowed).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Corten's own logs, on standard error, in logfmt or JSON; level and format follow the `logging`
-//! block without a restart.
+//! Corten's own logs, written to standard error as logfmt or JSON. The `logging` block changes the
+//! level and format without a restart.
 
 use std::{
     borrow::Cow,
@@ -32,56 +32,57 @@ use tracing_subscriber::{
 
 use super::{
     Spans,
-    lines::{Lines, Pen},
+    lines::{Lines, LogWriter},
 };
 
-/// The longest value of a field, in bytes: what a backend or a client says is cut here.
+/// Maximum length of a field value in bytes. Longer messages from backends and clients are
+/// truncated.
 const VALUE_LENGTH_MAX: usize = 512;
 
-/// How much is logged.
+/// The minimum level to log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
 pub enum Level {
-    /// Only what went wrong.
+    /// Errors only.
     #[keyword("error")]
     Error,
-    /// And what may go wrong.
+    /// Warnings and errors.
     #[keyword("warn")]
     Warn,
-    /// And what happens rarely.
+    /// Also infrequent events.
     #[default]
     #[keyword("info", "")]
     Info,
-    /// And what happens often.
+    /// Also frequent events, for troubleshooting.
     #[keyword("debug")]
     Debug,
 }
 
-/// How a line is written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Keyword)]
 pub enum Format {
     /// `ts=... level=info msg="..." key=value`
     #[default]
     #[keyword("logfmt", "")]
     Logfmt,
-    /// One object a line.
+    /// One JSON object per line.
     #[keyword("json")]
     Json,
 }
 
-/// What the `logging` block sets.
+/// The settings of the `logging` block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
-    /// How much is logged.
+    /// The minimum level to log.
     pub level: Level,
-    /// How it is written.
+    /// The format of log lines.
     pub format: Format,
 }
 
-/// The target of lines whose very purpose is to show telemetry. They are written, and never become
-/// telemetry themselves: it would be shown again, and so on for ever.
+/// The log target for lines that display telemetry. They are never forwarded as telemetry, which
+/// would cause a loop.
 pub const SHOWN: &str = "corten::shown";
 
-/// The program's own crates, whose lines the level is for. Of others only what goes wrong is shown.
+/// Corten's own crates, to which the level applies. Dependencies log less.
 const OWN: [&str; 12] = [
     "collectors",
     "common",
@@ -97,7 +98,7 @@ const OWN: [&str; 12] = [
     "wal",
 ];
 
-/// Whether a line or a span is of the program's own crates.
+/// Whether a log target belongs to one of Corten's own crates.
 pub(super) fn is_own(target: &str) -> bool {
     let (name, _) = target.split_once("::").unwrap_or((target, ""));
     OWN.contains(&name)
@@ -115,8 +116,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// Starts logging. Called by `main`; a second call gives the same logs, so that tests may share
-    /// a process.
+    /// Starts logging. Later calls return the same handle, so that tests can share a process.
     pub fn start() -> Self {
         static STARTED: OnceLock<Logs> = OnceLock::new();
         let start = || {
@@ -127,7 +127,7 @@ impl Logs {
         STARTED.get_or_init(start).clone()
     }
 
-    /// A handle to logs that nobody writes, for where a configuration is only checked.
+    /// A handle that is not installed, for validation.
     pub fn unstarted() -> Self {
         Self::made().0
     }
@@ -137,13 +137,13 @@ impl Logs {
         let (filter, handle) = reload::Layer::new(filter(settings.level));
         let is_json = Arc::new(AtomicBool::new(settings.format == Format::Json));
         let lines = Lines::default();
-        let line = Line {
+        let line = LineFormatter {
             is_json: is_json.clone(),
         };
         let writer = tracing_subscriber::fmt::layer()
-            .with_writer(Pen::new(lines.clone()))
+            .with_writer(LogWriter::new(lines.clone()))
             .event_format(line)
-            // Lines do not name spans, so none is made for them.
+            // Log lines do not include spans, so this layer does not enable any.
             .with_filter(filter.and(filter_fn(|metadata| metadata.is_event())));
         let (spans, span_layer) = Spans::new();
         let logs = Self {
@@ -159,11 +159,11 @@ impl Logs {
     pub fn apply(&self, settings: LogSettings) {
         let is_json = settings.format == Format::Json;
         self.is_json.store(is_json, Ordering::Relaxed);
-        // It fails only when the subscriber is gone, and then nobody logs.
+        // This fails only if the subscriber is gone.
         let _ = self.filter.reload(filter(settings.level));
     }
 
-    /// The lines themselves, for those who want to have them.
+    /// The buffer of log lines.
     pub fn lines(&self) -> &Lines {
         &self.lines
     }
@@ -185,13 +185,13 @@ fn filter(level: Level) -> EnvFilter {
     EnvFilter::new(format!("{others},{own}"))
 }
 
-/// The formatter of a line.
+/// Formats a log line.
 #[derive(Debug)]
-struct Line {
+struct LineFormatter {
     is_json: Arc<AtomicBool>,
 }
 
-impl<S, N> FormatEvent<S, N> for Line
+impl<S, N> FormatEvent<S, N> for LineFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -234,8 +234,8 @@ fn level_word(level: tracing::Level) -> &'static str {
     }
 }
 
-/// A value in logfmt: bare where it can be, quoted with control characters escaped where it must,
-/// so that nobody's data can forge a line.
+/// Formats a logfmt value, quoting and escaping it if necessary, so that data cannot forge a log
+/// line.
 fn logfmt(value: &Value) -> String {
     match value {
         Value::String(text) => {
@@ -252,7 +252,7 @@ fn logfmt(value: &Value) -> String {
 
 struct Fields {
     map: Map<String, Value>,
-    /// Whether values are shown whole, however long they are.
+    /// Whether to skip truncation and redaction.
     whole: bool,
 }
 
@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_can_forge_a_line() {
+    fn values_cannot_forge_a_log_line() {
         let cases = [
             ("plain", "plain"),
             ("", "\"\""),

@@ -1,4 +1,4 @@
-//! The registry behind `/metrics`. Components take families out of it; nobody else writes to it.
+//! The registry behind `/metrics`.
 
 use std::{
     any::Any,
@@ -20,7 +20,7 @@ use prometheus_client::{
 
 use super::renamed::with_old_names;
 
-/// The content type of what [`Metrics::encode`] gives.
+/// The content type of the output of [`Metrics::encode`].
 pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Metrics of the process, or of one of its components. Cheap to clone.
@@ -32,21 +32,21 @@ pub struct Metrics {
 #[derive(Default)]
 struct Shared {
     registry: Registry,
-    /// Families by name, so that each instance of a component gets the same one.
+    /// Families by name, so that all instances of a component get the same one.
     families: HashMap<&'static str, Box<dyn Any + Send + Sync>>,
-    /// Those of components, by their ids.
+    /// Component registries by ID.
     components: BTreeMap<Arc<str>, Weak<Mutex<Self>>>,
 }
 
 impl Metrics {
-    /// The metrics of a component. They are shown with these for as long as somebody holds them: its instances
-    /// share them, and its rows go when it does.
+    /// Returns a component's registry. Its instances share it, and its series are exposed until the
+    /// last handle is dropped.
     #[must_use]
     pub fn of(&self, component: &Arc<str>) -> Self {
         let components = &mut self.lock().components;
         let shared = components.get(component).and_then(Weak::upgrade);
         let shared = shared.unwrap_or_default();
-        // Whether or not anybody asks for a page, the names of those that are gone do not pile up.
+        // Prune removed components here, because `/metrics` may never be scraped.
         if components.len().is_power_of_two() {
             components.retain(|_, shared| shared.strong_count() > 0);
         }
@@ -54,11 +54,12 @@ impl Metrics {
         Self { shared }
     }
 
-    /// The family of this name, registered at first use. A counter's `_total` is added when it is
-    /// shown.
+    /// Returns a metric family, registering it on first use. `_total` is appended to a counter's
+    /// name on exposition.
     ///
     /// # Panics
-    /// If the name is in use for a family of another type.
+    ///
+    /// If the name is in use with another type.
     pub fn family<L, M>(&self, name: &'static str, help: &str) -> Family<L, M>
     where
         Family<L, M>: Metric + Clone + Default,
@@ -69,10 +70,11 @@ impl Metrics {
         self.register(name, help, Family::default)
     }
 
-    /// The same of histograms, which `make` makes.
+    /// Like [`Metrics::family`], for histograms created by `make`.
     ///
     /// # Panics
-    /// As [`Metrics::family`].
+    ///
+    /// If the name is in use with another type.
     pub fn histograms<L>(
         &self,
         name: &'static str,
@@ -109,10 +111,11 @@ impl Metrics {
             .clone()
     }
 
-    /// The metric of this name and without labels, made and registered at first use.
+    /// Returns a metric without labels, registering it on first use.
     ///
     /// # Panics
-    /// If the name is in use for a metric of another type.
+    ///
+    /// If the name is in use with another type.
     pub fn single<M: Metric + Clone>(
         &self,
         name: &'static str,
@@ -131,15 +134,16 @@ impl Metrics {
             .clone()
     }
 
-    /// Adds metrics that are worked out when they are asked for.
+    /// Registers metrics that are computed at scrape time.
     pub fn collect(&self, collector: Box<dyn Collector>) {
         self.lock().registry.register_collector(collector);
     }
 
-    /// Everything in the OpenMetrics text format.
+    /// Encodes all metrics in the OpenMetrics text format.
     ///
     /// # Errors
-    /// If a collector fails, which none of ours does.
+    ///
+    /// If a collector fails, which Corten's collectors never do.
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         let components: Vec<_> = {
@@ -156,12 +160,12 @@ impl Metrics {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        // A panic elsewhere cannot leave the registry half changed.
+        // A panic cannot leave the registry inconsistent.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A text in which families stand several times, with each of them once and all its rows behind it.
+/// Merges repeated families, so that each appears once with all of its series.
 fn grouped(text: &str) -> String {
     let mut families: IndexMap<&str, Vec<&str>> = IndexMap::new();
     let (mut at, mut is_first) = (0, true);
@@ -191,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn components_share_a_family_and_take_their_rows_with_them() {
+    fn component_series_are_merged_and_removed_with_the_component() {
         let process = Metrics::default();
         let count = |id: &str| {
             let metrics = process.of(&id.into());

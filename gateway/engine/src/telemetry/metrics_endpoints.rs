@@ -1,7 +1,7 @@
-//! What components show to scrapers, each under its own path: Alloy's in-memory traffic.
+//! The metrics endpoints of exporter components, equivalent to Alloy's in-memory traffic.
 //!
-//! Scrapers in this process look here by path and need no connection; the admin server shows the same
-//! to those outside.
+//! Scrapers in this process call them by path without a connection, and the admin server exposes
+//! them externally.
 
 use std::{
     collections::HashMap,
@@ -18,37 +18,37 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Uri};
 use percent_encoding::percent_decode_str;
 
-/// The address that targets have which are in this process: Alloy's, so that rules which know it keep
-/// their meaning. Nothing listens there.
+/// The address of in-process targets. It is Alloy's, so that existing relabeling rules keep
+/// working. Nothing listens on it.
 pub const IN_PROCESS_ADDRESS: &str = "alloy.internal:12345";
 
-/// Where the paths of components begin.
+/// The prefix of component paths.
 const PREFIX: &str = "/api/v0/component/";
 
-/// An exposition, and in which format it is.
+/// The response of a metrics endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricsEndpoint {
-    /// As in the header of that name.
+    /// The `Content-Type` header.
     pub content_type: &'static str,
-    /// The text.
+    /// The exposition.
     pub body: Bytes,
 }
 
-/// What a scraper asks for beside the path.
+/// The parameters of a scrape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Query {
-    /// The parameters of the URL, decoded, in their order.
+    /// The decoded query parameters, in order.
     parameters: Vec<(String, String)>,
-    /// How long the scraper waits, as far as it says.
+    /// The scrape timeout, if the scraper sent one.
     pub patience: Option<Duration>,
 }
 
-/// Tells whoever is scraped how many seconds the scraper waits.
+/// The header that carries the scrape timeout in seconds.
 pub const TIMEOUT_HEADER: HeaderName =
     HeaderName::from_static("x-prometheus-scrape-timeout-seconds");
 
 impl Query {
-    /// What a URL and the headers of a request say.
+    /// Reads the parameters from a request's URL and headers.
     pub fn of(url: &Uri, headers: &HeaderMap) -> Self {
         let pairs = url.query().unwrap_or_default().split('&');
         let text = |part: &str| {
@@ -80,12 +80,12 @@ impl Query {
     }
 }
 
-/// An exposition that is worked out.
+/// The future of a scrape.
 pub type Shown = Pin<Box<dyn Future<Output = Result<MetricsEndpoint, String>> + Send>>;
 
 type Show = Arc<dyn Fn(&Query) -> Shown + Send + Sync>;
 
-/// What is shown at the moment. Cheap to clone.
+/// The registered endpoints. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct MetricsEndpoints {
     shared: Arc<Shared>,
@@ -93,18 +93,18 @@ pub struct MetricsEndpoints {
 
 #[derive(Default)]
 struct Shared {
-    /// By path. The number tells an instance of a component from the one that took its place.
+    /// Handlers by path. The number distinguishes an instance from its replacement.
     shown: RwLock<HashMap<String, (u64, Show)>>,
     number: AtomicU64,
 }
 
 impl MetricsEndpoints {
-    /// The path under which the component with that id shows its metrics.
+    /// The path of a component's metrics.
     pub fn path_of(id: &str) -> String {
         format!("{PREFIX}{id}/metrics")
     }
 
-    /// Shows what `show` gives under the path of a component, until the result is dropped.
+    /// Registers a component's handler until the returned guard is dropped.
     pub fn open<F>(&self, id: &str, show: impl Fn(&Query) -> F + Send + Sync + 'static) -> Open
     where
         F: Future<Output = Result<MetricsEndpoint, String>> + Send + 'static,
@@ -120,8 +120,8 @@ impl MetricsEndpoints {
         }
     }
 
-    /// What is shown at a URL to a request with these headers; none if nothing is. Who no longer waits for it drops
-    /// it.
+    /// Starts a scrape of `url`, or returns `None` if it has no handler. Dropping the future
+    /// cancels the scrape.
     pub fn look(&self, url: &Uri, headers: &HeaderMap) -> Option<Shown> {
         let shown = self.shared.shown.read();
         let shown = shown.unwrap_or_else(PoisonError::into_inner);
@@ -138,11 +138,11 @@ impl MetricsEndpoints {
 
 impl fmt::Debug for MetricsEndpoints {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Exhibits")
+        formatter.write_str("MetricsEndpoints")
     }
 }
 
-/// Something is shown as long as this is there.
+/// Keeps an endpoint registered.
 #[derive(Debug)]
 pub struct Open {
     metrics_endpoints: MetricsEndpoints,
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_shown_last_under_a_path_is_seen() {
+    async fn latest_registration_serves_the_path() {
         let metrics_endpoints = MetricsEndpoints::default();
         let show = |body: &'static str| {
             move |query: &Query| {

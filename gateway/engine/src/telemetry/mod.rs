@@ -1,4 +1,4 @@
-//! What Corten says of itself: metrics, logs and spans.
+//! Corten's own metrics, logs and traces.
 
 mod classic;
 mod lines;

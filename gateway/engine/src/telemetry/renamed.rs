@@ -1,8 +1,9 @@
-//! Metrics that once had other names: dashboards and alerts that know them by these go on working.
+//! Exposes renamed metrics under their old names too, so that existing dashboards and alerts keep
+//! working.
 
 use std::{collections::HashMap, sync::LazyLock};
 
-/// Families by name, with the name that each had before.
+/// Pairs of current and old family names.
 const NAMES: &[(&str, &str)] = &[
     (
         "corten_cluster_config_mismatch",
@@ -80,7 +81,7 @@ const NAMES: &[(&str, &str)] = &[
 
 static OLD: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| NAMES.iter().copied().collect());
 
-/// Adds to a page of OpenMetrics what it has of these families under their old names.
+/// Appends a copy of each renamed family under its old name.
 pub(super) fn with_old_names(page: &str) -> String {
     let mut old = String::new();
     let mut renamed = None;
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_names_stand_beside_new_ones() {
+    fn renamed_families_are_exposed_under_both_names() {
         let page = "# HELP corten_wal_commits Commits.\n# TYPE corten_wal_commits counter\n\
                     corten_wal_commits_total{a=\"corten_wal_commits\"} 5\n# HELP up Up.\nup 1\n# EOF\n";
         let with = with_old_names(page);

@@ -1,7 +1,7 @@
-//! Corten's own spans, on their way from where they are made into a bounded queue.
+//! Collects Corten's own spans in a bounded queue.
 //!
-//! The OpenTelemetry SDK is in place from the start of the process, for a subscriber takes no layers
-//! later; but until somebody wants spans their call sites are switched off, and cost a comparison.
+//! The OpenTelemetry SDK is installed at startup, because layers cannot be added to a subscriber
+//! later. Until tracing is configured, span call sites are disabled and cost one comparison.
 
 use std::{
     fmt,
@@ -42,23 +42,22 @@ use tracing_subscriber::{
 
 use super::logs::is_own;
 
-/// Spans that may wait to be sent. A pipeline makes a handful for each request, and who fetches them
-/// does so every second.
+/// Maximum queued spans. A request produces a handful, and the queue is drained every second.
 const QUEUE_SPANS_MAX: usize = 8192;
 
-/// The name under which Corten's telemetry about itself is known.
+/// The `service.name` of Corten's own telemetry.
 pub const SERVICE_NAME: &str = "corten";
 
-/// Decides by its identifier and by the name of its first span whether a trace is kept.
+/// Decides whether to sample a trace, given its ID and the name of its root span.
 pub type Sampling = dyn Fn(TraceId, &str) -> bool + Send + Sync;
 
-type Choice = Box<dyn Filter<Registry> + Send + Sync>;
+type SpanFilter = Box<dyn Filter<Registry> + Send + Sync>;
 
 /// A handle to the process's spans. Cheap to clone.
 #[derive(Clone)]
 pub struct Spans {
     shared: Arc<Shared>,
-    filter: reload::Handle<Choice, Registry>,
+    filter: reload::Handle<SpanFilter, Registry>,
 }
 
 #[derive(Default)]
@@ -66,11 +65,12 @@ struct Shared {
     queue: ArcSwapOption<mpsc::Sender<SpanData>>,
     sampling: ArcSwapOption<Box<Sampling>>,
     lost: AtomicU64,
-    /// Who wants spans at present; a predecessor that ends later must not switch them off.
-    wanted_by: Mutex<u64>,
+    /// The number of the current subscription, so that a predecessor that ends later does not
+    /// disable tracing.
+    subscription: Mutex<u64>,
 }
 
-/// The spans that somebody wants, until this is dropped.
+/// A subscription to spans.
 pub struct Wanted {
     queue: mpsc::Receiver<SpanData>,
     spans: Spans,
@@ -78,14 +78,14 @@ pub struct Wanted {
 }
 
 impl Spans {
-    /// The spans of the process, and the layer that makes them.
+    /// Creates the handle and its tracing layer.
     pub(super) fn new() -> (Self, Box<dyn Layer<Registry> + Send + Sync>) {
         let shared = Arc::new(Shared::default());
         let provider = SdkTracerProvider::builder()
-            .with_sampler(Sampler::ParentBased(Box::new(Roots(shared.clone()))))
-            .with_span_processor(Relay(shared.clone()))
+            .with_sampler(Sampler::ParentBased(Box::new(RootSampler(shared.clone()))))
+            .with_span_processor(QueueProcessor(shared.clone()))
             .build();
-        let (filter, handle) = reload::Layer::new(choice(LevelFilter::OFF));
+        let (filter, handle) = reload::Layer::new(span_filter(LevelFilter::OFF));
         let layer = tracing_opentelemetry::layer()
             .with_tracer(provider.tracer(SERVICE_NAME))
             .with_location(false)
@@ -101,39 +101,38 @@ impl Spans {
         (spans, layer.boxed())
     }
 
-    /// Makes spans from now on, of the traces that the sampling keeps. Whoever wanted them before
-    /// gets no more.
+    /// Enables tracing with this sampler, replacing any previous subscription.
     pub fn want(&self, sampling: Box<Sampling>) -> Wanted {
         let (sender, queue) = mpsc::channel(QUEUE_SPANS_MAX);
-        let mut wanted_by = self.wanted_by();
-        *wanted_by += 1;
+        let mut subscription = self.subscription();
+        *subscription += 1;
         self.shared.sampling.store(Some(Arc::new(sampling)));
         self.shared.queue.store(Some(Arc::new(sender)));
         self.switch(LevelFilter::DEBUG);
         Wanted {
             queue,
             spans: self.clone(),
-            number: *wanted_by,
+            number: *subscription,
         }
     }
 
-    /// Counts spans that were made and could not be handed on.
+    /// Counts spans that could not be exported.
     pub fn lose(&self, spans: u64) {
         self.shared.lost.fetch_add(spans, Ordering::Relaxed);
     }
 
-    /// The count of spans that were lost, for `/metrics`.
+    /// The collector for the number of dropped spans.
     pub fn collector(&self) -> Box<dyn Collector> {
-        Box::new(Lost(self.shared.clone()))
+        Box::new(DroppedCounter(self.shared.clone()))
     }
 
     fn switch(&self, level: LevelFilter) {
-        // It fails only when the subscriber is gone, and then nobody makes spans.
-        let _ = self.filter.reload(choice(level));
+        // This fails only if the subscriber is gone.
+        let _ = self.filter.reload(span_filter(level));
     }
 
-    fn wanted_by(&self) -> std::sync::MutexGuard<'_, u64> {
-        let number = &self.shared.wanted_by;
+    fn subscription(&self) -> std::sync::MutexGuard<'_, u64> {
+        let number = &self.shared.subscription;
         number.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -145,24 +144,24 @@ impl fmt::Debug for Spans {
 }
 
 impl Wanted {
-    /// Waits for spans and takes up to this many; for ever if somebody else wants them now.
+    /// Waits for spans and appends at most `most`. Never returns once the subscription is replaced.
     pub async fn take(&mut self, spans: &mut Vec<SpanData>, most: usize) {
         if self.queue.recv_many(spans, most).await == 0 {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Makes no more spans; those that were made can still be taken.
+    /// Disables tracing. Queued spans can still be read.
     pub fn end(&self) {
-        let wanted_by = self.spans.wanted_by();
-        if *wanted_by == self.number {
+        let subscription = self.spans.subscription();
+        if *subscription == self.number {
             self.spans.switch(LevelFilter::OFF);
             self.spans.shared.queue.store(None);
             self.spans.shared.sampling.store(None);
         }
     }
 
-    /// Takes what was made and waits, without waiting for more.
+    /// Returns the queued spans without waiting.
     pub fn rest(&mut self) -> Vec<SpanData> {
         let mut rest = Vec::new();
         while let Ok(span) = self.queue.try_recv() {
@@ -184,8 +183,8 @@ impl Drop for Wanted {
     }
 }
 
-/// Lets Corten's own spans of this level through.
-fn choice(level: LevelFilter) -> Choice {
+/// A filter for Corten's own spans at this level.
+fn span_filter(level: LevelFilter) -> SpanFilter {
     if level == LevelFilter::OFF {
         return Box::new(level);
     }
@@ -193,8 +192,8 @@ fn choice(level: LevelFilter) -> Choice {
     Box::new(filter_fn(ours).with_max_level_hint(level))
 }
 
-/// Whether a fraction of all traces contains this one, as every OpenTelemetry SDK decides it: the
-/// last 63 bits of its identifier, taken as a fraction of what they can be, must be below.
+/// Whether a trace is in the sampled fraction, as OpenTelemetry SDKs decide it: by comparing the
+/// last 63 bits of its ID with that fraction of their range.
 pub fn is_sampled(trace: TraceId, fraction: f64) -> bool {
     if fraction >= 1.0 {
         return true;
@@ -204,7 +203,8 @@ pub fn is_sampled(trace: TraceId, fraction: f64) -> bool {
     number < (fraction.max(0.0) * (1_u64 << 63) as f64) as u64
 }
 
-/// Who Corten is: `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` have the last word.
+/// The resource of Corten's own telemetry. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`
+/// override the defaults.
 pub fn resource() -> Resource {
     let ours = [
         KeyValue::new("service.name", SERVICE_NAME),
@@ -220,17 +220,17 @@ pub fn resource() -> Resource {
         .build()
 }
 
-/// Decides at the first span of a trace.
+/// Samples root spans.
 #[derive(Clone)]
-struct Roots(Arc<Shared>);
+struct RootSampler(Arc<Shared>);
 
-impl fmt::Debug for Roots {
+impl fmt::Debug for RootSampler {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Roots")
+        formatter.write_str("RootSampler")
     }
 }
 
-impl ShouldSample for Roots {
+impl ShouldSample for RootSampler {
     fn should_sample(
         &self,
         _: Option<&Context>,
@@ -253,16 +253,16 @@ impl ShouldSample for Roots {
     }
 }
 
-/// Puts ended spans into the queue; what does not fit is lost and counted.
-struct Relay(Arc<Shared>);
+/// Queues finished spans, and counts those that do not fit.
+struct QueueProcessor(Arc<Shared>);
 
-impl fmt::Debug for Relay {
+impl fmt::Debug for QueueProcessor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Relay")
+        formatter.write_str("QueueProcessor")
     }
 }
 
-impl SpanProcessor for Relay {
+impl SpanProcessor for QueueProcessor {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
@@ -283,20 +283,20 @@ impl SpanProcessor for Relay {
     }
 }
 
-struct Lost(Arc<Shared>);
+struct DroppedCounter(Arc<Shared>);
 
-impl fmt::Debug for Lost {
+impl fmt::Debug for DroppedCounter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Lost")
+        formatter.write_str("DroppedCounter")
     }
 }
 
-impl Collector for Lost {
+impl Collector for DroppedCounter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let lost = ConstCounter::new(self.0.lost.load(Ordering::Relaxed));
         lost.encode(encoder.encode_descriptor(
             "corten_tracing_spans_dropped",
-            "Spans of Corten's own that were made and not handed on",
+            "Number of Corten's own spans that were recorded but not exported",
             None,
             prometheus_client::metrics::MetricType::Counter,
         )?)
@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fraction_of_all_traces_is_kept() {
+    fn sampling_keeps_the_given_fraction() {
         let trace = |last: u64| TraceId::from(u128::from(last));
         for (number, fraction, kept) in [
             (0, 0.0, false),

@@ -1,4 +1,4 @@
-//! Which components saw which traces, in bounded memory.
+//! A bounded index of which components saw which traces.
 
 use std::{
     collections::HashMap,
@@ -8,59 +8,60 @@ use std::{
 
 use protos::Span;
 
-use super::{Course, TraceId, What, trace_id};
+use super::{BatchEvent, BatchOutcome, TraceId, trace_id};
 use crate::batch::{Batch, Payload};
 
-/// Traces that are remembered at least, those that came last; twice as many at most, which are about 20 MB.
+/// At least this many of the most recent traces are retained, and at most twice as many (about 20
+/// MB).
 const TRACES_MAX: usize = 50_000;
 
-/// Components that are remembered of a trace: more than stand behind each other anywhere.
+/// Maximum components recorded per trace, which exceeds any realistic pipeline.
 const STEPS_MAX: usize = 16;
 
 /// A component that saw spans of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// Its id.
+    /// The component ID.
     pub component: Arc<str>,
-    /// When it saw one last.
+    /// When it last saw a span.
     pub at: SystemTime,
-    /// Spans that it took.
+    /// The number of spans that it accepted.
     pub taken: u32,
-    /// Spans that it handed on.
+    /// The number of spans that it forwarded.
     pub handed_on: u32,
-    /// Spans that it refused.
+    /// The number of spans that it refused.
     pub refused: u32,
-    /// Why it refused something last, if it has refused any of these.
+    /// The component's most recent refusal, if it refused any of these spans.
     pub refusal: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Step {
-    /// The number of the component.
+    /// The component's index.
     component: u32,
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     at: u32,
     taken: u32,
     handed_on: u32,
     refused: u32,
-    /// When the first came, among all that is noted.
+    /// The sequence number of the first event.
     first: u64,
 }
 
 type Traces = HashMap<TraceId, Vec<Step>>;
 
-/// What was noted. Of two halves the older is forgotten as a whole, so that there is no list to keep in order.
+/// Two generations of traces. The older one is dropped as a whole, which avoids an LRU list.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct TraceIndex {
     since: Option<SystemTime>,
     components: Vec<Arc<str>>,
-    /// Why each of them refused something last.
+    /// Each component's most recent refusal.
     refusals: HashMap<u32, String>,
     young: Traces,
     old: Traces,
 }
 
-impl Memory {
+impl TraceIndex {
     pub(super) fn begin(&mut self, now: SystemTime) {
         self.since = Some(now);
     }
@@ -69,14 +70,14 @@ impl Memory {
         self.since
     }
 
-    pub(super) fn add(&mut self, passing: &Course, spans: HashMap<TraceId, u32>) {
+    pub(super) fn add(&mut self, passing: &BatchEvent, spans: HashMap<TraceId, u32>) {
         let known = self.components.iter();
         let mut known = known.map(|known| **known == *passing.component);
         let component = known.position(|is_it| is_it).unwrap_or_else(|| {
             self.components.push(passing.component.clone());
             self.components.len() - 1
         }) as u32;
-        if let What::Refused(why) = &passing.what {
+        if let BatchOutcome::Refused(why) = &passing.outcome {
             self.refusals.insert(component, why.clone());
         }
         let at = passing.at.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -101,10 +102,10 @@ impl Memory {
             let step = &mut steps[place];
             step.at = step.at.max(at.as_secs() as u32);
             step.first = step.first.min(passing.sequence);
-            let count = match passing.what {
-                What::Taken => &mut step.taken,
-                What::HandedOn => &mut step.handed_on,
-                What::Refused(_) => &mut step.refused,
+            let count = match passing.outcome {
+                BatchOutcome::Taken => &mut step.taken,
+                BatchOutcome::HandedOn => &mut step.handed_on,
+                BatchOutcome::Refused(_) => &mut step.refused,
             };
             *count = count.saturating_add(spans);
         }
@@ -121,7 +122,7 @@ impl Memory {
         self.young.entry(id).or_default()
     }
 
-    /// The components that saw a trace, in the order in which it came to them.
+    /// The components that saw a trace, in order of arrival.
     pub(super) fn observations(&self, id: &TraceId) -> Vec<Observation> {
         let steps = self.young.get(id).or_else(|| self.old.get(id));
         let mut steps = steps.cloned().unwrap_or_default();
@@ -142,7 +143,7 @@ impl Memory {
     }
 }
 
-/// How many spans a batch has of each trace; none if it cannot be read.
+/// Counts a batch's spans per trace. Returns `None` if it cannot be read.
 pub(super) fn traces(batch: &Batch) -> Option<HashMap<TraceId, u32>> {
     let Payload::Otlp(otlp) = &batch.payload else {
         return None;
@@ -162,14 +163,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_traces_are_remembered_and_not_many_more() {
-        let mut memory = Memory::default();
+    fn retains_recent_traces_within_the_bound() {
+        let mut memory = TraceIndex::default();
         let id = |number: usize| (number as u128).to_be_bytes();
-        let passing = Course {
+        let passing = BatchEvent {
             component: Arc::from("a"),
             at: SystemTime::now(),
             sequence: 0,
-            what: What::Taken,
+            outcome: BatchOutcome::Taken,
         };
         for number in 0..3 * TRACES_MAX {
             memory.add(&passing, HashMap::from([(id(number), 1)]));

@@ -326,7 +326,7 @@ mod tests {
         assert!(
             read(&path)
                 .unwrap_err()
-                .contains("no list of target groups")
+                .contains("invalid list of target groups")
         );
         let path = folder.path().join("t.yml");
         std::fs::write(&path, "- targets: [a:1]\n").unwrap();

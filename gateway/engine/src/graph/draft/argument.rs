@@ -1,4 +1,4 @@
-//! The arguments and exports of a custom component, seen from inside.
+//! The `argument` and `export` blocks of a custom component.
 
 use syntax::{Decoder, Diagnostics, Evaluator, Scope, Value, stdlib::Library};
 
@@ -11,13 +11,13 @@ use crate::graph::{
 /// An `argument` block.
 #[derive(syntax::Arguments)]
 pub(super) struct Argument {
-    /// Whether an instance may leave it out.
+    /// Whether the argument may be omitted.
     #[attr(default = false)]
     optional: bool,
-    /// The value if it is left out.
+    /// The value to use if the argument is omitted.
     #[attr]
     default: Option<Value>,
-    /// What it is for.
+    /// A description of the argument.
     #[attr(default = "")]
     comment: String,
 }
@@ -25,13 +25,13 @@ pub(super) struct Argument {
 /// An `export` block.
 #[derive(syntax::Arguments)]
 pub(super) struct Export {
-    /// The value.
+    /// The value to export.
     #[attr]
     value: Value,
 }
 
 impl Draft<'_> {
-    /// Gives an argument the value that the instance gives it, or its default.
+    /// Binds an argument to the value from the instance, or to its default.
     pub(super) fn argument(&mut self, node: PlannedNode, space: &Space<'_>) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
@@ -54,7 +54,7 @@ impl Draft<'_> {
         self.offer(node, Value::object([("value", value)]));
     }
 
-    /// Works out what a custom component offers.
+    /// Evaluates an export.
     pub(super) fn export(&mut self, node: PlannedNode) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
@@ -77,7 +77,7 @@ impl Draft<'_> {
 }
 
 impl PlannedNode {
-    /// The value of an export; none if it is wrong, or not known yet.
+    /// The value of an export, or `None` if it is invalid or not yet known.
     pub(in crate::graph) fn exported(
         &self,
         scope: &dyn Scope,
@@ -87,8 +87,8 @@ impl PlannedNode {
         decode::<Export>(self, scope, library, diagnostics).map(|export| export.value)
     }
 
-    /// The value of an argument again: its instance's attribute, evaluated where that stands, or
-    /// else its default. None if it is not known.
+    /// Re-evaluates an argument: the instance's attribute in the instance's scope, or the default.
+    /// Returns `None` if it is not known.
     pub(in crate::graph) fn argument(
         &self,
         outside: &dyn Scope,
@@ -115,7 +115,7 @@ impl PlannedNode {
     }
 }
 
-/// Decodes the block of a node that is not of the table.
+/// Decodes a block that is part of the language and not in the registry.
 fn decode<T: syntax::Arguments>(
     node: &PlannedNode,
     scope: &dyn Scope,

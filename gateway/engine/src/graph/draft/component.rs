@@ -1,4 +1,4 @@
-//! Components and configuration blocks: evaluated, and built where they are new or changed.
+//! Evaluates components and configuration blocks, and builds those that are new or changed.
 
 use syntax::{Diagnostics, Span, Value};
 
@@ -11,8 +11,8 @@ use crate::graph::{
 };
 
 impl Draft<'_> {
-    /// Evaluates a component; keeps the one that runs, if its arguments are the same, or makes a
-    /// new one.
+    /// Evaluates a component. Keeps the running instance if its arguments are unchanged, and
+    /// otherwise builds a new one.
     pub(super) fn component(&mut self, node: PlannedNode, definition: &'static Definition) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
@@ -51,7 +51,7 @@ impl Draft<'_> {
         let Live { publisher, .. } = live;
         let ctx = place.ctx(&node, live.services, publisher);
         let number = ctx.publisher.instance();
-        // What works is not given up for what does not.
+        // Never replace a working instance with a placeholder.
         let may_wait = definition.is_patient && present.is_none_or(Node::is_late);
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
@@ -79,8 +79,8 @@ impl Draft<'_> {
         self.prepared.push(Prepared::New(Box::new(node)));
     }
 
-    /// Builds a component, to find what is wrong with it, and drops it again. What depends on a file
-    /// that this machine does not have is not built: then only the kind of what it exports is known.
+    /// Builds a component for validation and drops it. If it needs a file that is missing on this
+    /// host, it is not built, and only the types of its exports are known.
     fn try_out(
         &mut self,
         node: PlannedNode,
@@ -94,7 +94,7 @@ impl Draft<'_> {
             let place = Place::new(&node, &bench.services);
             let ctx = place.ctx(&node, &bench.services, &bench.publisher);
             match node.build(arguments, ctx) {
-                // What has to be fetched is not known here.
+                // Fetched exports are unknown during validation.
                 Ok(_) if definition.open.is_some() => {}
                 Ok(instance) => exports = instance.exports(),
                 Err(diagnostic) => self.diagnostics.push(diagnostic),

@@ -1,4 +1,4 @@
-//! Custom components: their arguments are evaluated, and then what is in them.
+//! Evaluates custom components: first their arguments, then their bodies.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::graph::{
 };
 
 impl Draft<'_> {
-    /// Evaluates an instance, fills the space inside it and gives it its exports.
+    /// Evaluates an instance, its body and its exports.
     pub(super) fn instance(
         &mut self,
         mut node: PlannedNode,
@@ -36,7 +36,7 @@ impl Draft<'_> {
         declare.used();
         if space.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
-                "more than {DEPTH_MAX} custom components are inside of each other"
+                "custom components are nested more than {DEPTH_MAX} levels deep"
             )));
         }
         self.refuse_unknown(&node, declare);
@@ -67,7 +67,7 @@ impl Draft<'_> {
         self.offer(node, value);
     }
 
-    /// Reports the attributes that are no arguments.
+    /// Reports attributes that are not declared as arguments.
     fn refuse_unknown(&mut self, node: &PlannedNode, declare: &Declare) {
         let known: Vec<&str> = declare.labels("argument").collect();
         for attribute in node.block.body.attributes() {
@@ -86,8 +86,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Checks the custom components of a space of which there are no instances, with arguments of
-    /// any value.
+    /// Validates the custom components of a scope that have no instances, with unknown argument
+    /// values.
     pub(super) fn check_unused(&mut self, space: &str, catalogue: &Catalogue<'_>, depth: usize) {
         for declare in catalogue.declares().filter(|declare| !declare.is_used()) {
             let inside = Space {
@@ -110,7 +110,7 @@ impl Draft<'_> {
 }
 
 impl PlannedNode {
-    /// Evaluates attributes of any names.
+    /// Evaluates attributes without a schema.
     pub(in crate::graph) fn attributes(
         &self,
         body: &Body,
@@ -126,7 +126,7 @@ impl PlannedNode {
     }
 }
 
-/// What a custom component offers, by the ids of its exports. What is not known is unknown.
+/// Collects a custom component's exports from the nodes with these IDs. Missing values are unknown.
 pub(in crate::graph) fn exports_of(
     ids: &[Arc<str>],
     value: impl Fn(&Arc<str>) -> Option<Value>,

@@ -1,7 +1,7 @@
-//! Components that have to fetch what they export before there can be a graph.
+//! Components that must fetch their exports before the graph can be built.
 //!
-//! What has to be fetched is only noted here: fetching takes time, and the graph in the making is
-//! a picture of one moment. It is made again when all that was noted is there.
+//! A build pass is synchronous, so it only records what to fetch. The graph is built again once the
+//! fetches have completed.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::graph::{
     plan::{Kind, PlannedNode},
 };
 
-/// A component that has to fetch something before the graph can be made.
+/// A fetch that must complete before the graph can be built.
 pub(in crate::graph) struct Wanted {
     id: Arc<str>,
     open: Opened,
@@ -23,7 +23,7 @@ pub(in crate::graph) struct Wanted {
     arguments: Box<dyn Arguments>,
 }
 
-/// What came of it.
+/// The result of a fetch.
 pub(in crate::graph) struct Fetched {
     place: Place,
     number: u64,
@@ -31,11 +31,10 @@ pub(in crate::graph) struct Fetched {
     result: Result<Arc<dyn Instance>, String>,
 }
 
-/// What was fetched, by the ids of the components.
+/// Fetch results by component ID.
 pub(in crate::graph) type FetchedById = HashMap<Arc<str>, Fetched>;
 
 impl Wanted {
-    /// Fetches it.
     pub(in crate::graph) async fn fetch(self) -> (Arc<str>, Fetched) {
         let fetched = Fetched {
             result: self.open.await,
@@ -48,7 +47,8 @@ impl Wanted {
 }
 
 impl Draft<'_> {
-    /// The exports of a component that is not there yet, if they have been fetched. If not, that is noted.
+    /// Returns a new component's exports if they have been fetched, and otherwise records the
+    /// fetch.
     pub(super) fn fetched(
         &mut self,
         live: Live<'_>,
@@ -101,7 +101,7 @@ impl Draft<'_> {
         Some(exports)
     }
 
-    /// Says why there is nothing.
+    /// Reports a failed fetch.
     pub(super) fn unfetched(&mut self, node: &PlannedNode, reason: &str) {
         let verb = match node.kind {
             Kind::Import(_) => "import",

@@ -1,4 +1,4 @@
-//! `foreach`: the template's components once for each item of a list.
+//! `foreach`: instantiates a template once per item of a list.
 
 use std::{collections::HashMap, fmt::Write, sync::Arc};
 
@@ -17,37 +17,37 @@ use crate::graph::{
 /// A `foreach` block, without its template.
 #[derive(syntax::Arguments)]
 pub(super) struct Arguments {
-    /// The items.
+    /// The items to iterate over.
     #[attr]
     collection: Vec<Value>,
-    /// What the template calls the item.
+    /// The name of the variable that holds the current item in the template.
     #[attr]
     var: String,
-    /// The field of an item by which it is known; without it, all of the item.
+    /// The field that identifies an item. By default the whole item is used.
     #[attr(default = "")]
     id: String,
-    /// Whether texts by which items are known are shown as their hashes.
+    /// Whether to hash string identifiers in component IDs.
     #[attr(default = false)]
     hash_string_id: bool,
-    /// Whether metrics of the components in the template are shown.
+    /// Whether to expose the metrics of the components in the template.
     #[attr(default = false)]
     enable_metrics: bool,
 }
 
-/// A `foreach` whose template is about to be repeated.
+/// A template that is about to be instantiated.
 struct Template<'t> {
     node: &'t PlannedNode,
     blocks: Vec<Located>,
     names: &'t Names,
     catalogue: &'t Catalogue<'t>,
-    /// The space that it stands in.
+    /// The enclosing scope.
     outer: &'t Space<'t>,
     variable: String,
     measured: bool,
 }
 
 impl Draft<'_> {
-    /// Evaluates the list and goes through the template once for each of its items.
+    /// Evaluates the collection and instantiates the template for each item.
     pub(super) fn foreach(
         &mut self,
         node: PlannedNode,
@@ -67,7 +67,7 @@ impl Draft<'_> {
         };
         if space.depth >= DEPTH_MAX {
             return self.diagnostics.push(node.error(format!(
-                "more than {DEPTH_MAX} custom components are inside of each other"
+                "custom components are nested more than {DEPTH_MAX} levels deep"
             )));
         }
         let measured = space.measured && arguments.as_ref().is_some_and(|a| a.enable_metrics);
@@ -98,7 +98,7 @@ impl Draft<'_> {
         self.offer(node, Value::Object(values));
     }
 
-    /// The one template that there should be.
+    /// Returns the template, and reports an error unless there is exactly one.
     fn only<'t>(&mut self, node: &PlannedNode, templates: &[&'t Block]) -> Option<&'t Block> {
         match templates {
             [only] => Some(only),
@@ -139,14 +139,14 @@ impl Draft<'_> {
 }
 
 impl PlannedNode {
-    /// The attributes of a `foreach`: when they are others than before, its items are.
+    /// The evaluated attributes of a `foreach`, used to detect a change of its items.
     pub(in crate::graph) fn listed(&self, scope: &dyn Scope, library: &Library) -> Object {
         let (own, _) = split_template(&self.block);
         self.attributes(&own, scope, library, &mut Diagnostics::default())
     }
 }
 
-/// The items, each with the name of its space. Items that are known by the same are numbered.
+/// Pairs each item with the name of its scope. Items with the same identifier are numbered.
 fn identified(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Value)> {
     let mut seen: HashMap<String, usize> = HashMap::new();
     let items = arguments.collection.iter().map(|item| {
@@ -161,7 +161,7 @@ fn identified(arguments: &Arguments, library: &Library) -> Vec<(Arc<str>, Value)
     items.collect()
 }
 
-/// What an item is known by, as part of an id: letters, digits and underscores.
+/// An item's identifier as part of a component ID: letters, digits and underscores.
 fn fingerprint(value: &Value, hash_texts: bool, library: &Library) -> String {
     match value {
         Value::String(text) if hash_texts => hash(text),
@@ -174,8 +174,8 @@ fn fingerprint(value: &Value, hash_texts: bool, library: &Library) -> String {
     }
 }
 
-/// A value in Go's notation, of which Alloy takes the hash. What holds a secret is written with the
-/// secret hidden: an id must not give it away.
+/// Formats a value in Go syntax, which Alloy hashes. Secrets are redacted, so that an ID cannot
+/// leak one.
 fn notation(value: &Value, library: &Library) -> String {
     let format = library.get("string").and_then(Value::as_object);
     let budget = Budget::new(Limits::default());
@@ -206,7 +206,7 @@ mod tests {
     use crate::graph::standard_library;
 
     #[test]
-    fn items_are_known_by_what_they_are() {
+    fn item_ids_derive_from_their_values() {
         let arguments = |collection: Vec<Value>, id: &str, hash_string_id| Arguments {
             collection,
             var: "each".to_owned(),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_those_of_alloy() {
+    fn hashes_match_alloy() {
         let library = standard_library();
         let inner = Value::object([("d", Value::from(1_i64))]);
         let list = vec![

@@ -1,4 +1,4 @@
-//! Imports: the content of a module, and the custom components in it.
+//! Evaluates imports and the custom components that their modules declare.
 
 use std::sync::Arc;
 
@@ -13,15 +13,14 @@ use crate::graph::{
     plan::PlannedNode,
 };
 
-/// Modules that import each other. Nobody follows more than a few, and one that imports itself is
-/// noticed here.
+/// Maximum depth of nested imports. It also catches a module that imports itself.
 const IMPORT_DEPTH_MAX: usize = 16;
 
-/// Files of all modules of a configuration. Who has more has imported the wrong folder.
+/// Maximum number of imported files. More suggests that the wrong directory was imported.
 const FILES_MAX: usize = 256;
 
 impl Draft<'_> {
-    /// Evaluates an import and goes through its module, if there is one.
+    /// Evaluates an import and, if it is available, its module.
     pub(super) fn import(
         &mut self,
         node: PlannedNode,
@@ -72,8 +71,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The module of an import: of the one that runs, if its arguments are the same, or of one
-    /// that has just fetched it.
+    /// Returns an import's module, from the running instance if its arguments are unchanged, or
+    /// else from a completed fetch.
     fn content(
         &mut self,
         live: Live<'_>,
@@ -91,7 +90,8 @@ impl Draft<'_> {
         }
         if !live.may_fetch(&node.name()) {
             let why = format!(
-                "nobody is asked in a test; say with modules = {{\"{}\" = \"module.alloy\"}} what it imports",
+                "tests do not fetch modules; provide it with modules = {{\"{}\" = \
+                 \"module.alloy\"}}",
                 node.id
             );
             self.unfetched(&node, &why);
@@ -101,7 +101,7 @@ impl Draft<'_> {
         Module::of(&exports)
     }
 
-    /// Goes through a module: what it declares can be used where it is imported.
+    /// Evaluates a module and returns its declarations.
     fn module(
         &mut self,
         node: &PlannedNode,
@@ -148,12 +148,12 @@ impl Draft<'_> {
         Some(catalogue)
     }
 
-    /// Checks the custom components of imported modules of which there are no instances. What is
-    /// wrong with them is no error: nothing is made of them.
+    /// Validates imported custom components that have no instances. Their errors are only warnings,
+    /// because they never run.
     pub(super) fn check_modules(&mut self) {
         let errors = std::mem::take(&mut self.diagnostics);
         let mut at = 0;
-        // More modules may be imported in what is checked.
+        // Validation may add further modules.
         while let Some((id, module)) = self.modules.get(at).cloned() {
             self.check_unused(&id, &module, 0);
             at += 1;
@@ -169,13 +169,14 @@ impl Draft<'_> {
     }
 }
 
-/// How many mistakes a module has, without a word of it.
+/// Summarises a secret module's errors without quoting it.
 fn hidden(node: &PlannedNode, found: &Diagnostics) -> Option<Diagnostic> {
     let first = found.iter().next()?;
     let at = first.file.position(first.span.start);
     let (count, line) = (found.len(), at.line);
     let message = format!(
-        "the module, which is a secret and not shown, has {count} mistakes, the first in line {line}"
+        "the module is a secret and cannot be shown; it has {count} errors, the first in line \
+         {line}"
     );
     Some(node.error(message))
 }

@@ -1,8 +1,7 @@
-//! A graph that is built beside the running one, or only checked.
+//! Builds a graph alongside the running one, or only for validation.
 //!
-//! Spaces are gone through in dependency order; where a node is a custom component, the space
-//! inside it is gone through before the next node. So the nodes come out in one list, each behind
-//! all whose values it is made of, whatever space they are in.
+//! Scopes are visited in dependency order, and a custom component's body is visited before the next
+//! node. The result is one list in which every node follows its dependencies.
 
 mod argument;
 mod component;
@@ -31,40 +30,39 @@ use super::{
 };
 use crate::{batch::MemoryBudget, services::Services, telemetry::Logs};
 
-/// Nodes of a graph, arguments and exports included. Custom components that use others several
-/// times each grow without bound; a hundred thousand targets are another program's work.
+/// Maximum number of nodes, including arguments and exports. Nested custom components can otherwise
+/// grow exponentially.
 const NODES_MAX: usize = 1 << 16;
 
-/// Custom components inside of each other. Nobody follows more than a few.
+/// Maximum nesting depth of custom components.
 const DEPTH_MAX: usize = 32;
 
-/// The variable that says where the files of a module are.
+/// The variable that holds a module's directory.
 const MODULE_PATH: &str = "module_path";
 
-/// A graph in the making.
+/// A graph under construction.
 pub(super) struct Draft<'a> {
     rules: &'a Rules,
     live: Option<Live<'a>>,
-    /// Where components are built, if the graph is only checked.
+    /// The services for components that are built only for validation.
     bench: Option<Bench>,
     pub(super) diagnostics: Diagnostics,
-    /// What each node offers, by its id. What could not be made is unknown, and no second error
-    /// about it is made.
+    /// Each node's exports by ID. A node that failed is unknown, which suppresses follow-up errors.
     exports: HashMap<Arc<str>, Value>,
     pub(super) prepared: Vec<Prepared>,
-    /// What was built when something had still to be fetched.
+    /// Nodes built in an earlier pass, while fetches were outstanding.
     pub(super) ready: Ready,
-    /// What has to be fetched before there can be a graph.
+    /// The fetches that must complete before the graph can be built.
     pub(super) wanted: Vec<Wanted>,
-    /// Files of modules.
+    /// The number of imported files.
     files: usize,
-    /// The modules, if the graph is only checked.
+    /// The imported modules, during validation.
     modules: Vec<(Arc<str>, Arc<Catalogue<'static>>)>,
-    /// Whether there are more nodes than there may be, which is said once.
+    /// Whether the node limit has been reported.
     full: bool,
 }
 
-/// What a graph is built for, if it is not only checked.
+/// The environment of a graph that will run.
 #[derive(Clone, Copy)]
 pub(super) struct Live<'a> {
     pub(super) running: &'a Nodes,
@@ -72,12 +70,12 @@ pub(super) struct Live<'a> {
     pub(super) publisher: &'a Publisher,
     pub(super) meters: &'a Meters,
     pub(super) fetched: &'a FetchedById,
-    /// The node whose new content is to be taken up.
+    /// The import whose new content is being applied.
     pub(super) waiting: Option<&'a Arc<str>>,
     pub(super) test_mode: Option<&'a TestMode>,
 }
 
-/// What components are given that are built and never run.
+/// Services for components that are built but never run.
 struct Bench {
     services: Services,
     publisher: Publisher,
@@ -85,7 +83,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        // Nothing is reserved of the budget, and nothing is logged, by what does not run.
+        // Components that do not run reserve no memory and write no logs.
         let services = Services::new(MemoryBudget::new(0), Logs::unstarted());
         let (publisher, _) = Publisher::new(Arc::default());
         Self {
@@ -95,16 +93,16 @@ impl Bench {
     }
 }
 
-/// New nodes by their ids.
+/// New nodes by ID.
 pub(super) type Ready = HashMap<Arc<str>, Box<Node>>;
 
 /// A node of the graph that is about to run.
 pub(super) enum Prepared {
-    /// Not touched, but its block may have moved in the file; and an import may have new content.
+    /// Unchanged, although its block may have moved and an import may have new content.
     Kept(PlannedNode, Option<Value>),
     /// New, or with new arguments.
     New(Box<Node>),
-    /// A value and nothing that runs.
+    /// A value without a running component.
     Value(PlannedNode, Value),
 }
 
@@ -135,7 +133,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Goes through a configuration. Files are named by their paths.
+    /// Evaluates a configuration. File names are paths.
     pub(super) fn root(&mut self, prefix: &str, files: &[SourceFile]) {
         let mut located = Vec::new();
         for source in files {
@@ -164,7 +162,7 @@ impl<'a> Draft<'a> {
         self.check_modules();
     }
 
-    /// Goes through a space and all that is in it; gives the custom components that it has.
+    /// Evaluates a scope recursively, and returns its custom components.
     fn space<'s>(&mut self, space: &Space<'s>, blocks: &[Located]) -> Catalogue<'s> {
         let Plan {
             nodes,
@@ -189,14 +187,14 @@ impl<'a> Draft<'a> {
                 Kind::Declare | Kind::Unusable => {}
             }
         }
-        // What a module declares may be used by who imports it.
+        // A module's declarations may be used by its importer.
         if self.live.is_none() && !matches!(space.kind, SpaceKind::Imported { .. }) {
             self.check_unused(&space.id, &catalogue, space.depth);
         }
         catalogue
     }
 
-    /// What the expressions of a node can see.
+    /// The names visible to a node's expressions.
     fn scope(&self, node: &PlannedNode) -> NodeScope {
         let value = |id: &Arc<str>| self.exports.get(id).cloned().unwrap_or(Value::Unknown);
         let seen = node.references.iter();
@@ -204,7 +202,7 @@ impl<'a> Draft<'a> {
         NodeScope::new(&node.variables, seen)
     }
 
-    /// Adds a node that is a value.
+    /// Adds a node that is only a value.
     fn offer(&mut self, node: PlannedNode, value: Value) {
         self.exports.insert(node.id.clone(), value.clone());
         self.prepared.push(Prepared::Value(node, value));
@@ -221,8 +219,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// What a block may contain that is part of the language, as far as that is fixed: a `declare` and
-/// the template of a `foreach` contain whatever a configuration may.
+/// The schema of a built-in block, if it has one. `declare` and a `foreach` template have none,
+/// because they may contain any component.
 pub fn structural(name: &str) -> Option<&'static Schema> {
     match name {
         "argument" => Some(argument::Argument::schema()),
@@ -232,7 +230,7 @@ pub fn structural(name: &str) -> Option<&'static Schema> {
     }
 }
 
-/// The folder of a file by its path, as Go's `filepath.Dir` has it.
+/// The directory of a path, like Go's `filepath.Dir`.
 fn folder_of(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some(("", _)) => "/",

@@ -1,5 +1,5 @@
-//! What is different in a graph that is only tried out: nobody is asked for anything, and what this machine lacks for
-//! components that do not run there is no mistake.
+//! Differences in test mode: nothing is fetched, and files that only inactive components need may
+//! be missing.
 
 use std::{any::Any, future::Future, pin::Pin, sync::Arc};
 
@@ -18,13 +18,13 @@ use crate::{
 };
 
 impl Live<'_> {
-    /// Whether a component of this kind may look for what it exports.
+    /// Whether a component of this type may fetch its exports.
     pub(super) fn may_fetch(&self, name: &str) -> bool {
         let test_mode = self.test_mode;
         test_mode.is_none_or(|it| (it.part)(name) != Part::Stands)
     }
 
-    /// Whether it is no mistake that a component of this kind cannot be made, for want of a file.
+    /// Whether a component of this type may fail to build because a file is missing.
     pub(super) fn may_lack(
         &self,
         name: &str,
@@ -38,20 +38,22 @@ impl Live<'_> {
 }
 
 impl Draft<'_> {
-    /// Takes what is given for a component that may not look for it.
+    /// Uses the exports from the test for a component that may not fetch them.
     pub(super) fn given(&mut self, live: Live<'_>, node: PlannedNode) {
         let given = live.test_mode.and_then(|it| it.exports.get(&*node.id));
         match given.cloned() {
             Some(exports) => self.offer(node, Value::Object(exports)),
             None => {
-                let why = "nobody is asked in a test, and it does not say what is exported";
+                let why = "tests do not fetch data, and this test does not specify the component's \
+                     exports";
                 self.unfetched(&node, why);
             }
         }
     }
 
-    /// Puts nothing in the place of a component that cannot be made here: it can be referred to, and somebody may
-    /// take its data. What else it exports is unknown, if it is not given.
+    /// Substitutes a placeholder for a component that cannot be built. It can be referenced, and
+    /// the test can capture its input. Its other exports are unknown unless the test specifies
+    /// them.
     pub(super) fn leave_out(
         &mut self,
         live: Live<'_>,
@@ -63,8 +65,8 @@ impl Draft<'_> {
         };
         if (test_mode.part)(definition.name) == Part::Runs {
             if !self.diagnostics.has_errors() {
-                let message = "this depends on something that nobody is asked for in a test: let \
-                               the test say what is exported there";
+                let message = "this depends on a value that tests do not fetch; specify that component's \
+                     exports in the test";
                 self.diagnostics.push(node.error(message));
             }
             return;
@@ -91,7 +93,7 @@ impl Draft<'_> {
     }
 }
 
-/// What stands for a component that was not made.
+/// The placeholder for a component that was not built.
 struct Nothing;
 
 impl Arguments for Nothing {

@@ -1,8 +1,8 @@
-//! Changes of the graph that no load asks for: a list has other items, a module other content.
+//! Applies graph changes that no reload triggered: new items in a `foreach`, or new content in a
+//! module.
 //!
-//! The whole configuration is gone through again, as by a load, with what is new in the one place.
-//! If that fails, nothing has changed but the health of the node that it is about, and it is tried
-//! again whenever something else has changed, and from time to time.
+//! The whole configuration is evaluated again with the new value. If that fails, only the node's
+//! health changes, and it is retried after every other change and periodically.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,12 +11,11 @@ use syntax::Diagnostics;
 use super::Engine;
 use crate::graph::{Health, node::Node};
 
-/// How long a change that could not be made waits until it is tried again, if nothing else changes:
-/// a server may be back that was away.
+/// The retry interval for a failed change, in case a server has recovered.
 const RETRY: Duration = Duration::from_secs(60);
 
 impl Engine {
-    /// Makes the changes that wait, for as long as the engine lives.
+    /// Applies pending changes for the lifetime of the engine.
     pub(super) async fn follow_changes(&self) {
         loop {
             let waits = self.state.lock().await.nodes.values().any(Node::waits);
@@ -34,8 +33,7 @@ impl Engine {
         }
     }
 
-    /// Tries to make each change that waits. True if one was made: another that waits may be
-    /// possible now.
+    /// Tries each pending change. Returns true once one succeeds, because that may enable another.
     async fn change_one(&self) -> bool {
         let _changing = self.changing.lock().await;
         let waiting: Vec<Arc<str>> = {
@@ -52,7 +50,7 @@ impl Engine {
                         replaced = changed.replaced.len(),
                         stopped = changed.stopped.len(),
                         kept = changed.kept,
-                        "components updated: what they are made of has changed"
+                        "components updated after a module or foreach collection changed"
                     );
                     return true;
                 }
@@ -62,7 +60,7 @@ impl Engine {
         false
     }
 
-    /// Says why what runs was not changed.
+    /// Reports why a change was not applied.
     async fn keep(&self, id: &Arc<str>, mut diagnostics: Diagnostics) {
         diagnostics.sort();
         let lines = diagnostics.iter().map(|diagnostic| {
@@ -71,7 +69,8 @@ impl Engine {
             format!("{file}:{}:{}: {message}", at.line, at.column)
         });
         let reasons = lines.collect::<Vec<_>>().join("; ");
-        let message = format!("a change was not made, and what was there goes on: {reasons}");
+        let message =
+            format!("failed to apply a change; the previous components keep running: {reasons}");
         tracing::error!(component = %id, "{message}");
         if let Some(node) = self.state.lock().await.nodes.get(id) {
             node.health.evaluated(Health::unhealthy(message));

@@ -1,4 +1,4 @@
-//! One node in all detail, as the API shows it: what it was given, what it offers, how it is doing.
+//! The details of one node for the API: arguments, exports and health.
 
 use serde_json::{Value as Json, json};
 use syntax::{Diagnostics, Evaluator, Value, status};
@@ -9,25 +9,24 @@ use crate::{
     graph::{Health, node::Node, plan::Kind},
 };
 
-/// What is shown of a node when someone asks for it alone. Bodies have the form of Alloy's web API,
-/// and no secret is in them.
+/// The details of a node, in the format of Alloy's web API and without secrets.
 #[derive(Clone, Debug)]
 pub struct NodeDetail {
-    /// What is shown of it among others.
+    /// The summary shown in lists.
     pub view: NodeView,
-    /// What stands in its block, evaluated.
+    /// The evaluated arguments.
     pub arguments: Json,
-    /// What it offers at this moment.
+    /// The current exports.
     pub exports: Json,
-    /// What it says of itself.
+    /// The component's debug information.
     pub debug_info: Json,
-    /// The states that it was in, the present one first.
+    /// The health history, newest first.
     pub healths: Vec<Health>,
 }
 
 impl Engine {
-    /// All that is known of a node. Its arguments are evaluated anew, so that values need not be
-    /// kept for whoever may ask.
+    /// Returns the details of a node. Its arguments are evaluated again, so that their values need
+    /// not be retained.
     #[boxed]
     pub async fn detail(&self, id: &str) -> Option<NodeDetail> {
         let views = self.view().await;
@@ -63,8 +62,7 @@ impl Engine {
     }
 }
 
-/// What a node offers. A `foreach` offers nothing: its value is what it was given. The files of an
-/// import are no values for anybody.
+/// A node's exports. The value of a `foreach` or an import is internal and not shown.
 fn exports(node: &Node) -> Json {
     match (&node.planned.kind, &node.exports) {
         (Kind::Foreach | Kind::Import(_), _) => json!([]),

@@ -1,4 +1,4 @@
-//! Carries changed exports to those who use them, for as long as the engine lives.
+//! Propagates changed exports to their dependents.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::graph::{
 };
 
 impl Engine {
-    /// Carries changed exports to the components that use them, for as long as the engine lives.
+    /// Propagates changed exports for the lifetime of the engine.
     #[boxed]
     pub async fn follow(&self) {
         tokio::join!(self.follow_exports(), self.follow_changes());
@@ -53,10 +53,10 @@ impl Engine {
         }
     }
 
-    /// Takes new content of an import, of which something has to be made.
+    /// Records an import's new content as a pending change.
     fn offer(&self, node: &mut Node, content: Value) {
         if node.exports == content {
-            // It is again what it was.
+            // The content has changed back.
             node.candidate = None;
             node.health.evaluated(Health::healthy("module updated"));
         } else {
@@ -65,7 +65,7 @@ impl Engine {
         }
     }
 
-    /// Evaluates all that depends on a node again, in dependency order.
+    /// Re-evaluates all dependents of a node in dependency order.
     fn reevaluate(&self, nodes: &mut Nodes, changed: &Arc<str>) {
         let _evaluating = self.meters.evaluating();
         let mut dirty = HashSet::from([changed.clone()]);
@@ -86,7 +86,7 @@ impl Engine {
         }
     }
 
-    /// Evaluates one node again; true if its exports have changed.
+    /// Re-evaluates one node, and returns whether its exports changed.
     fn evaluate(&self, nodes: &mut Nodes, at: usize) -> Result<bool, String> {
         let planned = &nodes[at].planned;
         let _evaluation = self.meters.evaluate(&planned.id);
@@ -137,7 +137,7 @@ impl Engine {
         Ok(changed)
     }
 
-    /// Notes whether a node has to be made of something else than it is; its value stays.
+    /// Records whether a node needs a graph change. Its value is unaffected.
     fn note(&self, node: &mut Node, differs: bool) -> bool {
         node.stale = differs;
         if differs {
@@ -149,7 +149,7 @@ impl Engine {
         false
     }
 
-    /// Evaluates a component again, and builds it anew if its arguments come out different.
+    /// Re-evaluates a component, and rebuilds it if its arguments changed.
     fn rebuild(
         &self,
         nodes: &mut Nodes,
@@ -189,12 +189,12 @@ impl Engine {
         }
         node.start(predecessor, self.stop_deadline);
         let id = &node.planned.id;
-        tracing::info!(component = %id, "component updated: what it refers to changed");
+        tracing::info!(component = %id, "component updated after a referenced value changed");
         Ok(changed)
     }
 }
 
-/// What expressions see of the nodes that run.
+/// The scope for expressions over the running nodes.
 pub(super) fn scope(nodes: &Nodes, variables: &Object, references: &[Reference]) -> NodeScope {
     let seen = references.iter().filter_map(|reference| {
         let node = nodes.get(&reference.id)?;

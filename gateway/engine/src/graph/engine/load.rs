@@ -1,4 +1,4 @@
-//! Puts a configuration in the place of the one that runs, or leaves that as it is.
+//! Replaces the running configuration atomically.
 
 use std::sync::Arc;
 
@@ -12,42 +12,42 @@ use crate::graph::{
     node::Node,
 };
 
-/// How often a graph is made anew because something had to be fetched for it: once for each
-/// module in a module, and some more where what they fetch depends on values that change.
+/// Maximum number of build passes. Each level of nested modules takes one, and fetches that depend
+/// on changing values take more.
 const PASSES_MAX: usize = 32;
 
-/// What a load changed.
+/// The changes made by a load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reloaded {
-    /// Components that were not there before.
+    /// Components that were added.
     pub started: Vec<Arc<str>>,
     /// Components whose arguments changed.
     pub replaced: Vec<Arc<str>>,
-    /// Components that are gone.
+    /// Components that were removed.
     pub stopped: Vec<Arc<str>>,
-    /// How many were not touched.
+    /// The number of unchanged components.
     pub kept: usize,
-    /// What the configuration asks for and does not get.
+    /// Warnings about the configuration.
     pub warnings: Diagnostics,
 }
 
 impl Engine {
-    /// Runs this configuration in place of the present one. Components whose arguments are the
-    /// same are not touched.
+    /// Replaces the running configuration. Components with unchanged arguments are not restarted.
     ///
     /// # Errors
-    /// All that is wrong with it; nothing has changed then.
+    ///
+    /// If the configuration is invalid. Nothing has changed in that case.
     #[boxed]
     pub async fn load(&self, files: &[SourceFile]) -> Result<Reloaded, Diagnostics> {
         let _changing = self.changing.lock().await;
         let reloaded = self.change(Some(files.into()), None).await?;
-        // What nothing could be made of may fit now.
+        // A pending change that failed before may succeed now.
         self.changed.notify_one();
         Ok(reloaded)
     }
 
-    /// Runs these files, or the present ones again with what waits at the node of this id. The
-    /// caller sees to it that nobody else changes the graph.
+    /// Loads `files`, or reloads the current files with the pending change of the node `waiting`.
+    /// The caller must hold the `changing` lock.
     pub(super) async fn change(
         &self,
         files: Option<Arc<[SourceFile]>>,
@@ -57,7 +57,7 @@ impl Engine {
         for _ in 0..PASSES_MAX {
             let mut state = self.state.lock().await;
             if waiting.is_some_and(|id| !state.nodes.get(id).is_some_and(Node::waits)) {
-                // The graph was stopped meanwhile, or what waited has changed back.
+                // The graph has stopped, or the pending change was reverted.
                 return Ok(Reloaded::default());
             }
             let files = files.clone().unwrap_or_else(|| state.files.clone());
@@ -79,7 +79,7 @@ impl Engine {
         Err(self.restless(files))
     }
 
-    /// Builds the graph beside the running one, as far as all that it needs has been fetched.
+    /// Builds the graph alongside the running one, as far as its fetches have completed.
     fn draft(
         &self,
         state: &State,
@@ -97,7 +97,7 @@ impl Engine {
             waiting,
             test_mode: self.test_mode.as_ref(),
         };
-        // All of it is gone through even if there are errors, so that all of them are found at once.
+        // Continue after errors, so that all of them are reported at once.
         let _evaluating = self.meters.evaluating();
         let mut draft = Draft::new(&self.rules, Some(live));
         draft.ready = ready;
@@ -108,16 +108,16 @@ impl Engine {
         Ok((draft.prepared, draft.wanted, draft.diagnostics))
     }
 
-    /// The error for modules that would not stand still.
+    /// The error for imports that never settle.
     fn restless(&self, files: Option<Arc<[SourceFile]>>) -> Diagnostics {
         let file = files.and_then(|files| files.first().cloned());
         let file = file.unwrap_or_else(|| SourceFile::new("configuration", ""));
-        let message = "what imports fetch depends on values that change all the time; nothing was \
-                       changed, try again";
+        let message =
+            "the imports depend on values that keep changing; nothing was changed, try again";
         Diagnostic::error(&file, Span::default(), message).into()
     }
 
-    /// Puts the new graph in the place of the old one. Cannot fail.
+    /// Replaces the running graph. This cannot fail.
     fn swap(&self, state: &mut State, prepared: Vec<Prepared>) -> Reloaded {
         let mut old = std::mem::take(&mut state.nodes);
         let mut reloaded = Reloaded::default();
@@ -145,7 +145,7 @@ impl Engine {
                         Some(_) => reloaded.replaced.push(id.clone()),
                         None => reloaded.started.push(id.clone()),
                     }
-                    // It may be back before it was gone.
+                    // It may have been added again while it was still draining.
                     predecessor = predecessor.or_else(|| state.leaving.take_back(&id));
                     let predecessor = predecessor.and_then(|mut old| old.take_task());
                     match self.part(&node) {
@@ -155,7 +155,7 @@ impl Engine {
                     *node
                 }
                 Prepared::Value(planned, exports) => {
-                    // A component may have had the name before.
+                    // A component may have had this ID before.
                     let present = old.swap_remove(&planned.id);
                     let health = present.as_ref().map(|node| node.health.clone());
                     if let Some(present) = present.filter(|node| node.work.is_some()) {
@@ -179,7 +179,7 @@ impl Engine {
     }
 }
 
-/// How the components are; configuration blocks, arguments and exports are none.
+/// The health of all components, excluding configuration blocks, arguments and exports.
 fn healths(nodes: &Nodes) -> Vec<HealthReport> {
     let components = nodes.values().filter(|node| {
         let kind = super::view::kind(node);

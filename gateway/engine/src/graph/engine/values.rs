@@ -1,4 +1,4 @@
-//! What components get and give as values of the language, for those who look through all of them.
+//! Queries for the evaluated arguments and exports of components.
 
 use std::sync::Arc;
 
@@ -10,31 +10,31 @@ use crate::{
     graph::{Health, module::parent, plan::PlannedNode},
 };
 
-/// A component, with the values that flow into and out of it.
+/// A component with its input and output values.
 #[derive(Clone, Debug)]
 pub struct NodeValues {
-    /// Its id.
+    /// The component ID.
     pub id: Arc<str>,
     /// `prometheus.scrape`
     pub name: String,
-    /// How it is.
+    /// The current health.
     pub health: Health,
-    /// The argument that was asked for, evaluated; none if the block does not have it.
+    /// The evaluated value of the requested argument, if the block sets it.
     pub argument: Option<Value>,
-    /// What it offers.
+    /// The current exports.
     pub exports: Value,
-    /// What it says of itself: blocks, each with its name.
+    /// Named blocks of debug information.
     pub info: Vec<(&'static str, Object)>,
 }
 
-/// A block, as it stands in the configuration.
+/// The source of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The file, as it is shown in messages.
+    /// The file name, as shown in messages.
     pub file: String,
-    /// The line in which it begins, from 1.
+    /// The first line, starting at 1.
     pub line: u32,
-    /// All of it.
+    /// The source text.
     pub text: String,
 }
 
@@ -50,14 +50,14 @@ impl Written {
 }
 
 impl Engine {
-    /// What a component offers, if it is there.
+    /// The exports of a component, if it exists.
     #[boxed]
     pub async fn exports(&self, id: &str) -> Option<Value> {
         let state = self.state.lock().await;
         Some(state.nodes.get(id)?.exports.clone())
     }
 
-    /// An argument of a component, evaluated: the last of these names, in the blocks that the others name.
+    /// Evaluates an argument of a component. `path` lists the nested blocks and then the attribute.
     #[boxed]
     pub async fn argument(&self, id: &str, path: &[&str]) -> Option<Value> {
         let state = self.state.lock().await;
@@ -74,7 +74,7 @@ impl Engine {
         evaluator.evaluate(&argument.value).ok()
     }
 
-    /// The block of a component, as it stands in the configuration.
+    /// The source of a component's block.
     #[boxed]
     pub async fn block(&self, id: &str) -> Option<Written> {
         let state = self.state.lock().await;
@@ -82,7 +82,7 @@ impl Engine {
         Some(Written::new(planned))
     }
 
-    /// The blocks beside a component: what stands in the same module, with what is declared there.
+    /// The sources of the other blocks in a component's module, including declarations.
     #[boxed]
     pub async fn beside_block(&self, id: &str) -> Vec<Written> {
         let state = self.state.lock().await;
@@ -92,8 +92,8 @@ impl Engine {
         beside.map(Written::new).collect()
     }
 
-    /// What the first of these names stand for in the block of a component, and how many of them that are. The block
-    /// need not have them yet: they may be of any component beside it.
+    /// Resolves a prefix of `names` in a component's scope, and returns its value and length. It
+    /// may name any component of the same module, whether or not the block references it.
     #[boxed]
     pub async fn resolve(&self, id: &str, names: &[&str]) -> Option<(Value, usize)> {
         let state = self.state.lock().await;
@@ -113,7 +113,7 @@ impl Engine {
         })
     }
 
-    /// The values of all components that run, with one argument of theirs.
+    /// The values of all running components, including one named argument.
     #[boxed]
     pub async fn values(&self, argument: &str) -> Vec<NodeValues> {
         let state = self.state.lock().await;

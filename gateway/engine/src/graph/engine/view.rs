@@ -1,4 +1,4 @@
-//! The graph as the API shows it.
+//! The graph as the API presents it.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The types of handles behind which data are taken.
+/// The capsule types that receive data.
 const SINKS: &[&str] = &[
     "capsule(otelcol.Consumer)",
     "capsule(MetricsReceiver)",
@@ -29,65 +29,65 @@ const SINKS: &[&str] = &[
     "capsule(ProfilesReceiver)",
 ];
 
-/// What a node is to those who look at it.
+/// The kind of a node in the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeKind {
-    /// A component of the table.
+    /// A built-in component.
     Component,
     /// A custom component, or a `foreach`.
     Custom,
     /// A configuration block, such as `logging`.
     Block,
-    /// An import of a module.
+    /// A module import.
     Import,
 }
 
-/// A node as the API shows it. Arguments and exports are no nodes of their own here.
+/// A node in the API. Arguments and exports are not listed as nodes.
 #[derive(Clone, Debug)]
 pub struct NodeView {
-    /// `otelcol.exporter.otlp.default`; inside a custom component with its id before it:
-    /// `module.label/otelcol.exporter.otlp.default`.
+    /// The ID, such as `otelcol.exporter.otlp.default`, or
+    /// `module.label/otelcol.exporter.otlp.default` inside a custom component.
     pub id: Arc<str>,
-    /// What it is.
+    /// The kind of node.
     pub kind: NodeKind,
     /// `otelcol.exporter.otlp`
     pub name: String,
     /// `default`; empty for configuration blocks.
     pub label: String,
-    /// Names of the components beside it that it refers to.
+    /// The components in the same module that it references.
     pub references_to: Vec<String>,
-    /// Names of the components beside it that refer to it.
+    /// The components in the same module that reference it.
     pub referenced_by: Vec<String>,
-    /// Names of the components beside it that get data from it.
+    /// The components in the same module that receive data from it.
     pub sends_to: Vec<String>,
-    /// Whether the data that flow through it can be watched.
+    /// Whether it supports live debugging.
     pub can_be_watched: bool,
-    /// Whether it hands data on, and is not where they end.
+    /// Whether it forwards data to other components.
     pub hands_on: bool,
-    /// Items that others have handed to it, in the order of [`Signal::ALL`].
+    /// The items that it has received, indexed like [`Signal::ALL`].
     pub taken: [u64; Signal::ALL.len()],
-    /// Ids of the modules that are inside of it.
+    /// The IDs of the modules that it contains.
     pub modules: Vec<Arc<str>>,
-    /// How it is.
+    /// The current health.
     pub health: Health,
-    /// Since when it is in this state.
+    /// When it entered the current health state.
     pub since: SystemTime,
 }
 
 impl NodeView {
-    /// Its name among the components beside it.
+    /// Its ID within its module.
     pub fn local_id(&self) -> &str {
         local(&self.id)
     }
 
-    /// The id of the module that it is in; empty outside of modules.
+    /// The ID of its module, or an empty string at the top level.
     pub fn module_id(&self) -> &str {
         parent(&self.id)
     }
 }
 
 impl Engine {
-    /// The components that have targets which cannot be scraped, by their ids.
+    /// The components with failing scrape targets.
     #[boxed]
     pub async fn targets_down(&self) -> Vec<(Arc<str>, TargetsDown)> {
         let state = self.state.lock().await;
@@ -97,7 +97,7 @@ impl Engine {
         state.nodes.iter().filter_map(down).collect()
     }
 
-    /// All components, those in modules too, in the order of their ids.
+    /// All components, including those in modules, sorted by ID.
     #[boxed]
     pub async fn view(&self) -> Vec<NodeView> {
         let state = self.state.lock().await;
@@ -157,9 +157,8 @@ impl Engine {
     }
 }
 
-/// Where the data of each node go, by its id. They go against the reference where it is a handle of
-/// someone who takes data, and along with what is referred to otherwise: from a discovery to who
-/// uses its targets.
+/// The data flow edges by source ID. Data flows to a referenced receiver, and from any other
+/// referenced value, such as a list of targets.
 fn edges<'a>(shown: &[(&'a Node, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
     let nodes: HashMap<&str, &'a Node> = shown
         .iter()
@@ -198,13 +197,13 @@ fn edges<'a>(shown: &[(&'a Node, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
     edges
 }
 
-/// Whether an export is a handle of someone who takes data; none if there is no such export.
+/// Whether an export is a receiver, or `None` if there is no such export.
 fn takes_data(node: &Node, export: &str) -> Option<bool> {
     if let Some(definition) = node.planned.definition() {
         let field = (definition.exports)().field(export)?;
         return Some(SINKS.contains(&field.type_name.as_str()));
     }
-    // Of a custom component nothing is known but what it exports at the moment.
+    // A custom component has no schema, only its current exports.
     let name = export.split('.').next().unwrap_or_default();
     let exports = node.exports.as_object()?;
     let is_sink = |handle: &Capsule| {
@@ -217,7 +216,7 @@ fn takes_data(node: &Node, export: &str) -> Option<bool> {
     Some(matches!(exports.get(name)?, Value::Capsule(handle) if is_sink(handle)))
 }
 
-/// What a node is to who looks at it, if it is shown at all.
+/// The kind of a node, or `None` if the API does not list it.
 pub(super) fn kind(node: &Node) -> Option<NodeKind> {
     match &node.planned.kind {
         Kind::Component(definition) => Some(match definition.label {
@@ -230,8 +229,7 @@ pub(super) fn kind(node: &Node) -> Option<NodeKind> {
     }
 }
 
-/// The ids of the modules inside of a node: a custom component is one, and a `foreach` has one
-/// for each item.
+/// The IDs of the modules in a node: one for a custom component, and one per item for a `foreach`.
 fn modules(node: &Node, spaces: &BTreeSet<&str>) -> Vec<Arc<str>> {
     let id = &node.planned.id;
     match node.planned.kind {

@@ -1,5 +1,5 @@
-//! The custom components that can be used in a space: its own, those of its imports, and what the
-//! spaces around it have. What stands in an imported module sees nothing of who imports it.
+//! The custom components available in a scope: its own, imported ones, and those of enclosing
+//! scopes. An imported module cannot see its importer's.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,26 +12,26 @@ use super::{Declare, Space};
 pub(in crate::graph) struct Catalogue<'a> {
     outer: Option<&'a Self>,
     declares: HashMap<String, Arc<Declare>>,
-    /// By namespace; none while nothing is known of what is imported.
+    /// Imported modules by namespace; `None` until the import is available.
     imports: HashMap<String, Option<Arc<Catalogue<'static>>>>,
-    /// What instances of its components can name besides nodes.
+    /// The variables available to instances of its components.
     variables: Object,
-    /// In how many imported modules it is.
+    /// The import nesting depth.
     depth: usize,
 }
 
-/// What a block's name means.
+/// The result of looking up a block name.
 pub(in crate::graph) enum Found<'a> {
-    /// This custom component, and the catalogue that it can use.
+    /// The custom component, and the catalogue that its body uses.
     Declare(&'a Arc<Declare>, &'a Catalogue<'a>),
-    /// A component of a module that could not be read, or is not read when only checking.
+    /// A component of a module that could not be read, or that validation does not fetch.
     Unread,
-    /// Nothing; these are the names of the module or the space.
+    /// No such component. Holds the names that exist.
     Missing(Vec<String>),
 }
 
 impl<'a> Catalogue<'a> {
-    /// The catalogue of a space with custom components of its own.
+    /// Creates the catalogue of a scope.
     pub(in crate::graph) fn new(
         space: &Space<'a>,
         declares: HashMap<String, Arc<Declare>>,
@@ -46,34 +46,35 @@ impl<'a> Catalogue<'a> {
         }
     }
 
-    /// Adds what was imported.
+    /// Adds an imported module.
     pub(in crate::graph) fn import(&mut self, namespace: &str, module: Arc<Catalogue<'static>>) {
         self.imports.insert(namespace.to_owned(), Some(module));
     }
 
-    /// What instances of its components can name besides nodes.
+    /// The variables available to instances of its components.
     pub(in crate::graph) fn variables(&self) -> &Object {
         &self.variables
     }
 
-    /// In how many imported modules it is.
+    /// The import nesting depth.
     pub(in crate::graph) fn depth(&self) -> usize {
         self.depth
     }
 
-    /// Its own custom components.
+    /// The custom components declared in this scope.
     pub(in crate::graph) fn declares(&self) -> impl Iterator<Item = &Arc<Declare>> {
         self.declares.values()
     }
 
-    /// Whether blocks whose names begin so are custom components: such a name hides all others.
+    /// Whether `first` names a custom component or a namespace. Such a name shadows built-in
+    /// components.
     pub(in crate::graph) fn has(&self, first: &str) -> bool {
         self.declares.contains_key(first)
             || self.imports.contains_key(first)
             || self.outer.is_some_and(|outer| outer.has(first))
     }
 
-    /// Finds the custom component of this name.
+    /// Looks up a custom component.
     pub(in crate::graph) fn find(&self, name: &BlockName) -> Found<'_> {
         let (namespace, component) = match name.parts.split_first() {
             Some((namespace, rest)) if !rest.is_empty() => {

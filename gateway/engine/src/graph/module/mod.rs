@@ -1,4 +1,4 @@
-//! Custom components: what a `declare` block says, and what its instances are given.
+//! Custom components: `declare` blocks and the arguments of their instances.
 
 mod catalogue;
 mod space;
@@ -18,29 +18,29 @@ pub(super) use space::{Names, Space, SpaceKind, join, local, parent};
 
 use super::plan::Reference;
 
-/// A block and the file that it is in.
+/// A block and its source file.
 #[derive(Clone, Debug)]
 pub(super) struct Located {
     pub(super) source: SourceFile,
     pub(super) block: Arc<Block>,
 }
 
-/// A `declare` block: what a custom component is made of.
+/// A `declare` block, which defines a custom component.
 #[derive(Debug)]
 pub(super) struct Declare {
     pub(super) block: Arc<Block>,
-    /// What stands in it.
+    /// The blocks in its body.
     pub(super) blocks: Vec<Located>,
-    /// Whether there is an instance of it; what is used is checked where it is used.
+    /// Whether it has an instance, in which case it is validated there.
     used: AtomicBool,
 }
 
-/// What an instance of a custom component gives to the arguments inside.
+/// The arguments that an instance passes to a custom component.
 #[derive(Debug)]
 pub(super) struct Given {
-    /// The block of the instance and its file.
+    /// The instance's block.
     pub(super) at: Located,
-    /// What its expressions can name.
+    /// The variables visible to the instance's expressions.
     pub(super) variables: Object,
     pub(super) references: Vec<Reference>,
 }
@@ -56,25 +56,24 @@ impl Declare {
         }
     }
 
-    /// The labels of its blocks of some name: of its arguments, or its exports.
+    /// The labels of its `argument` or `export` blocks.
     pub(super) fn labels<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let named = move |at: &&Located| at.block.name.dotted() == name;
         let label = |at: &'a Located| Some(at.block.label.as_ref()?.text.as_str());
         self.blocks.iter().filter(named).filter_map(label)
     }
 
-    /// Notes that there is an instance of it.
+    /// Records that it has an instance.
     pub(super) fn used(&self) {
         self.used.store(true, Ordering::Relaxed);
     }
 
-    /// Whether there is an instance of it.
     pub(super) fn is_used(&self) -> bool {
         self.used.load(Ordering::Relaxed)
     }
 }
 
-/// The blocks of a body that holds nothing else; attributes in it are reported.
+/// Returns the blocks of a body, and reports any attributes as errors.
 pub(super) fn blocks(
     source: &SourceFile,
     body: Body,

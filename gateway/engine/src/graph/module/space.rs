@@ -1,8 +1,8 @@
-//! A space: blocks that stand beside each other and can name each other.
+//! A module scope: sibling blocks that can reference each other.
 //!
-//! The configuration is one, and so is the inside of each custom component, of each item of a
-//! `foreach`, and each imported module. The ids of what stands in a space begin with the space's
-//! own: `module.label/otelcol.exporter.otlp.default`.
+//! The configuration, each custom component instance, each `foreach` item and each imported module
+//! is a scope. A node's ID is prefixed with that of its scope:
+//! `module.label/otelcol.exporter.otlp.default`.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -10,51 +10,51 @@ use syntax::Object;
 
 use super::{Catalogue, Given};
 
-/// What expressions name, and the ids of the nodes that they mean.
+/// Maps the names in expressions to node IDs.
 pub(in crate::graph) type Names = HashMap<Arc<str>, Arc<str>>;
 
-/// What a space is the inside of.
+/// What a scope belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::graph) enum SpaceKind {
-    /// The configuration of the process.
+    /// The main configuration.
     Root,
-    /// A configuration beside it, with an id of its own before its components'.
+    /// An additional configuration with its own ID prefix.
     Isolated,
     /// A custom component.
     Custom,
     /// The template of a `foreach`.
     Template,
-    /// An imported module; true if it came from a web server.
+    /// An imported module.
     Imported {
-        /// Files of this machine have no business in what came from another.
+        /// Whether it came from a web server, in which case it may not read local files.
         remote: bool,
     },
 }
 
-/// A space that is about to be filled.
+/// A scope that is about to be evaluated.
 pub(in crate::graph) struct Space<'a> {
-    /// The id before those of its nodes; empty for the configuration itself.
+    /// The prefix of its node IDs; empty for the main configuration.
     pub(in crate::graph) id: Arc<str>,
     pub(in crate::graph) kind: SpaceKind,
-    /// What its expressions can name besides nodes.
+    /// The variables visible to its expressions.
     pub(in crate::graph) variables: Object,
-    /// The nodes outside that its expressions can name: a template has some.
+    /// The outer nodes visible to a template.
     pub(in crate::graph) outer: Option<&'a Names>,
-    /// The custom components that it knows from outside.
+    /// The custom components of the enclosing scopes.
     pub(in crate::graph) catalogue: Option<&'a Catalogue<'a>>,
-    /// What its arguments are given, and where.
+    /// The instance that supplies its arguments.
     pub(in crate::graph) given: Option<Arc<Given>>,
-    /// What was given, evaluated. None if the space is only checked, with arguments of any value.
+    /// The evaluated arguments, or `None` during validation without an instance.
     pub(in crate::graph) values: Option<Object>,
-    /// Whether its components' own metrics are shown.
+    /// Whether its components' metrics are exposed.
     pub(in crate::graph) measured: bool,
-    /// In how many spaces it is.
+    /// The scope nesting depth.
     pub(in crate::graph) depth: usize,
-    /// In how many imported modules it is.
+    /// The import nesting depth.
     pub(in crate::graph) imports: usize,
 }
 
-/// The id of a node by the id of its space and its name there.
+/// Builds a node ID from a scope ID and a local name.
 pub(in crate::graph) fn join(space: &str, local: &str) -> Arc<str> {
     if space.is_empty() {
         local.into()
@@ -63,12 +63,12 @@ pub(in crate::graph) fn join(space: &str, local: &str) -> Arc<str> {
     }
 }
 
-/// The name of a node in its space. No name has a slash.
+/// A node's name within its scope. Names contain no slash.
 pub(in crate::graph) fn local(id: &str) -> &str {
     id.rsplit_once('/').map_or(id, |(_, local)| local)
 }
 
-/// The id of a node's space.
+/// The ID of a node's scope.
 pub(in crate::graph) fn parent(id: &str) -> &str {
     id.rsplit_once('/').map_or("", |(space, _)| space)
 }

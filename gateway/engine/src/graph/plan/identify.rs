@@ -1,4 +1,4 @@
-//! What a block is, by its name and by where it stands.
+//! Determines a block's kind from its name and scope.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,10 +11,9 @@ use crate::graph::{
     module::{Catalogue, Declare, Found, Located, Space, SpaceKind},
 };
 
-/// How finished `foreach` is.
 const FOREACH_STABILITY: Stability = Stability::Experimental;
 
-/// The custom components of a space, and which of its blocks define them.
+/// Builds a scope's catalogue, and marks the blocks that are declarations.
 pub(super) fn catalogue<'a>(
     space: &Space<'a>,
     blocks: &[Located],
@@ -31,12 +30,12 @@ pub(super) fn catalogue<'a>(
         if let Some(label) = label {
             if name == "declare" && label != "declare" {
                 let declare = Arc::new(Declare::new(at, diagnostics));
-                // The second of a name is reported as such.
+                // A duplicate is reported elsewhere.
                 declares.entry(label).or_insert(declare);
                 declared = true;
             } else if is_import(&name, rules) {
                 match namespaces.get(&label) {
-                    // The same block twice is reported as such.
+                    // A duplicate block is reported elsewhere.
                     Some(first) if first.block.name.dotted() != name => {
                         let line = first.source.line_of(first.block.span.start);
                         let message = format!("namespace {label:?} is already imported");
@@ -54,8 +53,8 @@ pub(super) fn catalogue<'a>(
     (found, catalogue)
 }
 
-/// Whether a block brings a module, be it one that works here or one that only Alloy has: of what
-/// that would bring nothing is known.
+/// Whether a block is an import, including one that only Alloy supports, whose content is then
+/// unknown.
 fn is_import(name: &str, rules: &Rules) -> bool {
     match definition(name, rules) {
         Some(definition) => definition.is_import(),
@@ -67,7 +66,7 @@ fn definition(name: &str, rules: &Rules) -> Option<&'static Definition> {
     rules.vocabulary.definition(name)
 }
 
-/// What a block is.
+/// Determines a block's kind.
 pub(super) fn kind(
     space: &Space<'_>,
     catalogue: &Catalogue<'_>,
@@ -142,7 +141,7 @@ fn custom(catalogue: &Catalogue<'_>, at: &Located) -> Result<Kind, Diagnostic> {
         let message = format!("component {name:?} must have a label");
         return Err(Diagnostic::error(&at.source, block.header(), message));
     }
-    // What is imported is known only when the import has been evaluated, so this is asked again.
+    // Imported components are known only after the import is evaluated, and are checked then.
     if block.name.parts.len() == 1
         && let Found::Missing(known) = catalogue.find(&block.name)
     {
@@ -151,7 +150,7 @@ fn custom(catalogue: &Catalogue<'_>, at: &Located) -> Result<Kind, Diagnostic> {
     Ok(Kind::Instance(Vec::new()))
 }
 
-/// The error for a custom component that nobody declares.
+/// The error for an undeclared custom component.
 pub(in crate::graph) fn undefined(at: &Located, known: &[String]) -> Diagnostic {
     let name = at.block.name.dotted();
     let message = format!("cannot find the definition of component name {name:?}");
@@ -168,7 +167,7 @@ pub(in crate::graph) fn undefined(at: &Located, known: &[String]) -> Diagnostic 
     error.with_note(note)
 }
 
-/// Whether something as finished as this may be used.
+/// Checks a stability level against `--stability.level`.
 fn allow(
     what: &str,
     name: &str,

@@ -1,8 +1,7 @@
-//! From the blocks of a space to nodes: what each block is, what it refers to, and in which order
-//! to evaluate.
+//! Plans a scope: determines each block's kind, its references, and the evaluation order.
 //!
-//! Planning is pure and finds everything that can be said without evaluating: unknown components,
-//! wrong labels, duplicates, references that lead nowhere, cycles.
+//! Planning has no side effects. It finds every error that needs no evaluation: unknown components,
+//! invalid labels, duplicates, unresolved references and cycles.
 
 mod identify;
 mod order;
@@ -20,7 +19,7 @@ use super::{
     module::{Catalogue, Given, Located, Names, Space, join},
 };
 
-/// What is the same for all configurations of a process.
+/// Settings shared by all configurations of a process.
 #[derive(Clone, Debug)]
 pub(super) struct Rules {
     pub(super) vocabulary: ComponentRegistry,
@@ -28,62 +27,62 @@ pub(super) struct Rules {
     pub(super) library: Library,
 }
 
-/// A space that is sound as far as can be seen without evaluating it.
+/// A planned scope.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
-    /// The nodes, each behind all that it refers to.
+    /// The nodes in dependency order.
     pub(super) nodes: Vec<PlannedNode>,
-    /// The custom components that can be used in it.
+    /// The available custom components.
     pub(super) catalogue: Catalogue<'a>,
-    /// What its expressions can name.
+    /// The nodes visible to its expressions.
     pub(super) names: Names,
 }
 
-/// A block and its place.
+/// A block with its ID and resolved references.
 #[derive(Clone, Debug)]
 pub(super) struct PlannedNode {
     pub(super) id: Arc<str>,
     pub(super) kind: Kind,
     pub(super) source: SourceFile,
     pub(super) block: Arc<Block>,
-    /// What its expressions can name besides nodes.
+    /// The variables visible to its expressions.
     pub(super) variables: Object,
-    /// The nodes that its expressions name.
+    /// The nodes that its expressions reference.
     pub(super) references: Vec<Reference>,
-    /// Whether metrics of its own are shown.
+    /// Whether its metrics are exposed.
     pub(super) measured: bool,
 }
 
-/// A node as an expression names it.
+/// A reference to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Reference {
     pub(super) name: Arc<str>,
     pub(super) id: Arc<str>,
 }
 
-/// What a block is.
+/// The kind of a block.
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
-    /// A component or a configuration block: something of the table that runs.
+    /// A component or configuration block from the registry.
     Component(&'static Definition),
-    /// The same for what brings a module.
+    /// A module import from the registry.
     Import(&'static Definition),
-    /// An argument of a custom component, and what it is given.
+    /// An argument of a custom component, and the instance that supplies it.
     Argument(Option<Arc<Given>>),
     /// An export of a custom component.
     Export,
     /// The definition of a custom component.
     Declare,
-    /// A custom component; its value is made of these exports.
+    /// A custom component instance, with the IDs of its exports.
     Instance(Vec<Arc<str>>),
-    /// A template for each element of a list.
+    /// A template instantiated for each item of a list.
     Foreach,
-    /// Reported; there only to be known by its name.
+    /// An invalid block, retained so that references to it cause no further errors.
     Unusable,
 }
 
 impl PlannedNode {
-    /// Ids of the nodes whose values it is made of.
+    /// The IDs of its dependencies.
     pub(super) fn needs(&self) -> impl Iterator<Item = &Arc<str>> {
         let (references, exports): (&[Reference], &[Arc<str>]) = match &self.kind {
             Kind::Instance(exports) => (&[], exports),
@@ -114,7 +113,7 @@ impl PlannedNode {
 }
 
 impl<'a> Plan<'a> {
-    /// Reads the blocks of a space.
+    /// Plans the blocks of a scope.
     pub(super) fn new(
         space: &Space<'a>,
         blocks: &[Located],
@@ -170,7 +169,7 @@ fn refuse_duplicates(nodes: &mut Vec<PlannedNode>, diagnostics: &mut Diagnostics
     });
 }
 
-/// Sorts the nodes so that each stands behind what it needs; names every cycle once.
+/// Sorts the nodes topologically, and reports each cycle once.
 fn in_dependency_order(
     nodes: Vec<PlannedNode>,
     needs: &[Vec<usize>],

@@ -1,16 +1,16 @@
-//! Puts nodes behind what they need, and finds cycles.
+//! Topological sorting with cycle detection.
 
-/// An order of nodes.
+/// The result of a topological sort.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// Each behind all that it needs, as far as there are no cycles.
+    /// Node indices, each after its dependencies unless they form a cycle.
     pub(super) order: Vec<usize>,
     /// Each cycle once.
     pub(super) cycles: Vec<Vec<usize>>,
 }
 
 impl Order {
-    /// Sorts nodes by what each needs.
+    /// Sorts nodes, given the dependencies of each.
     pub(super) fn of(targets: &[Vec<usize>]) -> Self {
         let mut search = Search {
             targets,
@@ -31,7 +31,7 @@ enum State {
     Done,
 }
 
-/// A depth-first search without recursion: a configuration may be deeper than the stack.
+/// An iterative depth-first search, because a long dependency chain could overflow the stack.
 struct Search<'a> {
     targets: &'a [Vec<usize>],
     state: Vec<State>,

@@ -1,4 +1,4 @@
-//! What the expressions of a space's blocks refer to, and what its custom components need.
+//! Resolves the references between the blocks of a scope.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,13 +12,13 @@ use syntax::{
 use super::{Kind, PlannedNode, Reference};
 use crate::graph::module::{Names, Space, SpaceKind};
 
-/// Blocks whose bodies have names of their own.
+/// Blocks whose bodies are separate scopes.
 const SCOPED: &[&str] = &["declare", "foreach"];
 
-/// The name of the block inside a `foreach` that is repeated.
+/// The repeated block inside a `foreach`.
 const TEMPLATE: &str = "template";
 
-/// What expressions in a space can name: its own nodes, and in a template those outside of it.
+/// The nodes visible in a scope: its own and, in a template, those of the enclosing scope.
 pub(super) fn names(space: &Space<'_>, nodes: &[PlannedNode]) -> Names {
     let mut names = match (space.kind, space.outer) {
         (SpaceKind::Template, Some(outer)) => outer.clone(),
@@ -36,7 +36,7 @@ pub(super) fn names(space: &Space<'_>, nodes: &[PlannedNode]) -> Names {
     names
 }
 
-/// Finds what each node refers to, and gives the places of the nodes of the space that it needs.
+/// Resolves each node's references, and returns the indices of its dependencies.
 pub(super) fn references(
     nodes: &mut [PlannedNode],
     names: &Names,
@@ -53,9 +53,9 @@ pub(super) fn references(
     for node in nodes {
         let mut needed = Vec::new();
         match &node.kind {
-            // It is planned where it is used; only cycles show here.
+            // Its body is planned per instance; only cycles are detected here.
             Kind::Declare => custom.in_body(&node.block.body, &mut needed),
-            // What it refers to can be missing all the same.
+            // Its unresolved references are still reported.
             Kind::Unusable if SCOPED.contains(&node.name().as_str()) => {}
             Kind::Unusable => drop(resolve(node, &node.block.body, names, library, diagnostics)),
             Kind::Foreach => {
@@ -75,9 +75,8 @@ pub(super) fn references(
     needs
 }
 
-/// Finds the node behind each dotted name: the shortest beginning that is a node. A name that leads
-/// nowhere is reported, and kept as that of a node that is not there: so its value is unknown, and
-/// evaluating it is no second error.
+/// Resolves each dotted name to its shortest prefix that is a node. An unresolved name is reported
+/// and retained with an unknown value, so that evaluation reports no second error.
 fn resolve(
     node: &PlannedNode,
     body: &Body,
@@ -90,7 +89,7 @@ fn resolve(
     found
 }
 
-/// The nodes behind the names in a body, and the names that lead nowhere.
+/// Returns the resolved and the unresolved references of a body.
 fn find(
     node: &PlannedNode,
     body: &Body,
@@ -131,8 +130,8 @@ fn find(
     (found, lost)
 }
 
-/// What a `foreach` refers to: by its own attributes, and by what is in its template. The names
-/// that only the template knows are looked for when it is planned.
+/// The references of a `foreach` and its template. Names that are local to the template are
+/// resolved when it is planned.
 fn foreach(
     node: &PlannedNode,
     names: &Names,
@@ -152,7 +151,7 @@ fn foreach(
     found
 }
 
-/// The attributes of a `foreach` and its templates, of which there should be one.
+/// Splits a `foreach` into its attributes and its templates, of which there should be one.
 pub(in crate::graph) fn split_template(block: &Block) -> (Body, Vec<&Block>) {
     let templates = block.body.blocks();
     let templates = templates.filter(|block| block.name.dotted() == TEMPLATE);
@@ -164,7 +163,7 @@ pub(in crate::graph) fn split_template(block: &Block) -> (Body, Vec<&Block>) {
     (own, templates.collect())
 }
 
-/// Where in a space its custom components and imports are.
+/// The indices of a scope's declarations and imports.
 struct Custom {
     declares: HashMap<String, usize>,
     imports: HashMap<String, usize>,
@@ -183,7 +182,7 @@ impl Custom {
         Self { declares, imports }
     }
 
-    /// The definition or the import that a block is of.
+    /// The declaration or import that defines a block.
     fn place(&self, block: &Block) -> Option<usize> {
         let first = block.name.parts[0].text.as_str();
         let map = match block.name.parts.len() {
@@ -193,7 +192,7 @@ impl Custom {
         map.get(first).copied()
     }
 
-    /// All that is used in the body of a definition or of a template, also inside of others there.
+    /// Collects the custom components used in a declaration or template, recursively.
     fn in_body(&self, body: &Body, found: &mut Vec<usize>) {
         for block in body.blocks() {
             match block.name.dotted().as_str() {
