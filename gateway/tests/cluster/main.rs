@@ -9,14 +9,14 @@ mod logs;
 mod lookup;
 mod net;
 mod nodes;
+mod otlp;
 mod push;
+mod scraping;
 #[path = "../loki/stand_in.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod stand_in;
 #[path = "../loki/store.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store;
-mod stories;
-mod streams;
 mod targets;
 mod traces;
