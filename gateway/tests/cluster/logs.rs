@@ -1,4 +1,4 @@
-//! Logs of containers and what becomes of their positions when nodes come and go.
+//! Container logs and their read positions when nodes join and leave.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::{
     api::Api,
-    nodes::{Cluster, Node, PATIENCE, until},
+    nodes::{Cluster, Node, TIMEOUT, until, until_active},
     stand_in::Loki,
 };
 
@@ -46,7 +46,7 @@ fn configuration(api: &Api, loki: &str) -> String {
     )
 }
 
-/// Lines that a node has taken.
+/// The number of lines that a node has accepted.
 async fn taken(node: &Node) -> f64 {
     let page = node.get("/metrics").await;
     let rows = page
@@ -56,8 +56,8 @@ async fn taken(node: &Node) -> f64 {
     values.sum()
 }
 
-/// Each container writes a line, at the present time. How often each line of each has arrived is known of its
-/// text.
+/// Writes one line per container and round. The text identifies the line, so duplicates can be
+/// counted.
 struct Writers<'a> {
     api: &'a Api,
     loki: &'a Loki,
@@ -65,7 +65,7 @@ struct Writers<'a> {
 }
 
 impl Writers<'_> {
-    /// Waits until all that was written has arrived.
+    /// Writes a round and waits until all lines have arrived.
     async fn write(&mut self) {
         for pod in 0..PODS {
             let line = format!("line {}", self.rounds);
@@ -75,7 +75,7 @@ impl Writers<'_> {
         self.loki.until_lines(PODS * self.rounds).await;
     }
 
-    /// How many lines have come more than once.
+    /// The number of lines that arrived more than once.
     fn repeated(&self) -> usize {
         let mut counts: BTreeMap<(String, String), usize> = BTreeMap::new();
         for (tenant, labels) in self.loki.names() {
@@ -89,7 +89,7 @@ impl Writers<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_are_shared_out_and_go_on_where_they_were() {
+async fn container_logs_are_sharded_and_resume_after_handoff() {
     let api = Api::start().await;
     (0..PODS).for_each(|pod| api.begin(&path(pod)));
     let (loki, address) = Loki::start().await;
@@ -100,45 +100,37 @@ async fn logs_are_shared_out_and_go_on_where_they_were() {
     };
     let cluster = Cluster::new(2, &configuration(&api, &address));
     let mut nodes = cluster.start(&[]).await;
-    // Until they have found each other, each reads everything.
-    until("they share the containers out", async || {
-        let mut found = true;
-        for node in &nodes {
-            let peers = node.standing().await["peers"].clone();
-            let active = peers.as_array().unwrap().iter();
-            found &= active.filter(|peer| peer["state"] == "participant").count() == 2;
-        }
-        found && (0..PODS).all(|pod| api.readers(&path(pod)) == 1)
+    // Until the nodes have found each other, each reads every container.
+    until_active(&nodes).await;
+    until("each container has one reader", async || {
+        (0..PODS).all(|pod| api.readers(&path(pod)) == 1)
     })
     .await;
     writers.write().await;
     writers.write().await;
-    until("both read some", async || {
+    until("both nodes read lines", async || {
         taken(&nodes[0]).await > 0.0 && taken(&nodes[1]).await > 0.0
     })
     .await;
 
-    // One is told to end, and leaves its positions to the other: nothing comes twice.
-    nodes[1].process.terminate(PATIENCE).await.unwrap();
+    // A graceful shutdown hands the positions off, so there are no duplicates.
+    nodes[1].process.terminate(TIMEOUT).await.unwrap();
     writers.write().await;
-    assert_eq!(writers.repeated(), 0, "{}", nodes[0].said());
+    assert_eq!(writers.repeated(), 0, "{}", nodes[0].output());
 
-    // It comes back, and goes on where the other was.
+    // After a restart the node resumes at the other node's positions.
     nodes[1] = cluster.launch(1, "node-1", &[]);
     nodes[1].ready().await;
     let before = taken(&nodes[1]).await;
-    until("it reads again", async || {
+    until("the restarted node reads again", async || {
         writers.write().await;
         taken(&nodes[1]).await > before
     })
     .await;
-    assert_eq!(writers.repeated(), 0, "{}", nodes[1].said());
+    assert_eq!(writers.repeated(), 0, "{}", nodes[1].output());
 
-    // It is killed, and says nothing: the other begins a little before, and nothing is missing.
+    // A killed node hands nothing off. The other starts a little earlier, so nothing is missing.
     nodes[1].process.kill().await.unwrap();
     writers.write().await;
-    assert!(
-        writers.repeated() > 0,
-        "it has left its positions after all"
-    );
+    assert!(writers.repeated() > 0, "expected duplicates after a kill");
 }

@@ -1,4 +1,4 @@
-//! Who owns what, and what became of a trace, asked on any node.
+//! Any node can look up the owner and the outcome of a trace.
 
 use std::net::SocketAddr;
 
@@ -13,13 +13,13 @@ use crate::{
     traces::{self, PAUSE},
 };
 
-/// The id of a trace, as people copy it.
+/// A trace ID in hexadecimal.
 fn id(trace: u64) -> String {
     let number = trace + 1;
     format!("{:016x}{number:016x}", number.swap_bytes())
 }
 
-/// The node that owns a trace, as this node shows it; nothing while it knows of none.
+/// The owner of a trace according to `node`, or an empty string if it knows none.
 async fn owner(node: &Node, trace: u64) -> String {
     let page = node.get(&format!("/clustering?q={}", id(trace))).await;
     let owned = page.split_once("</b> owns this trace");
@@ -40,17 +40,17 @@ async fn send(to: SocketAddr, trace: u64, number: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_says_who_owns_a_trace_and_what_became_of_it() {
+async fn any_node_reports_a_traces_owner_and_outcome() {
     let free = ports::free(4).unwrap();
     let (out, grpc) = free.split_first().unwrap();
     let mut tasks = JoinSet::new();
     let _arrived = traces::backend(*out, &mut tasks).await;
     let configuration = traces::CONFIGURATION.replacen("\tgrpc {", "\ttenant { }\n\n\tgrpc {", 1);
     let cluster = Cluster::new(3, &configuration);
-    let launch = |place: usize| {
-        let environment = [("GRPC", grpc[place]), ("BACKEND", *out)]
+    let launch = |index: usize| {
+        let environment = [("GRPC", grpc[index]), ("BACKEND", *out)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()));
-        cluster.launch_with(place, &format!("node-{place}"), &[], environment.into())
+        cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
     };
     let mut nodes = vec![launch(0), launch(1)];
     for node in &mut nodes {
@@ -83,18 +83,15 @@ async fn any_node_says_who_owns_a_trace_and_what_became_of_it() {
     nodes.push(launch(2));
     nodes[2].ready().await;
     let mut moved = 0;
-    until(
-        "the third owns something, and who did before is known",
-        async || {
-            for trace in 0..20 {
-                if agree(&nodes, trace).await.as_deref() == Some("node-2") {
-                    moved = trace;
-                    return true;
-                }
+    until("the third node owns a trace", async || {
+        for trace in 0..20 {
+            if agree(&nodes, trace).await.as_deref() == Some("node-2") {
+                moved = trace;
+                return true;
             }
-            false
-        },
-    )
+        }
+        false
+    })
     .await;
     let page = nodes[1].get(&format!("/clustering?q={}", id(moved))).await;
     let expected = format!("<b>{}</b> did.", before[moved as usize]);

@@ -1,4 +1,4 @@
-//! Nodes as processes on loopback that share out the targets of a scrape component.
+//! Tests clusters of Corten processes on loopback.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 

@@ -1,5 +1,5 @@
-//! A network between nodes that can be cut: each node is reached through a port that passes on what
-//! comes from those it may hear, and no datagram that a VPN would have to cut up.
+//! UDP proxies in front of the nodes, which can partition the network and drop datagrams that would
+//! need IP fragmentation.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -12,42 +12,44 @@ use std::{
 
 use tokio::{net::UdpSocket, task::JoinSet};
 
-/// More than any datagram of gossip.
+use crate::nodes::until;
+
+/// Larger than any gossip datagram.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
-/// The longest datagram that passes.
+/// The largest datagram that is forwarded.
 const PASSED_BYTES_MAX: usize = 1200;
 
-/// Ports in front of nodes.
+/// One proxy per node.
 pub(crate) struct Net {
-    /// Where the nodes listen.
+    /// The nodes' listen addresses.
     nodes: Vec<SocketAddr>,
-    /// Where they are reached.
-    pub(crate) doors: Vec<SocketAddr>,
-    ways: Ways,
+    /// The proxies' addresses, which the nodes advertise.
+    pub(crate) proxies: Vec<SocketAddr>,
+    links: Links,
     _tasks: JoinSet<()>,
 }
 
 impl Net {
     pub(crate) async fn between(nodes: Vec<SocketAddr>) -> Self {
-        let ways = Ways::default();
-        let (mut doors, mut tasks) = (Vec::new(), JoinSet::new());
+        let links = Links::default();
+        let (mut proxies, mut tasks) = (Vec::new(), JoinSet::new());
         for node in &nodes {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-            doors.push(socket.local_addr().unwrap());
-            tasks.spawn(door(socket, *node, ways.clone()));
+            proxies.push(socket.local_addr().unwrap());
+            tasks.spawn(proxy(socket, *node, links.clone()));
         }
         Self {
             nodes,
-            doors,
-            ways,
+            proxies,
+            links,
             _tasks: tasks,
         }
     }
 
-    /// What these nodes send to those does not arrive any more.
+    /// Blocks traffic in one direction.
     pub(crate) fn cut(&self, from: &[usize], to: &[usize]) {
-        let mut cut = self.ways.cut.lock().unwrap();
+        let mut cut = self.links.cut.lock().unwrap();
         for (from, to) in from
             .iter()
             .flat_map(|from| to.iter().map(move |to| (*from, *to)))
@@ -56,42 +58,56 @@ impl Net {
         }
     }
 
-    /// Everything arrives again. Returns how many datagrams did not, which proves that there was a cut.
+    /// Unblocks all traffic, and returns the number of dropped datagrams.
     pub(crate) fn heal(&self) -> u64 {
-        self.ways.cut.lock().unwrap().clear();
-        self.ways.dropped.swap(0, Ordering::Relaxed)
+        self.links.cut.lock().unwrap().clear();
+        self.links.delivered.store(0, Ordering::Relaxed);
+        self.links.dropped.swap(0, Ordering::Relaxed)
+    }
+
+    /// Waits until `count` datagrams have been dropped since the network was last healed.
+    pub(crate) async fn until_dropped(&self, count: u64) {
+        let dropped = async || self.links.dropped.load(Ordering::Relaxed) >= count;
+        until("datagrams are dropped", dropped).await;
+    }
+
+    /// Waits until `count` datagrams have been delivered since the network was last healed.
+    pub(crate) async fn until_delivered(&self, count: u64) {
+        let delivered = async || self.links.delivered.load(Ordering::Relaxed) >= count;
+        until("datagrams are delivered", delivered).await;
     }
 }
 
-/// Which ways are cut, and how many datagrams were on them.
+/// The blocked directions and the traffic counters.
 #[derive(Clone, Default)]
-struct Ways {
+struct Links {
     cut: Arc<Mutex<HashSet<(SocketAddr, SocketAddr)>>>,
     dropped: Arc<AtomicU64>,
+    delivered: Arc<AtomicU64>,
 }
 
-impl Ways {
+impl Links {
     async fn pass(&self, through: &UdpSocket, datagram: &[u8], from: SocketAddr, to: SocketAddr) {
         let is_cut = self.cut.lock().unwrap().contains(&(from, to));
         if datagram.len() > PASSED_BYTES_MAX {
             return;
         }
-        match is_cut {
-            true => _ = self.dropped.fetch_add(1, Ordering::Relaxed),
-            // One that is not there does not hear it.
-            false => _ = through.send_to(datagram, to).await,
+        if is_cut {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+        } else if through.send_to(datagram, to).await.is_ok() {
+            self.delivered.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-/// Takes what comes for a node at its door. A node answers to where a datagram came from, so each
-/// sender gets a socket of its own there, which passes on both ways.
-async fn door(socket: UdpSocket, node: SocketAddr, ways: Ways) {
+/// Proxies a node's traffic. A node responds to the source address, so each sender gets its own
+/// socket, which forwards in both directions.
+async fn proxy(socket: UdpSocket, node: SocketAddr, links: Links) {
     let mut lines: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
-        // A node that is not there is an error of the next call.
+        // An ICMP error for a stopped node surfaces on the next receive.
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
             continue;
         };
@@ -99,21 +115,21 @@ async fn door(socket: UdpSocket, node: SocketAddr, ways: Ways) {
             Some(line) => line.clone(),
             None => {
                 let line = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-                tasks.spawn(both_ways(line.clone(), from, node, ways.clone()));
+                tasks.spawn(both_ways(line.clone(), from, node, links.clone()));
                 lines.insert(from, line.clone());
                 line
             }
         };
-        ways.pass(&line, &buffer[..length], from, node).await;
+        links.pass(&line, &buffer[..length], from, node).await;
     }
 }
 
-async fn both_ways(line: Arc<UdpSocket>, one: SocketAddr, other: SocketAddr, ways: Ways) {
+async fn both_ways(line: Arc<UdpSocket>, one: SocketAddr, other: SocketAddr, links: Links) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         if let Ok((length, from)) = line.recv_from(&mut buffer).await {
             let to = if from == other { one } else { other };
-            ways.pass(&line, &buffer[..length], from, to).await;
+            links.pass(&line, &buffer[..length], from, to).await;
         }
     }
 }

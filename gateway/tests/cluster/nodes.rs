@@ -1,4 +1,4 @@
-//! Nodes of one cluster, and what they say.
+//! Starts and inspects the nodes of a test cluster.
 
 use std::{ffi::OsString, net::SocketAddr, path::Path, time::Duration};
 
@@ -10,22 +10,22 @@ use serde_json::Value;
 
 use crate::net::Net;
 
-/// How long anything may take: far more than it needs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// A generous timeout for any step.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// Places for nodes that share a key and a configuration.
+/// The addresses, key and configuration of a test cluster.
 pub(crate) struct Cluster {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     addresses: Vec<SocketAddr>,
-    /// Where nodes take parcels.
+    /// The peer listen addresses.
     peers: Vec<SocketAddr>,
-    /// Where their gossip is reached, if that is not where they listen.
-    doors: Option<Vec<SocketAddr>>,
+    /// The advertised gossip addresses, if they differ from the listen addresses.
+    proxies: Option<Vec<SocketAddr>>,
 }
 
-/// A node that runs.
+/// A running node.
 pub(crate) struct Node {
     pub(crate) process: Process,
     pub(crate) admin: SocketAddr,
@@ -33,66 +33,67 @@ pub(crate) struct Node {
 }
 
 impl Cluster {
-    /// Room for as many nodes, with this configuration.
+    /// Reserves addresses for `count` nodes with this configuration.
     pub(crate) fn new(count: usize, configuration: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let key = std::process::Command::new(CORTEN)
             .args(["cluster", "key"])
             .output()
             .unwrap();
         assert!(key.status.success());
-        std::fs::write(folder.path().join("key"), key.stdout).unwrap();
-        std::fs::write(folder.path().join("config.alloy"), configuration).unwrap();
+        std::fs::write(directory.path().join("key"), key.stdout).unwrap();
+        std::fs::write(directory.path().join("config.alloy"), configuration).unwrap();
         let mut addresses = ports::free(2 * count).unwrap();
         let peers = addresses.split_off(count);
         Self {
-            folder,
+            directory,
             addresses,
             peers,
-            doors: None,
+            proxies: None,
         }
     }
 
-    /// Puts a network between the nodes that can be cut.
+    /// Routes gossip through proxies that can partition the network.
     pub(crate) async fn with_net(&mut self) -> Net {
         let net = Net::between(self.addresses.clone()).await;
-        self.doors = Some(net.doors.clone());
+        self.proxies = Some(net.proxies.clone());
         net
     }
 
-    /// Starts the node at this place under this name, with flags beside those of the cluster.
-    pub(crate) fn launch(&self, place: usize, name: &str, flags: &[&str]) -> Node {
-        self.launch_with(place, name, flags, Vec::new())
+    /// Starts the node with this index and name, with additional flags.
+    pub(crate) fn launch(&self, index: usize, name: &str, flags: &[&str]) -> Node {
+        self.launch_with(index, name, flags, Vec::new())
     }
 
-    /// The same with variables of its environment.
+    /// Like [`Cluster::launch`], with environment variables.
     pub(crate) fn launch_with(
         &self,
-        place: usize,
+        index: usize,
         name: &str,
         flags: &[&str],
-        environment: Vec<(String, OsString)>,
+        mut environment: Vec<(String, OsString)>,
     ) -> Node {
-        let folder = self.folder.path();
-        let admin = self.addresses[place];
-        let doors = self.doors.as_ref().unwrap_or(&self.addresses);
-        let join: Vec<String> = doors.iter().map(ToString::to_string).collect();
-        let at = |file: String| folder.join(file).display().to_string();
+        let directory = self.directory.path();
+        let admin = self.addresses[index];
+        let proxies = self.proxies.as_ref().unwrap_or(&self.addresses);
+        let join: Vec<String> = proxies.iter().map(ToString::to_string).collect();
+        let at = |file: String| directory.join(file).display().to_string();
         let mut arguments = vec![
             "run".to_owned(),
             at("config.alloy".to_owned()),
             format!("--server.http.listen-addr={admin}"),
-            format!("--storage.path={}", at(format!("data-{place}"))),
+            format!("--storage.path={}", at(format!("data-{index}"))),
             "--cluster.enabled".to_owned(),
             format!("--cluster.listen-addr={admin}"),
-            format!("--cluster.peer-listen-addr={}", self.peers[place]),
-            format!("--cluster.advertise-address={}", doors[place]),
+            format!("--cluster.peer-listen-addr={}", self.peers[index]),
+            format!("--cluster.advertise-address={}", proxies[index]),
             format!("--cluster.node-name={name}"),
             format!("--cluster.join-addresses={}", join.join(",")),
             format!("--cluster.key-file={}", at("key".to_owned())),
         ];
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let log = folder.join(format!("log-{place}"));
+        environment.push(("NODE".to_owned(), name.into()));
+        let log = directory.join(format!("log-{index}"));
         let process = Process::start(Command {
             program: CORTEN.into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
@@ -106,9 +107,9 @@ impl Cluster {
         }
     }
 
-    /// Starts a node at each place, and waits until all are ready.
+    /// Starts all nodes and waits until they are ready.
     pub(crate) async fn start(&self, flags: &[&str]) -> Vec<Node> {
-        let launch = |place| self.launch(place, &format!("node-{place}"), flags);
+        let launch = |index| self.launch(index, &format!("node-{index}"), flags);
         let mut nodes: Vec<Node> = (0..self.addresses.len()).map(launch).collect();
         for node in &mut nodes {
             node.ready().await;
@@ -123,7 +124,7 @@ impl Node {
             address: self.admin.to_string(),
             path: "/-/ready".to_owned(),
         };
-        self.process.wait_ready(&ready, PATIENCE).await.unwrap();
+        self.process.wait_ready(&ready, TIMEOUT).await.unwrap();
     }
 
     pub(crate) async fn get(&self, path: &str) -> String {
@@ -138,16 +139,16 @@ impl Node {
         fetch::metric(&admin, name).await.unwrap()
     }
 
-    pub(crate) async fn standing(&self) -> Value {
+    pub(crate) async fn cluster_status(&self) -> Value {
         serde_json::from_str(&self.get("/api/v0/cluster").await).unwrap()
     }
 
-    /// How many targets it asks.
+    /// The number of targets that it scrapes.
     pub(crate) async fn targets(&self) -> f64 {
         self.metric("prometheus_scrape_targets_gauge").await
     }
 
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         read(&self.log)
     }
 }
@@ -156,9 +157,12 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Waits until it is so.
-pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
-    assert!(loadtest::testkit::holds(is_so).await, "not in time: {what}");
+/// Waits until a condition holds.
+pub(crate) async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
+    assert!(
+        loadtest::testkit::holds(condition).await,
+        "timed out waiting until {what}"
+    );
 }
 
 /// Waits until the ring of every node has all of these nodes.

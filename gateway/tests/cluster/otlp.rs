@@ -1,6 +1,6 @@
-//! What comes in over OTLP goes to the nodes that own it, and nothing is lost when one is killed.
+//! OTLP data is routed to its owners, and nothing is lost when a node is killed.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use loadtest::{
     Check, Oracle, Signal,
@@ -10,9 +10,9 @@ use loadtest::{
     load::{Gauge, Load},
     ports,
 };
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use tokio::{sync::watch, task::JoinSet};
 
-use crate::nodes::{Cluster, Node, until};
+use crate::nodes::{Cluster, Node, until, until_active};
 
 const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {
@@ -49,8 +49,16 @@ otelcol.exporter.otlphttp "out" {
 
 const NODES: usize = 3;
 
-/// How long the applications send before something happens, and after it.
-const ACT: Duration = Duration::from_secs(3);
+/// Waits until each of these clients has had ten more requests of 50 items acknowledged.
+async fn after_progress(gauges: &[Arc<Gauge>]) {
+    for gauge in gauges {
+        let goal = gauge.sent().acked + 500;
+        until("a client makes progress", async || {
+            gauge.sent().acked >= goal
+        })
+        .await;
+    }
+}
 
 async fn forwarded(nodes: &[Node]) -> Vec<f64> {
     let mut forwarded = Vec::new();
@@ -61,7 +69,7 @@ async fn forwarded(nodes: &[Node]) -> Vec<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_go_to_their_owners_and_a_killed_one_loses_nothing() {
+async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     let free = ports::free(NODES + 1).unwrap();
     let (backend, grpc) = free.split_first().unwrap();
     let oracle = Oracle::new(7, &["http"]);
@@ -74,58 +82,50 @@ async fn streams_go_to_their_owners_and_a_killed_one_loses_nothing() {
     .await
     .unwrap();
     let cluster = Cluster::new(NODES, CONFIGURATION);
-    let environment = |place: usize| {
-        [("GRPC", grpc[place]), ("BACKEND", *backend)]
+    let environment = |index: usize| {
+        [("GRPC", grpc[index]), ("BACKEND", *backend)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()))
     };
-    let launch = |place| {
-        let name = format!("node-{place}");
-        cluster.launch_with(place, &name, &[], environment(place).into())
+    let launch = |index| {
+        let name = format!("node-{index}");
+        cluster.launch_with(index, &name, &[], environment(index).into())
     };
     let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
     for node in &mut nodes {
         node.ready().await;
     }
-    until("all are active", async || {
-        let standing = nodes[0].standing().await;
-        let peers = standing["peers"].as_array().unwrap();
-        peers
-            .iter()
-            .filter(|peer| peer["state"] == "participant")
-            .count()
-            == NODES
-    })
-    .await;
+    until_active(&nodes).await;
 
     let (stop, stopped) = watch::channel(false);
     let mut loads = JoinSet::new();
     let mut gauges = Vec::new();
-    for (place, signal) in (0..NODES).flat_map(|place| Signal::ALL.map(|signal| (place, signal))) {
+    for (index, signal) in (0..NODES).flat_map(|index| Signal::ALL.map(|signal| (index, signal))) {
         let profile = Profile {
-            seed: place as u64,
+            seed: index as u64,
             ..Profile::new(signal, 50)
         };
         let generator = Arc::new(Generator::new(profile));
         let load = Load {
             pace: Some(500.0),
             in_flight: 2,
-            ..Load::new(Target::new(Protocol::Grpc, grpc[place].to_string()))
+            ..Load::new(Target::new(Protocol::Grpc, grpc[index].to_string()))
         };
         let (oracle, gauge, stopped) =
             (oracle.clone(), Arc::new(Gauge::default()), stopped.clone());
         gauges.push(gauge.clone());
         loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stopped).await });
     }
-    sleep(ACT).await;
+    after_progress(&gauges).await;
     let before = forwarded(&nodes).await;
     assert!(before.iter().all(|items| *items > 0.0), "{before:?}");
 
-    // A node is killed under the load, and comes back with what it had acknowledged to its peers.
+    // A node is killed under load, and after a restart delivers what it had acknowledged to its
+    // peers.
     nodes[1].process.kill().await.unwrap();
-    sleep(ACT).await;
+    after_progress(&gauges[..Signal::ALL.len()]).await;
     nodes[1].process.restart().unwrap();
     nodes[1].ready().await;
-    sleep(ACT).await;
+    after_progress(&gauges).await;
 
     stop.send_replace(true);
     while let Some(load) = loads.join_next().await {

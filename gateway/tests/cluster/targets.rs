@@ -1,50 +1,46 @@
-//! Targets that count how often they are asked.
+//! Scrape targets that record which node scraped them.
 
 use std::{
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex},
 };
 
 use axum::{
     Router,
     extract::{Path, State},
+    http::{HeaderMap, header::AUTHORIZATION},
     routing::get,
 };
 
-/// As many targets behind one port, each at a path of its own.
+/// Several targets on one port, each with its own path.
 pub(crate) struct Targets {
     pub(crate) address: SocketAddr,
-    shown: Arc<Shown>,
+    targets: Shared,
 }
 
-struct Shown {
-    asked: Box<[AtomicU64]>,
-    /// How many more series each target has.
-    more: Box<[AtomicU64]>,
-    /// Whether each target still has the series that goes.
-    passing: AtomicBool,
+type Shared = Arc<Mutex<Vec<Target>>>;
+
+#[derive(Clone, Default)]
+struct Target {
+    /// The bearer token of each scrape, which identifies the node.
+    scrapers: Vec<String>,
+    extra_series: u64,
+    has_removed_passing: bool,
 }
 
 impl Targets {
     pub(crate) async fn start(count: usize) -> Self {
-        let shown = Arc::new(Shown {
-            asked: (0..count).map(|_| AtomicU64::new(0)).collect(),
-            more: (0..count).map(|_| AtomicU64::new(0)).collect(),
-            passing: AtomicBool::new(true),
-        });
+        let targets = Arc::new(Mutex::new(vec![Target::default(); count]));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new()
-            .route("/{number}", get(answer))
-            .with_state(shown.clone());
+            .route("/{number}", get(respond))
+            .with_state(targets.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
-        Self { address, shown }
+        Self { address, targets }
     }
 
-    /// The targets as a list of the configuration language.
+    /// The targets as the items of a configuration list.
     pub(crate) fn list(&self) -> String {
         let address = self.address;
         let target = |number| {
@@ -53,36 +49,53 @@ impl Targets {
                  \"number\" = \"{number}\"}},\n"
             )
         };
-        (0..self.shown.asked.len()).map(target).collect()
-    }
-
-    /// How often each was asked since it was looked the last time.
-    pub(crate) fn take(&self) -> Vec<u64> {
-        let asked = self.shown.asked.iter();
-        asked
-            .map(|count| count.swap(0, Ordering::Relaxed))
+        (0..self.targets.lock().unwrap().len())
+            .map(target)
             .collect()
     }
 
-    /// From now on this target has so many more series.
-    pub(crate) fn grow(&self, number: usize, series: u64) {
-        self.shown.more[number].store(series, Ordering::Relaxed);
+    /// The nodes that scraped each target since the last reset, in order.
+    pub(crate) fn scrapers(&self) -> Vec<Vec<String>> {
+        let targets = self.targets.lock().unwrap();
+        targets
+            .iter()
+            .map(|target| target.scrapers.clone())
+            .collect()
     }
 
-    /// From now on no target has the series `passing`.
+    pub(crate) fn reset_scrapers(&self) {
+        for target in self.targets.lock().unwrap().iter_mut() {
+            target.scrapers.clear();
+        }
+    }
+
+    /// Adds series to one target.
+    pub(crate) fn grow(&self, number: usize, series: u64) {
+        self.targets.lock().unwrap()[number].extra_series = series;
+    }
+
+    /// Removes the series `passing` from all targets.
     pub(crate) fn end_passing(&self) {
-        self.shown.passing.store(false, Ordering::Relaxed);
+        for target in self.targets.lock().unwrap().iter_mut() {
+            target.has_removed_passing = true;
+        }
     }
 }
 
-async fn answer(State(shown): State<Arc<Shown>>, Path(number): Path<usize>) -> String {
-    let count = shown.asked[number].fetch_add(1, Ordering::Relaxed);
+async fn respond(
+    State(targets): State<Shared>,
+    Path(number): Path<usize>,
+    headers: HeaderMap,
+) -> String {
+    let target = &mut targets.lock().unwrap()[number];
+    let scraper = headers[AUTHORIZATION].to_str().unwrap();
+    target.scrapers.push(scraper.to_owned());
+    let count = target.scrapers.len();
     let mut text = format!("# TYPE answered counter\nanswered_total {count}\n");
-    if shown.passing.load(Ordering::Relaxed) {
+    if !target.has_removed_passing {
         text.push_str("passing 1\n");
     }
-    let more = shown.more[number].load(Ordering::Relaxed);
-    for number in 0..more {
+    for number in 0..target.extra_series {
         text.push_str(&format!("more{{number=\"{number}\"}} 1\n"));
     }
     text

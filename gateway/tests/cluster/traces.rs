@@ -1,5 +1,5 @@
-//! Spans of a trace come to whatever node, while nodes are killed, join and leave: what is sampled arrives
-//! whole, and nothing of the others.
+//! The spans of a trace arrive at any node while nodes are killed, join and leave. Sampled traces
+//! are delivered complete, and no others are.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,10 +18,10 @@ use protos::otlp::{
     ExportTraceServiceRequest, Message,
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status},
 };
-use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::nodes::{Cluster, Node, PATIENCE, until};
+use crate::nodes::{Cluster, Node, TIMEOUT, until, until_active};
 
 pub(crate) const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {
@@ -68,26 +68,26 @@ otelcol.exporter.otlphttp "out" {
 }
 "#;
 
-/// Nodes at the beginning, and places for nodes.
+/// The initial and the maximum number of nodes.
 const NODES: usize = 3;
-const PLACES: usize = 4;
+const NODES_MAX: usize = 4;
 
-/// Spans of a trace. They are sent one by one, each to another node.
+/// Spans per trace. Each is sent separately, to a different node.
 const SPANS: u64 = 4;
 
-/// Of so many traces one has an error, in one of its spans.
+/// One in this many traces has a span with an error.
 const ERRORS: u64 = 3;
 
-/// How long after its first span the last one of a trace is sent.
+/// The time between the first and the last span of a trace.
 const LENGTH: Duration = Duration::from_millis(1500);
 
-/// How long to wait before a span is sent once more.
+/// The delay before a retry.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
 /// The spans that have arrived, by trace.
 pub(crate) type Arrived = Arc<Mutex<BTreeMap<u64, BTreeSet<u64>>>>;
 
-/// A backend that remembers the spans it gets.
+/// A backend that records the spans it receives.
 pub(crate) async fn backend(address: SocketAddr, tasks: &mut JoinSet<()>) -> Arrived {
     let arrived = Arrived::default();
     let listener = TcpListener::bind(address).await.unwrap();
@@ -115,7 +115,7 @@ pub(crate) async fn backend(address: SocketAddr, tasks: &mut JoinSet<()>) -> Arr
 /// A request with one span of a trace.
 pub(crate) fn request(trace: u64, number: u64) -> Prepared {
     let has_error = trace.is_multiple_of(ERRORS) && trace % SPANS == number;
-    // An id that is all zeros is none.
+    // An all-zero ID is invalid.
     let mut trace_id = (trace + 1).to_le_bytes().to_vec();
     trace_id.extend((trace + 1).to_be_bytes());
     let span = Span {
@@ -139,7 +139,7 @@ pub(crate) fn request(trace: u64, number: u64) -> Prepared {
     Prepared::encoded(Signal::Traces, Encoding::Identity, &body).unwrap()
 }
 
-/// Sends a span until some node has taken it.
+/// Retries a span until a node accepts it.
 async fn send(clients: &[Client], trace: u64, number: u64) {
     let request = request(trace, number);
     for node in trace + number.. {
@@ -151,8 +151,12 @@ async fn send(clients: &[Client], trace: u64, number: u64) {
     }
 }
 
-/// Sends traces until told to stop, and says how many.
-async fn load(addresses: Vec<SocketAddr>, stop: CancellationToken) -> u64 {
+/// Sends traces until stopped, and returns their number.
+async fn load(
+    addresses: Vec<SocketAddr>,
+    started: watch::Sender<u64>,
+    stop: CancellationToken,
+) -> u64 {
     let client =
         |address: SocketAddr| Client::new(Target::new(Protocol::Grpc, address.to_string()));
     let clients: Arc<Vec<Client>> = Arc::new(addresses.into_iter().map(client).collect());
@@ -166,6 +170,7 @@ async fn load(addresses: Vec<SocketAddr>, stop: CancellationToken) -> u64 {
             }
         });
         traces += 1;
+        started.send_replace(traces);
         sleep(Duration::from_millis(20)).await;
     }
     while let Some(sent) = sending.join_next().await {
@@ -175,52 +180,44 @@ async fn load(addresses: Vec<SocketAddr>, stop: CancellationToken) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sampled_traces_arrive_whole_whatever_happens_to_nodes() {
-    let free = ports::free(PLACES + 1).unwrap();
+async fn sampled_traces_stay_complete_through_membership_changes() {
+    let free = ports::free(NODES_MAX + 1).unwrap();
     let (out, grpc) = free.split_first().unwrap();
     let mut tasks = JoinSet::new();
     let arrived = backend(*out, &mut tasks).await;
-    let cluster = Cluster::new(PLACES, CONFIGURATION);
-    let launch = |place: usize| {
-        let environment = [("GRPC", grpc[place]), ("BACKEND", *out)]
+    let cluster = Cluster::new(NODES_MAX, CONFIGURATION);
+    let launch = |index: usize| {
+        let environment = [("GRPC", grpc[index]), ("BACKEND", *out)]
             .map(|(name, address)| (name.to_owned(), address.to_string().into()));
-        cluster.launch_with(place, &format!("node-{place}"), &[], environment.into())
+        cluster.launch_with(index, &format!("node-{index}"), &[], environment.into())
     };
     let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
     for node in &mut nodes {
         node.ready().await;
     }
-    let participants = async |node: &Node| {
-        let standing = node.standing().await;
-        let peers = standing["peers"].as_array().unwrap().clone();
-        peers
-            .iter()
-            .filter(|peer| peer["state"] == "participant")
-            .count()
-    };
-    until("all are active", async || {
-        participants(&nodes[0]).await == NODES
-    })
-    .await;
+    until_active(&nodes).await;
 
     let stop = CancellationToken::new();
-    let load = tokio::spawn(load(grpc[..NODES].to_vec(), stop.clone()));
-    sleep(Duration::from_secs(4)).await;
+    let (counter, mut started) = watch::channel(0);
+    let load = tokio::spawn(load(grpc[..NODES].to_vec(), counter, stop.clone()));
+    let mut after_traces = async |count: u64| {
+        let goal = *started.borrow() + count;
+        started.wait_for(|traces| *traces >= goal).await.unwrap();
+    };
+    after_traces(200).await;
     nodes[1].process.kill().await.unwrap();
-    sleep(Duration::from_secs(1)).await;
+    after_traces(50).await;
     nodes[1].process.restart().unwrap();
     nodes[1].ready().await;
-    sleep(Duration::from_secs(2)).await;
-    let mut joining = launch(NODES);
-    joining.ready().await;
-    until("the fourth node is active", async || {
-        participants(&nodes[0]).await == PLACES
-    })
-    .await;
-    sleep(Duration::from_secs(4)).await;
-    // One leaves in good order, with traces that are open. What it had sampled last it sends later.
-    nodes[0].process.terminate(PATIENCE).await.unwrap();
-    sleep(Duration::from_secs(3)).await;
+    after_traces(100).await;
+    nodes.push(launch(NODES));
+    nodes[NODES].ready().await;
+    until_active(&nodes).await;
+    after_traces(200).await;
+    // A node leaves gracefully with undecided traces. It delivers its last sampled ones after a
+    // restart.
+    nodes[0].process.terminate(TIMEOUT).await.unwrap();
+    after_traces(150).await;
     stop.cancel();
     let sent = load.await.unwrap();
     nodes[0].process.restart().unwrap();
@@ -243,11 +240,10 @@ async fn sampled_traces_arrive_whole_whatever_happens_to_nodes() {
     })
     .await;
     let arrived = arrived.lock().unwrap();
-    let strange: Vec<&u64> = arrived.keys().filter(|trace| !sampled(trace)).collect();
+    let unexpected: Vec<&u64> = arrived.keys().filter(|trace| !sampled(trace)).collect();
     assert_eq!(
-        strange,
+        unexpected,
         Vec::<&u64>::new(),
-        "of {sent}: not sampled, and there all the same"
+        "of {sent} traces, these were delivered although they were not sampled"
     );
-    assert!(sent > 200, "{sent}");
 }
