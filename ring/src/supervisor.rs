@@ -147,12 +147,15 @@ impl Supervisor {
         let previous = handle.chitchat();
         let mut previous = previous.lock().await;
         let generation = clock_generation().max(highest_generation(&previous).saturating_add(1));
-        let values = previous.self_node_state().key_values();
-        let values = values.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let values = values.collect();
+        let values = previous
+            .self_node_state()
+            .key_values()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
         let config = config(&self.options, generation);
         *handle = spawn_chitchat(config, values, &self.transport).await?;
-        copy_live_peers(&previous, &mut *handle.chitchat().lock().await);
+        let mut current = handle.chitchat().lock_owned().await;
+        copy_live_peers(&previous, &mut current);
         Ok(())
     }
 
