@@ -187,7 +187,7 @@ impl Consumer for Port {
             let watched = self.trail.watch(&batch);
             let mut result = target.0.consume(batch).await;
             if let Ok(staged) = &mut result {
-                staged.in_flight.push(in_flight);
+                staged.under_way.push(in_flight);
             }
             record_refusal(&result);
             if let Some(watched) = watched {

@@ -27,7 +27,7 @@ use crate::{
         watch::{Events, Objects, Seen, Selector, WatchStatus, Watches},
     },
     meters::counter,
-    share::Share,
+    sharding::Share,
 };
 
 /// The pause before resources are looked at: many are often changed at once.

@@ -34,7 +34,7 @@ use common::{
     },
     meters::counter,
     ruler,
-    share::Share,
+    sharding::Share,
 };
 use k8s_openapi::api::core::v1::Namespace;
 use merge::{AlertmanagerConfig, Merged, Strategy, merge};
