@@ -1,7 +1,11 @@
-//! A request of remote write, from its headers to its answer.
+//! Handles remote write requests.
+
+use std::time::Duration;
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, clock, entrance::PushIngest, meters};
+use common::{
+    blocks::http_server::Receiver, clock, entrance::PushIngest, meters, sharding::ShardRouter,
+};
 use engine::{
     batch::{Batch, Codec, Context, Payload, Prometheus, Refusal},
     graph::ComponentContext,
@@ -25,34 +29,35 @@ use protos::{
 
 use super::{super::AHEAD_MILLISECONDS, Arguments};
 
-/// Where requests go, as in Alloy.
+/// The same path as in Alloy.
 const PATH: &str = "/api/v1/metrics/write";
 
-/// Bytes of a body on the wire: Prometheus sends some hundred kilobytes, and takes 32 MiB.
+/// Maximum compressed body size. Prometheus sends a few hundred kilobytes and accepts 32 MiB.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes of a body without compression.
+/// Maximum decompressed body size.
 const PLAIN_BYTES_MAX: u64 = 64 << 20;
 
-/// What was written, in the words of 2.0.
+/// The remote write 2.0 response headers that report what was written.
 const WRITTEN: [HeaderName; 3] = [
     HeaderName::from_static("x-prometheus-remote-write-samples-written"),
     HeaderName::from_static("x-prometheus-remote-write-histograms-written"),
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
-/// What answers requests.
 #[derive(Debug)]
 pub(super) struct Service {
     versions: Vec<Version>,
     keeps_metadata: bool,
     entrance: PushIngest,
+    router: Option<ShardRouter>,
+    write_timeout: Option<Duration>,
     forwarded: Counter,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Debug, Default)]
-struct Taken {
+struct WriteOutcome {
     written: Written,
     rejected: u64,
     reason: Option<String>,
@@ -61,29 +66,36 @@ struct Taken {
 impl Receiver for Service {
     async fn answer(&self, head: &Parts, body: Incoming) -> Answer {
         if head.uri.path() != PATH {
-            return say(StatusCode::NOT_FOUND, format!("no such path, use {PATH}"));
+            return text_response(StatusCode::NOT_FOUND, format!("not found; use {PATH}"));
         }
         if head.method != Method::POST {
             return answer::only_post();
         }
         let version = match version(&head.headers, &self.versions) {
             Ok(version) => version,
-            Err(message) => return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
+            Err(message) => return text_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, message),
         };
         match self.take(version, &head.headers, body).await {
-            Ok(taken) => taken.answer(),
+            Ok(outcome) => outcome.answer(),
             Err(refusal) => refuse(&refusal),
         }
     }
 }
 
 impl Service {
-    pub(super) fn new(arguments: &Arguments, entrance: PushIngest, ctx: &ComponentContext) -> Self {
+    pub(super) fn new(
+        arguments: &Arguments,
+        entrance: PushIngest,
+        router: Option<ShardRouter>,
+        ctx: &ComponentContext,
+    ) -> Self {
         let messages = &arguments.accepted_remote_write_protobuf_messages;
         Self {
             versions: messages.iter().map(|message| message.version()).collect(),
             keeps_metadata: arguments.append_metadata,
             entrance,
+            router,
+            write_timeout: arguments.http.write_timeout(),
             forwarded: meters::forwarded(ctx),
         }
     }
@@ -93,20 +105,21 @@ impl Service {
         version: Version,
         headers: &HeaderMap,
         body: Incoming,
-    ) -> Result<Taken, Refusal> {
+    ) -> Result<WriteOutcome, Refusal> {
         let tenant = self.entrance.tenant(headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
         let (accepted, series) = self.series(version, body, &mut share).map_err(refused)?;
-        let mut taken = Taken {
+        let mut outcome = WriteOutcome {
             written: series.written(),
             rejected: accepted.rejected,
             reason: accepted.reason,
         };
-        self.entrance.rejected(&tenant, "rejected", taken.rejected);
-        if taken.written == Written::default() {
-            return Ok(taken);
+        self.entrance
+            .rejected(&tenant, "rejected", outcome.rejected);
+        if outcome.written == Written::default() {
+            return Ok(outcome);
         }
         let bytes = (series.body().len() + series.frame().bytes.len()) as u64;
         let batch = Batch {
@@ -117,17 +130,20 @@ impl Service {
             },
             payload: Payload::Prometheus(series),
         };
-        let accepted = self.entrance.submit(batch).await?;
-        self.forwarded.inc_by(taken.written.items());
+        let accepted = match &self.router {
+            Some(router) => answer::within(self.write_timeout, router.submit(batch)).await?,
+            None => self.entrance.submit(batch).await?,
+        };
+        self.forwarded.inc_by(outcome.written.items());
         if accepted.rejected > 0 {
-            taken.rejected += accepted.rejected;
-            taken.reason = taken.reason.or(accepted.message);
+            outcome.rejected += accepted.rejected;
+            outcome.reason = outcome.reason.or(accepted.message);
         }
-        Ok(taken)
+        Ok(outcome)
     }
 
-    /// The series in a body, and what was left out of it. A request that keeps all rules stays
-    /// compressed as it came.
+    /// Validates a body, and returns its valid series and what was rejected. A fully valid request
+    /// keeps its compressed form.
     fn series(
         &self,
         version: Version,
@@ -149,7 +165,7 @@ impl Service {
             accepted.rejected += ahead;
             accepted.reason.get_or_insert_with(|| {
                 format!(
-                    "a time is more than 10 minutes ahead of this clock: {}",
+                    "timestamp is more than 10 minutes in the future: {}",
                     left.series
                 )
             });
@@ -169,8 +185,8 @@ impl Service {
     }
 }
 
-impl Taken {
-    /// 204, or 400 if something will never be taken.
+impl WriteOutcome {
+    /// Responds with 204, or with 400 if anything was rejected.
     fn answer(self) -> Answer {
         let mut answer = match (self.rejected, self.reason) {
             (0, None) => {
@@ -178,12 +194,12 @@ impl Taken {
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 answer
             }
-            // Exemplars, or a series without anything.
-            (0, Some(reason)) => say(StatusCode::BAD_REQUEST, reason),
+            // Only exemplars or empty series were rejected.
+            (0, Some(reason)) => text_response(StatusCode::BAD_REQUEST, reason),
             (rejected, reason) => {
                 let reason = reason.unwrap_or_default();
                 let text = format!("{rejected} samples were not written: {reason}");
-                say(StatusCode::BAD_REQUEST, text)
+                text_response(StatusCode::BAD_REQUEST, text)
             }
         };
         let Written {
@@ -199,11 +215,12 @@ impl Taken {
     }
 }
 
-/// The message that a request holds.
+/// Determines the remote write version from the request headers.
 ///
 /// # Errors
-/// A sentence for a client that sends something else.
-fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
+///
+/// If the encoding or message type is unsupported.
+fn version(headers: &HeaderMap, accepted: &[Version]) -> Result<Version, String> {
     let text = |name: HeaderName| match headers.get(&name) {
         None => Ok(""),
         Some(value) => value.to_str().map_err(|_| format!("{name} is not ASCII")),
@@ -211,16 +228,16 @@ fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
     let encoding = text(CONTENT_ENCODING)?;
     if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("snappy") {
         return Err(format!(
-            "content-encoding is {encoding:?}, only snappy is taken"
+            "unsupported content-encoding {encoding:?}: expected snappy"
         ));
     }
     let content_type = text(CONTENT_TYPE)?;
     let mut parts = content_type.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default();
-    // Senders of 1.0 exist that do not say what they send.
+    // Some 1.0 clients send no content type.
     if !kind.is_empty() && !kind.eq_ignore_ascii_case("application/x-protobuf") {
         return Err(format!(
-            "content-type is {content_type:?}, only application/x-protobuf is taken"
+            "unsupported content-type {content_type:?}: expected application/x-protobuf"
         ));
     }
     let proto = parts
@@ -233,11 +250,11 @@ fn version(headers: &HeaderMap, taken: &[Version]) -> Result<Version, String> {
         _ => None,
     };
     version
-        .filter(|version| taken.contains(version))
-        .ok_or_else(|| format!("messages of type {proto:?} are not taken here"))
+        .filter(|version| accepted.contains(version))
+        .ok_or_else(|| format!("protobuf message {proto:?} is not accepted"))
 }
 
-/// A refusal in remote write's words. Prometheus gives up what is answered with 4xx, also with 429.
+/// Converts a refusal to a response. Prometheus drops data on any 4xx status, including 429.
 fn refuse(refusal: &Refusal) -> Answer {
     let mut answer = answer::refuse(refusal);
     if answer.status() == StatusCode::TOO_MANY_REQUESTS {
@@ -246,14 +263,12 @@ fn refuse(refusal: &Refusal) -> Answer {
     answer
 }
 
-fn say(status: StatusCode, text: impl Into<String>) -> Answer {
+fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
     answer::plain(status, text.into() + "\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use engine::batch::RefusalKind;
     use http::header::RETRY_AFTER;
 
@@ -262,7 +277,7 @@ mod tests {
     const BOTH: [Version; 2] = [Version::V1, Version::V2];
 
     #[test]
-    fn the_message_is_told_by_the_headers() {
+    fn headers_select_the_protocol_version() {
         let v1 = Ok(Version::V1);
         let v2 = Ok(Version::V2);
         for (content_type, encoding, expected) in [
@@ -309,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_may_come_back_is_never_told_429() {
+    fn retryable_refusal_is_503_not_429() {
         let retry_after = Duration::from_millis(1500);
         for (kind, status, delay) in [
             (RefusalKind::Unavailable { retry_after }, 503, Some("2")),

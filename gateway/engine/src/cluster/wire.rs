@@ -1,5 +1,5 @@
-//! What nodes hand to each other: a part of a request, for the component of the same name on the node
-//! that owns it.
+//! The wire format of requests between nodes. Each is addressed to the component with the same ID
+//! on the receiving node.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -17,53 +17,53 @@ use crate::{
     net::grpc,
 };
 
-/// The method by which a node is handed parcels.
+/// The gRPC method that accepts peer requests.
 pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
 
-/// An uncompressed OTLP request, and where it belongs.
+/// A shard of a client request, or a handoff, for another node.
 #[derive(Clone, Debug)]
 pub struct PeerRequest {
-    /// The component that shares it out, on both nodes.
+    /// The component ID, which is the same on both nodes.
     pub component: String,
-    /// Which of the three requests it is.
+    /// The signal of the data.
     pub signal: Signal,
-    /// Whose data it is.
+    /// The tenant of the data.
     pub tenant: Tenant,
-    /// The headers of the client that the receiver kept.
+    /// The client headers that the receiver retained.
     pub metadata: Metadata,
-    /// The address of the client.
+    /// The client's address.
     pub client: Option<IpAddr>,
-    /// The encoded request.
+    /// The uncompressed payload, in a format defined by the component.
     pub body: Bytes,
 }
 
-/// What became of a parcel that was taken: it is on the disk of its owner.
+/// The result of a request that the owner has stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Taken {
-    /// Items in it that were refused for good.
+    /// Number of items that were rejected permanently.
     pub rejected: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub message: Option<String>,
 }
 
-/// The number of the field that holds the body of a parcel, which is written last.
+/// The field number of a request's body, which is written last.
 const BODY: u32 = 5;
 
-/// Room for what stands before the body of a parcel: names, a tenant and a few headers.
+/// Capacity for the fields before the body: names, a tenant and a few headers.
 const HEAD_BYTES: usize = 256;
 
-/// The number of the field of a load that holds its parcels.
-const PARCELS: u32 = 1;
+/// The field number of a batch's requests.
+const REQUESTS: u32 = 1;
 
-/// What goes in one call.
+/// The requests of one call.
 #[derive(Clone, PartialEq, Message)]
-struct Load {
+struct WireBatch {
     #[prost(message, repeated, tag = "1")]
-    parcels: Vec<Wire>,
+    requests: Vec<WireRequest>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Wire {
+struct WireRequest {
     #[prost(string, tag = "1")]
     component: String,
     #[prost(string, tag = "2")]
@@ -86,67 +86,68 @@ struct Header {
     value: String,
 }
 
-/// What comes back of a load: an answer for each parcel, in their order.
+/// One response per request, in the same order.
 #[derive(Clone, PartialEq, Message)]
-struct Answers {
+struct WireResponses {
     #[prost(message, repeated, tag = "1")]
-    answers: Vec<Answer>,
+    responses: Vec<WireResponse>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Answer {
+struct WireResponse {
     #[prost(uint64, tag = "1")]
     rejected: u64,
     #[prost(string, tag = "2")]
     message: String,
-    /// Why it was not taken, as a status of gRPC; 0 if it was.
+    /// A gRPC status code; 0 if the request was stored.
     #[prost(int32, tag = "3")]
     code: i32,
-    /// When to come back.
+    /// The delay before a retry.
     #[prost(uint64, optional, tag = "4")]
     retry_after_milliseconds: Option<u64>,
 }
 
-/// Parcels as one message, in parts: bodies are not copied.
-pub(super) fn encode(parcels: Vec<PeerRequest>) -> Vec<Bytes> {
-    let parts = |parcel: PeerRequest| {
-        let (start, body) = parcel.encode();
+/// Encodes a batch as a list of buffers, without copying the bodies.
+pub(super) fn encode(requests: Vec<PeerRequest>) -> Vec<Bytes> {
+    let parts = |request: PeerRequest| {
+        let (start, body) = request.encode();
         let mut head = Vec::with_capacity(HEAD_BYTES);
-        encode_key(PARCELS, WireType::LengthDelimited, &mut head);
+        encode_key(REQUESTS, WireType::LengthDelimited, &mut head);
         encode_varint((start.len() + body.len()) as u64, &mut head);
         head.extend_from_slice(&start);
         [head.into(), body]
     };
-    parcels.into_iter().flat_map(parts).collect()
+    requests.into_iter().flat_map(parts).collect()
 }
 
-/// Reads what a peer sent, each parcel for itself. Bodies are not copied, and not looked into.
+/// Decodes a batch, with one result per request. Bodies are neither copied nor validated.
 ///
 /// # Errors
-/// If it is no load that this version understands.
+///
+/// If the batch itself is malformed.
 pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
-    let load = Load::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
-    Ok(load.parcels.into_iter().map(PeerRequest::read).collect())
+    let batch = WireBatch::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    Ok(batch.requests.into_iter().map(PeerRequest::read).collect())
 }
 
 fn unreadable(why: String) -> Refusal {
-    let message = format!("no peer request that this version reads: {why}");
+    let message = format!("failed to decode the peer request: {why}");
     Refusal::unavailable("peer", message)
 }
 
 impl PeerRequest {
-    /// The head of the message, and the body behind it.
+    /// Returns the encoded fields before the body, and the body.
     fn encode(self) -> (Vec<u8>, Bytes) {
         let header = |(name, value): (&str, &str)| Header {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        let wire = Wire {
+        let wire = WireRequest {
             component: self.component,
             signal: self.signal.to_string(),
             tenant: self.tenant.as_str().to_owned(),
             metadata: self.metadata.iter().map(header).collect(),
-            // An empty one is not written.
+            // prost omits an empty field.
             body: Bytes::new(),
             client: self
                 .client
@@ -159,7 +160,7 @@ impl PeerRequest {
         (head, self.body)
     }
 
-    fn read(wire: Wire) -> Result<Self, Refusal> {
+    fn read(wire: WireRequest) -> Result<Self, Refusal> {
         let pairs = wire.metadata.into_iter();
         Ok(Self {
             component: wire.component,
@@ -175,20 +176,23 @@ impl PeerRequest {
     }
 }
 
-/// What became of each parcel of a load, as one message.
-pub(super) fn answer(results: Vec<Result<Taken, Refusal>>) -> Bytes {
-    let answers = results.into_iter().map(Answer::from).collect();
-    Answers { answers }.encode_to_vec().into()
+/// Encodes the results of a batch.
+pub(super) fn encode_responses(results: Vec<Result<Taken, Refusal>>) -> Bytes {
+    let responses = results.into_iter().map(WireResponse::from).collect();
+    WireResponses { responses }.encode_to_vec().into()
 }
 
-/// Reads the answer to a load of so many parcels; none if it does not speak of each of them.
-pub(super) fn read_answer(bytes: Bytes, parcels: usize) -> Option<Vec<Result<Taken, Refusal>>> {
-    let answers = Answers::decode(bytes).ok()?.answers;
-    let is_complete = answers.len() == parcels;
-    is_complete.then(|| answers.into_iter().map(Answer::read).collect())
+/// Decodes the results of a batch. Returns `None` unless there is one per request.
+pub(super) fn decode_responses(
+    bytes: Bytes,
+    requests: usize,
+) -> Option<Vec<Result<Taken, Refusal>>> {
+    let responses = WireResponses::decode(bytes).ok()?.responses;
+    let is_complete = responses.len() == requests;
+    is_complete.then(|| responses.into_iter().map(WireResponse::read).collect())
 }
 
-impl From<Result<Taken, Refusal>> for Answer {
+impl From<Result<Taken, Refusal>> for WireResponse {
     fn from(result: Result<Taken, Refusal>) -> Self {
         match result {
             Ok(taken) => Self {
@@ -209,7 +213,7 @@ impl From<Result<Taken, Refusal>> for Answer {
     }
 }
 
-impl Answer {
+impl WireResponse {
     fn read(self) -> Result<Taken, Refusal> {
         if self.code == Code::Ok as i32 {
             return Ok(Taken {
@@ -226,14 +230,14 @@ fn delay(status: &Status) -> Option<Duration> {
     status.get_details_retry_info()?.retry_delay
 }
 
-/// What an owner said of a whole load, as a client is to hear it.
+/// Converts the status of a failed call into a refusal for the client.
 pub(super) fn refusal_of(status: &Status) -> Refusal {
     refusal(status.code(), status.message(), delay(status))
 }
 
-/// What an owner said, as a client is to hear it. A status that none of ours is comes from something
-/// between the two, and passes.
-fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
+/// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
+/// from an intermediary and are retryable.
+fn refusal(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
     let retry_after = delay.unwrap_or(Refusal::RETRY_AFTER);
     let kind = match (code, delay) {
         (Code::InvalidArgument, _) => RefusalKind::Invalid,
@@ -245,7 +249,7 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
     Refusal {
         kind,
         reason: "owner",
-        message: format!("the owner of a part of it: {words}").into(),
+        message: format!("the owning cluster node refused part of the request: {message}").into(),
     }
 }
 
@@ -253,7 +257,7 @@ fn refusal(code: Code, words: &str, delay: Option<Duration>) -> Refusal {
 mod tests {
     use super::*;
 
-    fn parcel(tenant: &str, body: &'static [u8]) -> PeerRequest {
+    fn request(tenant: &str, body: &'static [u8]) -> PeerRequest {
         PeerRequest {
             component: "otelcol.receiver.otlp.default".to_owned(),
             signal: Signal::Traces,
@@ -265,16 +269,16 @@ mod tests {
     }
 
     #[test]
-    fn parcels_arrive_as_they_were_sent() {
+    fn requests_round_trip() {
         let sent = [
-            parcel("a", b"request"),
-            parcel("", b""),
-            parcel("b", b"other"),
+            request("a", b"request"),
+            request("", b""),
+            request("b", b"other"),
         ];
-        for load in [&sent[..1], &sent[..]] {
-            let read = decode(encode(load.to_vec()).concat().into()).unwrap();
+        for batch in [&sent[..1], &sent[..]] {
+            let read = decode(encode(batch.to_vec()).concat().into()).unwrap();
             let read: Vec<PeerRequest> = read.into_iter().map(Result::unwrap).collect();
-            assert_eq!(format!("{read:?}"), format!("{load:?}"));
+            assert_eq!(format!("{read:?}"), format!("{batch:?}"));
         }
         decode(Bytes::from_static(b"\xff")).unwrap_err();
         for wrong in [
@@ -287,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn each_parcel_has_its_own_answer() {
+    fn each_request_has_its_own_response() {
         let taken = Taken {
             rejected: 2,
             message: Some("why".to_owned()),
@@ -310,9 +314,9 @@ mod tests {
         let mut results = vec![Ok(taken.clone()), Ok(Taken::default())];
         results.extend(kinds.map(refused));
         let count = results.len();
-        let bytes = answer(results);
-        assert_eq!(read_answer(bytes.clone(), count + 1), None);
-        let read = read_answer(bytes, count).unwrap();
+        let bytes = encode_responses(results);
+        assert_eq!(decode_responses(bytes.clone(), count + 1), None);
+        let read = decode_responses(bytes, count).unwrap();
         assert_eq!(read[..2], [Ok(taken), Ok(Taken::default())]);
         let read: Vec<RefusalKind> = read
             .into_iter()
