@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Component, ComponentContext, Fetch, Import, Part, TargetsDown,
+    deferred::DeferredComponent,
     import::{self, Read},
-    late::DeferredComponent,
 };
 use crate::batch::Consumer;
 

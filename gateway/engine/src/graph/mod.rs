@@ -11,6 +11,7 @@
 //! A reload goes the same way beside the running graph, and only its last step has effects.
 
 mod component;
+mod deferred;
 mod definition;
 mod draft;
 mod engine;
@@ -18,17 +19,16 @@ mod export;
 mod fanout;
 mod health;
 mod import;
-mod late;
 mod meters;
 mod module;
 mod node;
 mod plan;
 mod port;
 mod processor;
+mod registry;
 mod scope;
 mod supervise;
 mod test_mode;
-mod vocabulary;
 
 pub use component::{Component, ComponentContext, Fetch, TargetsDown};
 pub use definition::{Definition, Label, Stability, block, component};
@@ -42,5 +42,5 @@ pub use health::{Health, HealthReport, HealthState};
 pub use import::{Import, Module};
 pub use port::{ConsumerHandle, Port, Tap};
 pub use processor::{Processing, Processor};
+pub use registry::{ComponentRegistry, Known, STRUCTURAL};
 pub use test_mode::{Part, TestMode};
-pub use vocabulary::{ComponentRegistry, Known, STRUCTURAL};

@@ -42,12 +42,12 @@ pub(super) struct Work {
 
 /// The parts of a component that outlive its instances.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct ComponentSlot {
     pub(super) port: Arc<Port>,
     pub(super) health: HealthReport,
 }
 
-impl Place {
+impl ComponentSlot {
     /// Creates them for a new component.
     pub(super) fn new(node: &PlannedNode, services: &Services) -> Self {
         let services = services_of(node, services);

@@ -4,7 +4,7 @@ use syntax::{Decoder, Diagnostics, Evaluator, Scope, Value, stdlib::Library};
 
 use super::Draft;
 use crate::graph::{
-    module::{Given, Space},
+    module::{Given, ModuleScope},
     plan::{Kind, PlannedNode},
 };
 
@@ -32,7 +32,7 @@ pub(super) struct Export {
 
 impl Draft<'_> {
     /// Binds an argument to the value from the instance, or to its default.
-    pub(super) fn argument(&mut self, node: PlannedNode, space: &Space<'_>) {
+    pub(super) fn argument(&mut self, node: PlannedNode, space: &ModuleScope<'_>) {
         let scope = self.scope(&node);
         let library = &self.rules.library;
         let argument = decode::<Argument>(&node, &scope, library, &mut self.diagnostics);

@@ -6,7 +6,7 @@ use super::{Draft, Live, Prepared};
 use crate::graph::{
     Definition,
     definition::Arguments,
-    node::{Evaluated, Node, Place, Work},
+    node::{ComponentSlot, Evaluated, Node, Work},
     plan::PlannedNode,
 };
 
@@ -19,10 +19,10 @@ impl Draft<'_> {
         let Evaluated { arguments, files } =
             node.evaluate(definition, &scope, library, &mut self.diagnostics);
         let Some(live) = self.live else {
-            return self.try_out(node, definition, arguments.as_deref(), &files);
+            return self.validate_component(node, definition, arguments.as_deref(), &files);
         };
         let Some(arguments) = arguments else {
-            return self.leave_out(live, node, definition);
+            return self.substitute(live, node, definition);
         };
         let present = live.running.get(&node.id);
         if let Some(present) = present.filter(|present| present.would_be(&node, &*arguments)) {
@@ -46,8 +46,8 @@ impl Draft<'_> {
             ready.planned = node;
             return self.prepared.push(Prepared::New(ready));
         }
-        let place = present.and_then(|present| Place::of(present, &node));
-        let place = place.unwrap_or_else(|| Place::new(&node, live.services));
+        let place = present.and_then(|present| ComponentSlot::of(present, &node));
+        let place = place.unwrap_or_else(|| ComponentSlot::new(&node, live.services));
         let Live { publisher, .. } = live;
         let ctx = place.ctx(&node, live.services, publisher);
         let number = ctx.publisher.instance();
@@ -56,7 +56,7 @@ impl Draft<'_> {
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             Err(_) if live.may_lack(definition.name, &node, &files) => {
-                return self.leave_out(live, node, definition);
+                return self.substitute(live, node, definition);
             }
             Err(_) if may_wait && node.lacks_files(&files, &mut Diagnostics::default()) => {
                 arguments.late(ctx)
@@ -81,7 +81,7 @@ impl Draft<'_> {
 
     /// Builds a component for validation and drops it. If it needs a file that is missing on this
     /// host, it is not built, and only the types of its exports are known.
-    fn try_out(
+    fn validate_component(
         &mut self,
         node: PlannedNode,
         definition: &'static Definition,
@@ -90,9 +90,11 @@ impl Draft<'_> {
     ) {
         let lacks_files = node.lacks_files(files, &mut self.diagnostics);
         let mut exports = definition.unknown_exports();
-        if let (Some(arguments), Some(bench)) = (arguments.filter(|_| !lacks_files), &self.bench) {
-            let place = Place::new(&node, &bench.services);
-            let ctx = place.ctx(&node, &bench.services, &bench.publisher);
+        if let (Some(arguments), Some(validation)) =
+            (arguments.filter(|_| !lacks_files), &self.validation)
+        {
+            let place = ComponentSlot::new(&node, &validation.services);
+            let ctx = place.ctx(&node, &validation.services, &validation.publisher);
             match node.build(arguments, ctx) {
                 // Fetched exports are unknown during validation.
                 Ok(_) if definition.open.is_some() => {}

@@ -9,7 +9,9 @@ use syntax::{
 
 use super::{DEPTH_MAX, Draft};
 use crate::graph::{
-    module::{Catalogue, Declare, Found, Given, Located, Space, SpaceKind, join, local},
+    module::{
+        Catalogue, CatalogueLookup, Declare, Given, Located, ModuleScope, ScopeKind, join, local,
+    },
     plan::{Kind, PlannedNode, undefined},
 };
 
@@ -18,7 +20,7 @@ impl Draft<'_> {
     pub(super) fn instance(
         &mut self,
         mut node: PlannedNode,
-        space: &Space<'_>,
+        space: &ModuleScope<'_>,
         catalogue: &Catalogue<'_>,
     ) {
         let scope = self.scope(&node);
@@ -29,9 +31,11 @@ impl Draft<'_> {
             block: node.block.clone(),
         };
         let (declare, home) = match catalogue.find(&node.block.name) {
-            Found::Declare(declare, home) => (declare, home),
-            Found::Unread => return,
-            Found::Missing(known) => return self.diagnostics.push(undefined(&at, &known)),
+            CatalogueLookup::Declare(declare, home) => (declare, home),
+            CatalogueLookup::Unread => return,
+            CatalogueLookup::Missing(known) => {
+                return self.diagnostics.push(undefined(&at, &known));
+            }
         };
         declare.used();
         if space.depth >= DEPTH_MAX {
@@ -39,15 +43,15 @@ impl Draft<'_> {
                 "custom components are nested more than {DEPTH_MAX} levels deep"
             )));
         }
-        self.refuse_unknown(&node, declare);
+        self.report_unknown(&node, declare);
         let given = Given {
             at,
             variables: node.variables.clone(),
             references: node.references.clone(),
         };
-        let inside = Space {
+        let inside = ModuleScope {
             id: node.id.clone(),
-            kind: SpaceKind::Custom,
+            kind: ScopeKind::Custom,
             variables: home.variables().clone(),
             outer: None,
             catalogue: Some(home),
@@ -68,7 +72,7 @@ impl Draft<'_> {
     }
 
     /// Reports attributes that are not declared as arguments.
-    fn refuse_unknown(&mut self, node: &PlannedNode, declare: &Declare) {
+    fn report_unknown(&mut self, node: &PlannedNode, declare: &Declare) {
         let known: Vec<&str> = declare.labels("argument").collect();
         for attribute in node.block.body.attributes() {
             let name = attribute.name.text.as_str();
@@ -90,9 +94,9 @@ impl Draft<'_> {
     /// values.
     pub(super) fn check_unused(&mut self, space: &str, catalogue: &Catalogue<'_>, depth: usize) {
         for declare in catalogue.declares().filter(|declare| !declare.is_used()) {
-            let inside = Space {
+            let inside = ModuleScope {
                 id: join(space, &declare.block.id()),
-                kind: SpaceKind::Custom,
+                kind: ScopeKind::Custom,
                 variables: catalogue.variables().clone(),
                 outer: None,
                 catalogue: Some(catalogue),

@@ -10,22 +10,22 @@ use syntax::Value;
 use super::{Draft, Live, Prepared};
 use crate::graph::{
     definition::{Arguments, Instance, Open, Opened},
-    node::{Node, Place, Work},
+    node::{ComponentSlot, Node, Work},
     plan::{Kind, PlannedNode},
 };
 
 /// A fetch that must complete before the graph can be built.
-pub(in crate::graph) struct Wanted {
+pub(in crate::graph) struct PendingFetch {
     id: Arc<str>,
     open: Opened,
-    place: Place,
+    place: ComponentSlot,
     number: u64,
     arguments: Box<dyn Arguments>,
 }
 
 /// The result of a fetch.
 pub(in crate::graph) struct Fetched {
-    place: Place,
+    place: ComponentSlot,
     number: u64,
     arguments: Box<dyn Arguments>,
     result: Result<Arc<dyn Instance>, String>,
@@ -34,7 +34,7 @@ pub(in crate::graph) struct Fetched {
 /// Fetch results by component ID.
 pub(in crate::graph) type FetchedById = HashMap<Arc<str>, Fetched>;
 
-impl Wanted {
+impl PendingFetch {
     pub(in crate::graph) async fn fetch(self) -> (Arc<str>, Fetched) {
         let fetched = Fetched {
             result: self.open.await,
@@ -62,10 +62,10 @@ impl Draft<'_> {
             return self.opened(node, fetched, arguments);
         }
         let present = live.running.get(&node.id);
-        let place = present.and_then(|present| Place::of(present, &node));
-        let place = place.unwrap_or_else(|| Place::new(&node, live.services));
+        let place = present.and_then(|present| ComponentSlot::of(present, &node));
+        let place = place.unwrap_or_else(|| ComponentSlot::new(&node, live.services));
         let ctx = place.ctx(&node, live.services, live.publisher);
-        self.wanted.push(Wanted {
+        self.wanted.push(PendingFetch {
             id: node.id,
             number: ctx.publisher.instance(),
             open: open(&*arguments, ctx),
@@ -84,7 +84,7 @@ impl Draft<'_> {
         let instance = match &fetched.result {
             Ok(instance) => instance.clone(),
             Err(reason) => {
-                self.unfetched(&node, reason);
+                self.report_fetch_error(&node, reason);
                 return None;
             }
         };
@@ -102,7 +102,7 @@ impl Draft<'_> {
     }
 
     /// Reports a failed fetch.
-    pub(super) fn unfetched(&mut self, node: &PlannedNode, reason: &str) {
+    pub(super) fn report_fetch_error(&mut self, node: &PlannedNode, reason: &str) {
         let verb = match node.kind {
             Kind::Import(_) => "import",
             _ => "fetch",

@@ -10,7 +10,7 @@ use syntax::{
 
 use super::{DEPTH_MAX, Draft};
 use crate::graph::{
-    module::{Catalogue, Located, Names, Space, SpaceKind, blocks, join},
+    module::{Catalogue, Located, ModuleScope, Names, ScopeKind, blocks, join},
     plan::{PlannedNode, split_template},
 };
 
@@ -41,7 +41,7 @@ struct Template<'t> {
     names: &'t Names,
     catalogue: &'t Catalogue<'t>,
     /// The enclosing scope.
-    outer: &'t Space<'t>,
+    outer: &'t ModuleScope<'t>,
     variable: String,
     measured: bool,
 }
@@ -51,7 +51,7 @@ impl Draft<'_> {
     pub(super) fn foreach(
         &mut self,
         node: PlannedNode,
-        space: &Space<'_>,
+        space: &ModuleScope<'_>,
         catalogue: &Catalogue<'_>,
         names: &Names,
     ) {
@@ -120,9 +120,9 @@ impl Draft<'_> {
         let Template { node, outer, .. } = template;
         let mut variables = node.variables.clone();
         variables.insert(template.variable.clone(), item);
-        let inside = Space {
+        let inside = ModuleScope {
             id: join(&node.id, id),
-            kind: SpaceKind::Template,
+            kind: ScopeKind::Template,
             variables,
             outer: Some(template.names),
             catalogue: Some(template.catalogue),

@@ -9,7 +9,7 @@ use crate::graph::{
     Definition,
     definition::{Arguments, Open},
     import::Module,
-    module::{Catalogue, Space, SpaceKind, blocks},
+    module::{Catalogue, ModuleScope, ScopeKind, blocks},
     plan::PlannedNode,
 };
 
@@ -25,7 +25,7 @@ impl Draft<'_> {
         &mut self,
         node: PlannedNode,
         definition: &'static Definition,
-        space: &Space<'_>,
+        space: &ModuleScope<'_>,
         catalogue: &mut Catalogue<'_>,
     ) {
         let (Some(read), Some(open)) = (definition.read, definition.open) else {
@@ -54,7 +54,7 @@ impl Draft<'_> {
             None => match read(&*arguments, &known.id) {
                 Some(Ok(module)) => Some(module),
                 Some(Err(reason)) => {
-                    self.unfetched(&known, &reason);
+                    self.report_fetch_error(&known, &reason);
                     None
                 }
                 None => None,
@@ -94,7 +94,7 @@ impl Draft<'_> {
                  \"module.alloy\"}}",
                 node.id
             );
-            self.unfetched(&node, &why);
+            self.report_fetch_error(&node, &why);
             return None;
         }
         let exports = self.fetched(live, node, open, arguments)?;
@@ -106,7 +106,7 @@ impl Draft<'_> {
         &mut self,
         node: &PlannedNode,
         module: &Module,
-        space: &Space<'_>,
+        space: &ModuleScope<'_>,
     ) -> Option<Catalogue<'static>> {
         self.files += module.files.len();
         if self.files > FILES_MAX {
@@ -124,9 +124,9 @@ impl Draft<'_> {
         let inherited = || space.variables.get(MODULE_PATH).cloned();
         let path = module.path.as_deref().map(Value::from).or_else(inherited);
         let variables = path.map(|path| (MODULE_PATH.to_owned(), path));
-        let inside = Space {
+        let inside = ModuleScope {
             id: node.id.clone(),
-            kind: SpaceKind::Imported {
+            kind: ScopeKind::Imported {
                 remote: module.remote,
             },
             variables: variables.into_iter().collect::<Object>(),

@@ -9,20 +9,20 @@ mod custom;
 mod fetch;
 mod foreach;
 mod import;
-mod rehearse;
+mod test_mode;
 
 use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Arguments, Diagnostics, Schema, SourceFile, Value};
 
 pub(super) use custom::exports_of;
-pub(super) use fetch::{FetchedById, Wanted};
+pub(super) use fetch::{FetchedById, PendingFetch};
 
 use super::{
     engine::Nodes,
     export::Publisher,
     meters::Meters,
-    module::{Catalogue, Located, Space, SpaceKind, blocks},
+    module::{Catalogue, Located, ModuleScope, ScopeKind, blocks},
     node::Node,
     plan::{Kind, Plan, PlannedNode, Rules},
     scope::NodeScope,
@@ -45,7 +45,7 @@ pub(super) struct Draft<'a> {
     rules: &'a Rules,
     live: Option<Live<'a>>,
     /// The services for components that are built only for validation.
-    bench: Option<Bench>,
+    validation: Option<ValidationServices>,
     pub(super) diagnostics: Diagnostics,
     /// Each node's exports by ID. A node that failed is unknown, which suppresses follow-up errors.
     exports: HashMap<Arc<str>, Value>,
@@ -53,7 +53,7 @@ pub(super) struct Draft<'a> {
     /// Nodes built in an earlier pass, while fetches were outstanding.
     pub(super) ready: Ready,
     /// The fetches that must complete before the graph can be built.
-    pub(super) wanted: Vec<Wanted>,
+    pub(super) wanted: Vec<PendingFetch>,
     /// The number of imported files.
     files: usize,
     /// The imported modules, during validation.
@@ -76,12 +76,12 @@ pub(super) struct Live<'a> {
 }
 
 /// Services for components that are built but never run.
-struct Bench {
+struct ValidationServices {
     services: Services,
     publisher: Publisher,
 }
 
-impl Bench {
+impl ValidationServices {
     fn new() -> Self {
         // Components that do not run reserve no memory and write no logs.
         let services = Services::new(MemoryBudget::new(0), Logs::unstarted());
@@ -120,7 +120,7 @@ impl<'a> Draft<'a> {
     pub(super) fn new(rules: &'a Rules, live: Option<Live<'a>>) -> Self {
         Self {
             rules,
-            bench: live.is_none().then(Bench::new),
+            validation: live.is_none().then(ValidationServices::new),
             live,
             diagnostics: Diagnostics::default(),
             exports: HashMap::new(),
@@ -141,13 +141,13 @@ impl<'a> Draft<'a> {
             self.diagnostics.extend(errors);
             located.extend(blocks(source, file.body, &mut self.diagnostics));
         }
-        let folder = files.first().map_or(".", |file| folder_of(file.name()));
+        let folder = files.first().map_or(".", |file| directory_of(file.name()));
         let variables = [(MODULE_PATH.to_owned(), Value::from(folder))];
-        let space = Space {
+        let space = ModuleScope {
             id: prefix.into(),
             kind: match prefix {
-                "" => SpaceKind::Root,
-                _ => SpaceKind::Isolated,
+                "" => ScopeKind::Root,
+                _ => ScopeKind::Isolated,
             },
             variables: variables.into_iter().collect(),
             outer: None,
@@ -163,7 +163,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Evaluates a scope recursively, and returns its custom components.
-    fn space<'s>(&mut self, space: &Space<'s>, blocks: &[Located]) -> Catalogue<'s> {
+    fn space<'s>(&mut self, space: &ModuleScope<'s>, blocks: &[Located]) -> Catalogue<'s> {
         let Plan {
             nodes,
             mut catalogue,
@@ -188,7 +188,7 @@ impl<'a> Draft<'a> {
             }
         }
         // A module's declarations may be used by its importer.
-        if self.live.is_none() && !matches!(space.kind, SpaceKind::Imported { .. }) {
+        if self.live.is_none() && !matches!(space.kind, ScopeKind::Imported { .. }) {
             self.check_unused(&space.id, &catalogue, space.depth);
         }
         catalogue
@@ -231,7 +231,7 @@ pub fn structural(name: &str) -> Option<&'static Schema> {
 }
 
 /// The directory of a path, like Go's `filepath.Dir`.
-fn folder_of(path: &str) -> &str {
+fn directory_of(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some(("", _)) => "/",
         Some((folder, _)) => folder,

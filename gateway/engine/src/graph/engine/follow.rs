@@ -10,7 +10,7 @@ use crate::graph::{
     Definition, Health,
     draft::exports_of,
     export::Published,
-    node::{Node, Place},
+    node::{ComponentSlot, Node},
     plan::{Kind, Reference},
     scope::NodeScope,
 };
@@ -171,7 +171,7 @@ impl Engine {
                 .evaluated(Health::healthy("component evaluated"));
             return Ok(false);
         }
-        let Some(place) = Place::of(node, planned) else {
+        let Some(place) = ComponentSlot::of(node, planned) else {
             return Ok(false);
         };
         let ctx = place.ctx(planned, &self.services, &self.publisher);

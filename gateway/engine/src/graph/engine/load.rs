@@ -8,7 +8,7 @@ use super::{Engine, NodeKind, Nodes, State};
 use crate::boxed;
 use crate::graph::{
     Health, HealthReport, Part,
-    draft::{Draft, FetchedById, Live, Prepared, Ready, Wanted},
+    draft::{Draft, FetchedById, Live, PendingFetch, Prepared, Ready},
     node::Node,
 };
 
@@ -73,10 +73,10 @@ impl Engine {
             drop(state);
             let new = prepared.into_iter().filter_map(Prepared::into_new);
             ready = new.map(|node| (node.planned.id.clone(), node)).collect();
-            let wanted = wanted.into_iter().map(Wanted::fetch);
+            let wanted = wanted.into_iter().map(PendingFetch::fetch);
             fetched.extend(futures::future::join_all(wanted).await);
         }
-        Err(self.restless(files))
+        Err(self.unstable_imports_error(files))
     }
 
     /// Builds the graph alongside the running one, as far as its fetches have completed.
@@ -87,7 +87,7 @@ impl Engine {
         fetched: &FetchedById,
         ready: Ready,
         waiting: Option<&Arc<str>>,
-    ) -> Result<(Vec<Prepared>, Vec<Wanted>, Diagnostics), Diagnostics> {
+    ) -> Result<(Vec<Prepared>, Vec<PendingFetch>, Diagnostics), Diagnostics> {
         let live = Live {
             running: &state.nodes,
             services: &self.services,
@@ -109,7 +109,7 @@ impl Engine {
     }
 
     /// The error for imports that never settle.
-    fn restless(&self, files: Option<Arc<[SourceFile]>>) -> Diagnostics {
+    fn unstable_imports_error(&self, files: Option<Arc<[SourceFile]>>) -> Diagnostics {
         let file = files.and_then(|files| files.first().cloned());
         let file = file.unwrap_or_else(|| SourceFile::new("configuration", ""));
         let message =

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use syntax::{Object, ast::BlockName};
 
-use super::{Declare, Space};
+use super::{Declare, ModuleScope};
 
 /// Custom components by name.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(in crate::graph) struct Catalogue<'a> {
 }
 
 /// The result of looking up a block name.
-pub(in crate::graph) enum Found<'a> {
+pub(in crate::graph) enum CatalogueLookup<'a> {
     /// The custom component, and the catalogue that its body uses.
     Declare(&'a Arc<Declare>, &'a Catalogue<'a>),
     /// A component of a module that could not be read, or that validation does not fetch.
@@ -33,7 +33,7 @@ pub(in crate::graph) enum Found<'a> {
 impl<'a> Catalogue<'a> {
     /// Creates the catalogue of a scope.
     pub(in crate::graph) fn new(
-        space: &Space<'a>,
+        space: &ModuleScope<'a>,
         declares: HashMap<String, Arc<Declare>>,
         namespaces: impl IntoIterator<Item = String>,
     ) -> Self {
@@ -75,7 +75,7 @@ impl<'a> Catalogue<'a> {
     }
 
     /// Looks up a custom component.
-    pub(in crate::graph) fn find(&self, name: &BlockName) -> Found<'_> {
+    pub(in crate::graph) fn find(&self, name: &BlockName) -> CatalogueLookup<'_> {
         let (namespace, component) = match name.parts.split_first() {
             Some((namespace, rest)) if !rest.is_empty() => {
                 let rest: Vec<&str> = rest.iter().map(|part| part.text.as_str()).collect();
@@ -89,19 +89,19 @@ impl<'a> Catalogue<'a> {
                 "" => Some(catalogue),
                 namespace => match catalogue.imports.get(namespace) {
                     Some(Some(module)) => Some(&**module),
-                    Some(None) => return Found::Unread,
+                    Some(None) => return CatalogueLookup::Unread,
                     None => None,
                 },
             };
             if let Some(home) = home {
                 if let Some(declare) = home.declares.get(&component) {
-                    return Found::Declare(declare, home);
+                    return CatalogueLookup::Declare(declare, home);
                 }
                 seen.extend(home.declares.keys().cloned());
             }
             at = catalogue.outer;
         }
         seen.sort();
-        Found::Missing(seen)
+        CatalogueLookup::Missing(seen)
     }
 }

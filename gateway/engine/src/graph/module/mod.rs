@@ -13,8 +13,8 @@ use syntax::{
     ast::{Block, Body, Statement},
 };
 
-pub(super) use catalogue::{Catalogue, Found};
-pub(super) use space::{Names, Space, SpaceKind, join, local, parent};
+pub(super) use catalogue::{Catalogue, CatalogueLookup};
+pub(super) use space::{ModuleScope, Names, ScopeKind, join, local, parent};
 
 use super::plan::Reference;
 

@@ -15,7 +15,7 @@ pub(in crate::graph) type Names = HashMap<Arc<str>, Arc<str>>;
 
 /// What a scope belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::graph) enum SpaceKind {
+pub(in crate::graph) enum ScopeKind {
     /// The main configuration.
     Root,
     /// An additional configuration with its own ID prefix.
@@ -32,10 +32,10 @@ pub(in crate::graph) enum SpaceKind {
 }
 
 /// A scope that is about to be evaluated.
-pub(in crate::graph) struct Space<'a> {
+pub(in crate::graph) struct ModuleScope<'a> {
     /// The prefix of its node IDs; empty for the main configuration.
     pub(in crate::graph) id: Arc<str>,
-    pub(in crate::graph) kind: SpaceKind,
+    pub(in crate::graph) kind: ScopeKind,
     /// The variables visible to its expressions.
     pub(in crate::graph) variables: Object,
     /// The outer nodes visible to a template.

@@ -8,14 +8,14 @@ use super::{Kind, Rules};
 use crate::graph::{
     Definition, Stability,
     definition::Label,
-    module::{Catalogue, Declare, Found, Located, Space, SpaceKind},
+    module::{Catalogue, CatalogueLookup, Declare, Located, ModuleScope, ScopeKind},
 };
 
 const FOREACH_STABILITY: Stability = Stability::Experimental;
 
 /// Builds a scope's catalogue, and marks the blocks that are declarations.
 pub(super) fn catalogue<'a>(
-    space: &Space<'a>,
+    space: &ModuleScope<'a>,
     blocks: &[Located],
     rules: &Rules,
     diagnostics: &mut Diagnostics,
@@ -68,7 +68,7 @@ fn definition(name: &str, rules: &Rules) -> Option<&'static Definition> {
 
 /// Determines a block's kind.
 pub(super) fn kind(
-    space: &Space<'_>,
+    space: &ModuleScope<'_>,
     catalogue: &Catalogue<'_>,
     at: &Located,
     rules: &Rules,
@@ -79,7 +79,7 @@ pub(super) fn kind(
     let unlabelled = || refuse(format!("{name} block must have a label"));
     let definition = definition(&name, rules);
     let is_import = definition.is_some_and(Definition::is_import);
-    if let SpaceKind::Imported { remote } = space.kind {
+    if let ScopeKind::Imported { remote } = space.kind {
         if !is_import && name != "declare" {
             return refuse(format!(
                 "a module has only declare and import blocks at its top, not {name}"
@@ -93,7 +93,7 @@ pub(super) fn kind(
     match name.as_str() {
         "declare" if block.label.is_none() => return unlabelled(),
         "declare" => return refuse("declare is no name for a custom component".to_owned()),
-        "argument" | "export" if space.kind != SpaceKind::Custom => {
+        "argument" | "export" if space.kind != ScopeKind::Custom => {
             return refuse(format!(
                 "{name} blocks are only allowed inside a declare block"
             ));
@@ -121,10 +121,10 @@ pub(super) fn kind(
         (None, Label::Required) if is_import => unlabelled(),
         (None, Label::Required) => refuse(format!("component {name:?} must have a label")),
         (Some(_), Label::None) => refuse(format!("block {name:?} does not take a label")),
-        (None, Label::None) if space.kind != SpaceKind::Root => {
+        (None, Label::None) if space.kind != ScopeKind::Root => {
             let place = match space.kind {
-                SpaceKind::Template => "a foreach",
-                SpaceKind::Isolated => "a remote configuration",
+                ScopeKind::Template => "a foreach",
+                ScopeKind::Isolated => "a remote configuration",
                 _ => "a module",
             };
             refuse(format!("block {name:?} is not allowed in {place}"))
@@ -143,7 +143,7 @@ fn custom(catalogue: &Catalogue<'_>, at: &Located) -> Result<Kind, Diagnostic> {
     }
     // Imported components are known only after the import is evaluated, and are checked then.
     if block.name.parts.len() == 1
-        && let Found::Missing(known) = catalogue.find(&block.name)
+        && let CatalogueLookup::Missing(known) = catalogue.find(&block.name)
     {
         return Err(undefined(at, &known));
     }

@@ -16,7 +16,7 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
-    module::{Catalogue, Given, Located, Names, Space, join},
+    module::{Catalogue, Given, Located, ModuleScope, Names, join},
 };
 
 /// Settings shared by all configurations of a process.
@@ -115,7 +115,7 @@ impl PlannedNode {
 impl<'a> Plan<'a> {
     /// Plans the blocks of a scope.
     pub(super) fn new(
-        space: &Space<'a>,
+        space: &ModuleScope<'a>,
         blocks: &[Located],
         rules: &Rules,
         diagnostics: &mut Diagnostics,
@@ -141,7 +141,7 @@ impl<'a> Plan<'a> {
                 measured: space.measured,
             });
         }
-        refuse_duplicates(&mut nodes, diagnostics);
+        report_duplicates(&mut nodes, diagnostics);
         let names = resolve::names(space, &nodes);
         let needs = resolve::references(&mut nodes, &names, &rules.library, diagnostics);
         let nodes = in_dependency_order(nodes, &needs, diagnostics);
@@ -153,7 +153,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn refuse_duplicates(nodes: &mut Vec<PlannedNode>, diagnostics: &mut Diagnostics) {
+fn report_duplicates(nodes: &mut Vec<PlannedNode>, diagnostics: &mut Diagnostics) {
     let mut seen = HashMap::new();
     nodes.retain(|node| {
         let here = node.source.position(node.block.span.start);

@@ -10,7 +10,7 @@ use syntax::{
 };
 
 use super::{Kind, PlannedNode, Reference};
-use crate::graph::module::{Names, Space, SpaceKind};
+use crate::graph::module::{ModuleScope, Names, ScopeKind};
 
 /// Blocks whose bodies are separate scopes.
 const SCOPED: &[&str] = &["declare", "foreach"];
@@ -19,9 +19,9 @@ const SCOPED: &[&str] = &["declare", "foreach"];
 const TEMPLATE: &str = "template";
 
 /// The nodes visible in a scope: its own and, in a template, those of the enclosing scope.
-pub(super) fn names(space: &Space<'_>, nodes: &[PlannedNode]) -> Names {
+pub(super) fn names(space: &ModuleScope<'_>, nodes: &[PlannedNode]) -> Names {
     let mut names = match (space.kind, space.outer) {
-        (SpaceKind::Template, Some(outer)) => outer.clone(),
+        (ScopeKind::Template, Some(outer)) => outer.clone(),
         _ => Names::default(),
     };
     let nameable = |node: &&PlannedNode| {

@@ -12,7 +12,7 @@ use crate::{
     graph::{
         ComponentContext, Definition, Part,
         definition::{Arguments, Instance},
-        node::{Node, Place, Work},
+        node::{ComponentSlot, Node, Work},
         plan::PlannedNode,
     },
 };
@@ -46,7 +46,7 @@ impl Draft<'_> {
             None => {
                 let why = "tests do not fetch data, and this test does not specify the component's \
                      exports";
-                self.unfetched(&node, why);
+                self.report_fetch_error(&node, why);
             }
         }
     }
@@ -54,7 +54,7 @@ impl Draft<'_> {
     /// Substitutes a placeholder for a component that cannot be built. It can be referenced, and
     /// the test can capture its input. Its other exports are unknown unless the test specifies
     /// them.
-    pub(super) fn leave_out(
+    pub(super) fn substitute(
         &mut self,
         live: Live<'_>,
         node: PlannedNode,
@@ -71,7 +71,7 @@ impl Draft<'_> {
             }
             return;
         }
-        let place = Place::new(&node, live.services);
+        let place = ComponentSlot::new(&node, live.services);
         let fields = (definition.exports)().fields.iter();
         let exports = fields.map(|field| {
             let handle = (test_mode.handle)(&field.type_name, &place.port);
@@ -82,8 +82,8 @@ impl Draft<'_> {
         let exports = test_mode.exports(&node.id, exports);
         self.exports.insert(node.id.clone(), exports.clone());
         let work = Work {
-            arguments: Box::new(Nothing),
-            instance: Arc::new(Nothing),
+            arguments: Box::new(Placeholder),
+            instance: Arc::new(Placeholder),
             number: 0,
             port: place.port,
             task: None,
@@ -94,9 +94,9 @@ impl Draft<'_> {
 }
 
 /// The placeholder for a component that was not built.
-struct Nothing;
+struct Placeholder;
 
-impl Arguments for Nothing {
+impl Arguments for Placeholder {
     fn equals(&self, _: &dyn Arguments) -> bool {
         false
     }
@@ -114,7 +114,7 @@ impl Arguments for Nothing {
     }
 }
 
-impl Instance for Nothing {
+impl Instance for Placeholder {
     fn exports(&self) -> Value {
         Value::Unknown
     }
