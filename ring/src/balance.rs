@@ -8,10 +8,6 @@
 //! ```text
 //! Work of each member -> gossip -> Pins from the first member -> gossip -> every Ring
 //! ```
-//!
-//! The ring gives each member as many keys, whatever these cost. Where that is uneven, one member pins
-//! some of the heavy keys to others, and tells everybody. An owner follows from the members and the pins
-//! alone: members that know different keys, or do not know yet what one costs, still agree on all of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -12,13 +12,6 @@
 //!  0        1        5                 21        29        37     38      39
 //!  version  key id   session           number    clock     part   parts   ciphertext, tag
 //! ```
-//!
-//! Session and number are the nonce of XChaCha20-Poly1305: a session is 128 random bits of one start
-//! of a process, and a number is never used twice in it. All that stands before the sealed bytes is
-//! authenticated with them.
-//!
-//! The clock is looked at only where a session is new. So a recorded datagram of a member that is
-//! gone says nothing, and a clock that steps does not cut off a member that was known before.
 
 use std::{collections::HashMap, fmt, time::Duration};
 

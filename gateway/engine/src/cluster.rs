@@ -5,9 +5,6 @@
 //! ```text
 //! ring (gossip) -> View -> ClusterNode (admission, metrics, logs) -> Owners -> components
 //! ```
-//!
-//! Without `--cluster.enabled` a node is alone and owns everything, so that components need not know
-//! whether there is a cluster.
 
 mod admission;
 mod audit;

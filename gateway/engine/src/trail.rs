@@ -7,9 +7,6 @@
 //! ```text
 //! ports --(while tracking)--> bounded queue --> one task extracts trace IDs --> TraceIndex
 //! ```
-//!
-//! Until somebody asks, a port looks at one flag and that is all. What passes from then on is read beside the flow; what
-//! comes too fast is left out, and counted. Components that decide about whole traces are asked themselves.
 
 mod memory;
 

@@ -7,8 +7,6 @@
 //! text --parse--> blocks --plan--> nodes in dependency order --evaluate--> arguments
 //!      --build--> instances --swap--> running components, joined by ports
 //! ```
-//!
-//! A reload goes the same way beside the running graph, and only its last step has effects.
 
 mod component;
 mod deferred;
