@@ -1,5 +1,5 @@
-//! The command line. Flags that Alloy has keep Alloy's names, defaults and meaning; those that have no
-//! effect here are taken with a warning that says why.
+//! Command-line parsing. Flags shared with Alloy keep Alloy's names, defaults and meaning. Alloy
+//! flags that have no effect in Corten are accepted with a warning.
 
 mod cluster;
 mod compare;
@@ -35,8 +35,8 @@ pub use watch::{ChosenQueue, QueueCommand, QueueOptions, StatusOptions, TapOptio
 
 use crate::{graph::Stability, net::Address};
 
-/// Corten, a telemetry gateway: takes OTLP, keeps it in a log on disk before it answers, and
-/// forwards it.
+/// Corten is a telemetry gateway. It collects logs, metrics, traces and profiles, fsyncs them to a
+/// write-ahead log before acknowledging them, and forwards them to backends.
 #[derive(Debug, Parser)]
 #[command(
     name = "corten",
@@ -45,26 +45,26 @@ use crate::{graph::Stability, net::Address};
     args_override_self = true
 )]
 pub struct Cli {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 
-    /// Flags that were given and have no effect: a sentence each.
+    /// One warning for each flag that was set but has no effect.
     #[arg(skip)]
     pub warnings: Vec<String>,
 }
 
 impl Cli {
-    /// Reads a command line, the program's name first.
+    /// Parses a command line whose first element is the program name.
     ///
     /// # Errors
-    /// What is wrong with it; also the help, if that was asked for.
+    /// Returns a usage error, or the help text if it was requested.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let (arguments, warnings) = unused::sift(arguments.into_iter().collect());
         let mut arguments = unused::sift_for_validate(arguments, &command());
         let is = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
         if is(1, "run") && arguments.first().is_some_and(is_alloy) {
-            // Before what was given, so that this goes first.
+            // Insert the default before the user's flags, so that they override it.
             let storage = format!("--storage.path={ALLOY_STORAGE}");
             arguments.insert(2, storage.into());
         }
@@ -73,79 +73,80 @@ impl Cli {
     }
 }
 
-/// Where Alloy keeps its data, unless told otherwise: a program that takes its place is expected there, for
-/// that is what is mounted or backed up.
+/// Alloy's default storage path. A drop-in replacement must use it, because deployments mount and
+/// back up that directory.
 const ALLOY_STORAGE: &str = "data-alloy/";
 
-/// Whether the program was called by Alloy's name, as by a link that stands in its place.
+/// Whether the binary was invoked as `alloy`, for example through a symlink.
 fn is_alloy(program: &OsString) -> bool {
     Path::new(program)
         .file_name()
         .is_some_and(|name| name == "alloy")
 }
 
-/// What parses the command line, to be described.
+/// Returns the clap definition, for generating documentation and completions.
 pub(crate) fn command() -> clap::Command {
     Cli::command()
 }
 
 pub(crate) use unused::flags as unused_flags;
 
-/// The commands.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a configuration
+    /// Run the gateway with a configuration
     Run(Box<RunOptions>),
-    /// Say what is wrong with a configuration, without running it
+    /// Check a configuration for errors without running it
     Validate(ValidateOptions),
-    /// Say whether a configuration does what its tests want, without a socket and without waiting
+    /// Run unit tests against a configuration, offline and with a simulated clock
     Test(TestOptions),
-    /// Try out what the web interface asks for on standard input
+    /// Run a dry-run request from the web UI, read from standard input
     #[command(hide = true)]
     Rehearse,
-    /// Print a configuration in its canonical form
+    /// Format configuration files
     #[command(alias = "format")]
     Fmt(FmtOptions),
-    /// Make a configuration of one that another program has
+    /// Convert a Collector, Prometheus, Promtail, Grafana Agent, Vector or Fluent Bit configuration
     Convert(ConvertOptions),
-    /// Say whether two programs have delivered the same, by what their backends count
+    /// Compare the data that two agents delivered by querying their backends
     Compare(CompareOptions),
-    /// Send what Prometheus or Alloy has in its log and has not sent
+    /// Send unsent samples from a Prometheus or Alloy WAL to a remote write endpoint
     Replay(ReplayOptions),
-    /// Print the reference of a component, or write all of it into a folder
+    /// Print the reference page of a component, or write all pages to a directory
     Docs(DocsOptions),
-    /// Print what a shell needs to complete this command line
+    /// Generate a shell completion script
     #[command(after_long_help = COMPLETION_HELP)]
     Completion(CompletionOptions),
-    /// Serve an editor, by the Language Server Protocol on standard input and output: diagnostics,
-    /// hover, completion, formatting, definitions
+    /// Run a Language Server Protocol (LSP) server on standard input and output, with diagnostics,
+    /// hover, completion, formatting and go-to-definition
     Lsp(LspOptions),
-    /// Show what a statement of the OpenTelemetry Transformation Language does to telemetry in a file
+    /// Apply an OpenTelemetry Transformation Language (OTTL) statement to a file and print the diff
     Ottl(OttlOptions),
-    /// Show how a running gateway is: problems, rates, queues, and what became of the data; exits 1 if
-    /// somebody has to do something
+    /// Show the health, rates, queues and delivery totals of a running gateway. Exits 1 if a
+    /// component or the node is unhealthy; retrying and paused destinations exit 0
     Status(StatusOptions),
-    /// Show the same again and again
+    /// Show a continuously refreshing view of `corten status`
     Top(TopOptions),
-    /// Show the data that go through a component of a running gateway
+    /// Stream the data passing through a component of a running gateway
     Tap(TapOptions),
-    /// Pause the delivery to a destination of a running gateway, or let it go on
+    /// Manage the delivery queues of a running gateway
     Queue(QueueOptions),
-    /// Make keys for a cluster, or show how one stands
+    /// Generate a cluster key or show the cluster's status
     Cluster(ClusterCommandOptions),
-    /// Look after the write-ahead log (WAL) of a gateway that does not run
+    /// Inspect or repair the write-ahead log (WAL) of a stopped gateway
     Wal(WalOptions),
-    /// Run the gateway between a load and stand-in backends, kill it, and settle the account
+    /// Run a crash demo: send load to mock backends, kill the gateway, and verify that no
+    /// acknowledged data is lost
     Demo(DemoOptions),
 }
 
 /// `corten run`
 #[derive(Debug, Args)]
 pub struct RunOptions {
-    /// A file, a folder whose *.alloy files are read as one, or - for standard input, which is read
-    /// once: a reload takes the same text again. Without it: OTLP on 4317 and 4318, each signal to
-    /// $CORTEN_LOGS_ENDPOINT, $CORTEN_METRICS_ENDPOINT, $CORTEN_TRACES_ENDPOINT, and to the log
-    /// where none is set
+    /// Configuration file, directory of *.alloy files, or - for standard input. Standard input is
+    /// read once and reused on reload. If omitted, Corten receives OTLP on ports 4317 and 4318 and
+    /// forwards each signal to $CORTEN_LOGS_ENDPOINT, $CORTEN_METRICS_ENDPOINT or
+    /// $CORTEN_TRACES_ENDPOINT, or to its own log if that variable is unset
     pub path: Option<PathBuf>,
 
     #[command(flatten)]
@@ -154,7 +155,7 @@ pub struct RunOptions {
     #[command(flatten)]
     pub cluster: ClusterOptions,
 
-    /// Where the admin server listens: API, metrics, probes
+    /// Listen address of the admin server, which serves the web UI, API, metrics and health probes
     #[arg(
         long = "server.http.listen-addr",
         default_value = "127.0.0.1:12345",
@@ -163,7 +164,7 @@ pub struct RunOptions {
     )]
     pub listen: Address,
 
-    /// The path below which the admin server has its pages and what they are made of, /api/v0/web
+    /// Path prefix for the web UI and its API (/api/v0/web)
     #[arg(
         long = "server.http.ui-path-prefix",
         default_value = "/",
@@ -172,7 +173,7 @@ pub struct RunOptions {
     )]
     pub prefix: String,
 
-    /// Make no support bundles at /-/support
+    /// Disable the support bundle endpoint, /-/support
     #[arg(
         long = "server.http.disable-support-bundle",
         default_value_t = false,
@@ -185,7 +186,7 @@ pub struct RunOptions {
     )]
     pub no_support: bool,
 
-    /// Where the write-ahead log (WAL) is kept
+    /// Directory for the write-ahead log (WAL)
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -193,15 +194,15 @@ pub struct RunOptions {
     )]
     pub storage: PathBuf,
 
-    /// Bytes that all queues together may hold on disk, such as 20GiB. At the bound new data is
-    /// refused with a delay. Default: all but a reserve of the file system's free space
+    /// Maximum disk space for all queues together, such as 20GiB. At the limit, new data is refused
+    /// and clients are told to retry later. Default: the file system's free space, minus a reserve
     #[arg(long = "storage.budget", value_name = "BYTES", value_parser = bytes)]
     pub storage_budget: Option<u64>,
 
-    /// How long a request of OTLP or with profiles is remembered, such as 10m, so that one that its
-    /// client sends again, because it did not hear the answer, is answered with success and delivered
-    /// once. Requests are the same if their tenant, the headers that are kept and every byte of their
-    /// bodies are. 0s: not at all
+    /// How long to remember OTLP and profile requests for deduplication, such as 10m. If a client
+    /// resends a request because it missed the response, Corten acknowledges it again but delivers
+    /// it only once. Requests are duplicates if their tenant, retained headers and body are
+    /// identical. 0s disables deduplication
     #[arg(
         long = "storage.deduplication-window",
         alias = "storage.repeat-window",
@@ -211,8 +212,8 @@ pub struct RunOptions {
     )]
     pub repeat_window: Duration,
 
-    /// How long a node that is told to end goes on sending what is queued for destinations, such as 2m. It
-    /// takes nothing new meanwhile. What is left stays in the WAL. 0s: it does not wait
+    /// How long to keep delivering queued data during shutdown, such as 2m. No new data is accepted
+    /// in that time, and undelivered data stays in the WAL. 0s does not wait
     #[arg(
         long = "storage.drain-timeout",
         default_value = "0s",
@@ -221,12 +222,12 @@ pub struct RunOptions {
     )]
     pub drain_timeout: Duration,
 
-    /// Bytes that requests in flight may hold in memory, such as 256MiB. Above it new requests are
-    /// refused with a delay
+    /// Maximum memory for in-flight requests, such as 256MiB. Above the limit, new requests are
+    /// refused and clients are told to retry later
     #[arg(long = "memory.budget", default_value = "256MiB", value_name = "BYTES", value_parser = bytes)]
     pub memory_budget: u64,
 
-    /// How long components may take to stop
+    /// Maximum time to wait for components to stop
     #[arg(
         long = "feature.component-shutdown-deadline",
         default_value = "10m",
@@ -236,10 +237,10 @@ pub struct RunOptions {
     pub shutdown_deadline: Duration,
 }
 
-/// What says how a configuration is read.
+/// Flags that control how a configuration is loaded.
 #[derive(Clone, Debug, Args)]
 pub struct ConfigOptions {
-    /// The least stable components that may be used
+    /// Minimum stability level of the components that a configuration may use
     #[arg(
         long = "stability.level",
         default_value = "generally-available",
@@ -247,11 +248,12 @@ pub struct ConfigOptions {
     )]
     pub stability: StabilityLevel,
 
-    /// The language of the configuration. What another program has is converted first, as `corten convert` does it
+    /// Format of the configuration. Other formats than alloy are converted on load, as by
+    /// `corten convert`
     #[arg(long = "config.format", default_value = "alloy", value_name = "FORMAT")]
     pub format: ConfigFormat,
 
-    /// Run what can be converted, and leave out the rest
+    /// Skip the parts that cannot be converted and run the rest
     #[arg(
         long = "config.bypass-conversion-errors",
         default_value_t = false,
@@ -264,7 +266,7 @@ pub struct ConfigOptions {
     )]
     pub bypass_conversion_errors: bool,
 
-    /// Flags with which the other program was started, in one text
+    /// Space-separated command-line flags of the program whose configuration is converted
     #[arg(
         long = "config.extra-args",
         default_value = "",
@@ -278,11 +280,11 @@ pub struct ConfigOptions {
 /// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum StabilityLevel {
-    /// Everything
+    /// Allow all components
     Experimental,
-    /// What will stay, but may change
+    /// Allow components that are here to stay but may still change
     PublicPreview,
-    /// What stays as it is
+    /// Allow only stable components
     GenerallyAvailable,
 }
 
@@ -296,27 +298,27 @@ impl From<StabilityLevel> for Stability {
     }
 }
 
-/// The languages that `--config.format` can name.
+/// The values of `--config.format`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum ConfigFormat {
-    /// Alloy's language
+    /// Alloy configuration syntax
     Alloy,
-    /// That of Fluent Bit, or its YAML
+    /// Fluent Bit, in classic or YAML format
     Fluentbit,
-    /// That of the OpenTelemetry Collector
+    /// OpenTelemetry Collector
     Otelcol,
-    /// That of Prometheus
+    /// Prometheus
     Prometheus,
-    /// That of Promtail
+    /// Promtail
     Promtail,
-    /// That of the Grafana Agent in static mode
+    /// Grafana Agent in static mode
     Static,
-    /// That of Vector: YAML, TOML or JSON
+    /// Vector, in YAML, TOML or JSON format
     Vector,
 }
 
 impl ConfigFormat {
-    /// What it is converted from, if it has to be.
+    /// Returns the format to convert from, or `None` if no conversion is needed.
     pub(crate) fn converted(self) -> Option<::convert::Format> {
         Some(match self {
             Self::Alloy => return None,
@@ -333,23 +335,23 @@ impl ConfigFormat {
 /// `corten docs`
 #[derive(Debug, Args)]
 pub struct DocsOptions {
-    /// A component, such as otelcol.exporter.otlp, or cli for the command line. Without it, a line
-    /// for each page
+    /// Component name, such as otelcol.exporter.otlp, or cli for the command-line reference. If
+    /// omitted, lists all pages
     #[arg(conflicts_with = "output")]
     pub name: Option<String>,
 
-    /// Write every page into this folder
+    /// Write all pages to this directory
     #[arg(long, value_name = "FOLDER")]
     pub output: Option<PathBuf>,
 
-    /// Write the manual pages of the command line into this folder, for man
+    /// Write the man pages to this directory
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["name", "output"])]
     pub man: Option<PathBuf>,
 }
 
-/// Where the shells look for it.
+/// Installation instructions for the completion scripts.
 const COMPLETION_HELP: &str = "\
-Packages bring it along. Without one, for the current user:
+The packages install the completion scripts. To install them manually for the current user:
 
     corten completion bash > ~/.local/share/bash-completion/completions/corten
     corten completion fish > ~/.config/fish/completions/corten.fish
@@ -358,7 +360,7 @@ Packages bring it along. Without one, for the current user:
 /// `corten completion`
 #[derive(Debug, Args)]
 pub struct CompletionOptions {
-    /// The shell
+    /// Shell to generate the script for
     pub shell: clap_complete::Shell,
 }
 
@@ -368,81 +370,78 @@ pub struct LspOptions {
     #[command(flatten)]
     pub config: ConfigOptions,
 
-    /// Take the *.alloy files of a file's folder as one configuration
+    /// Treat all *.alloy files in a file's directory as one configuration
     #[arg(long)]
     pub folder: bool,
 
-    /// Let pass: some editors say so, and it is what happens anyway
+    /// Ignored. Some editors pass this flag, and standard I/O is the only transport
     #[arg(long, hide = true)]
     pub stdio: bool,
 }
 
-/// What `validate` prints and how it exits, for its help and its page.
+/// The output format and exit codes of `validate`, for its help and reference page.
 const VALIDATE_HELP: &str = "\
-Everything is evaluated and built, and nothing runs: no socket is opened, nothing is sent, and the log \
-is not touched. A file or a variable of the environment that the configuration names and that this \
-machine does not have is a warning, and what depends on it is not checked: the configuration may be \
-for another machine.
+Evaluates the configuration and builds every component, but starts nothing: it opens no sockets, sends \
+no data and does not touch the WAL. Because the configuration may be meant for another host, a missing \
+file or environment variable is only a warning, and values that depend on it are not checked. The flags \
+of `run` are also accepted, so both commands can share a command line.
 
-It takes the flags of `run`, too, so that both can be given the same.
+Exits 1 if the configuration has errors or cannot be read, and 0 otherwise, even with warnings.
 
-It exits 1 if there is an error or the configuration cannot be read, and 0 otherwise, also with warnings.
+With `--report`, the diagnostics are followed by one line per component. It states whether the \
+component is the same as in Alloy, better, different or missing, and what to do about it.
 
-With `--report` a line for each component follows what was found: whether it does the same as in Alloy, does it \
-better, does something different, or is missing, and what to do then.
-
-With `--output=json` it prints an array, empty if nothing was found, in the order of the text. Each \
-element has:
+With `--output=json`, the output is an array of diagnostics in source order, with these fields:
 
     severity  \"error\" or \"warning\"
-    file      the file's path as it was given, or \"standard input\"
-    start     { \"line\", \"column\", \"offset\" } of its first character
-    end       the same, behind its last character
-    message   a sentence
-    notes     an array of sentences that may help
+    file      the path as given, or \"standard input\"
+    start     { \"line\", \"column\", \"offset\" } of the first character
+    end       the position after the last character
+    message   a description of the problem
+    notes     an array of hints
 
-Lines and columns count from 1, columns in characters; offsets count bytes from 0.";
+Lines and columns start at 1, and columns count characters. Offsets count bytes and start at 0.";
 
 /// `corten validate`
 #[derive(Debug, Args)]
 #[command(after_long_help = VALIDATE_HELP)]
 pub struct ValidateOptions {
-    /// A file, a folder whose *.alloy files are read as one, or - for standard input
+    /// Configuration file, directory of *.alloy files, or - for standard input
     pub path: PathBuf,
 
     #[command(flatten)]
     pub config: ConfigOptions,
 
-    /// How to say what was found
+    /// Output format
     #[arg(long, default_value = "text")]
     pub output: Output,
 
-    /// Say for each component whether it is the same as in Alloy, better, different or missing
+    /// Report whether each component is the same as in Alloy, better, different or missing
     #[arg(long, conflicts_with = "output")]
     pub report: bool,
 }
 
-/// The forms of what `validate` and `wal` find.
+/// Output formats of `validate` and `wal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs
+    /// JSON
     Json,
 }
 
 /// `corten fmt`
 #[derive(Debug, Args)]
 pub struct FmtOptions {
-    /// Files, folders whose *.alloy files are meant, or - for standard input
+    /// Files, directories of *.alloy files, or - for standard input
     #[arg(default_value = "-", value_name = "PATH")]
     pub paths: Vec<PathBuf>,
 
-    /// Write the results back to the files
+    /// Overwrite the files with the formatted output
     #[arg(short, long, conflicts_with = "test")]
     pub write: bool,
 
-    /// Print no result; the exit code says whether all are in their canonical form
+    /// Only check the formatting, and exit 1 if a file would change
     #[arg(short, long)]
     pub test: bool,
 }
@@ -450,19 +449,19 @@ pub struct FmtOptions {
 /// `corten demo`
 #[derive(Debug, Args)]
 pub struct DemoOptions {
-    /// How long to send
+    /// How long to send load
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub duration: Duration,
 
-    /// Items a second, for each signal
+    /// Items per second for each signal
     #[arg(long)]
     pub rate: Option<f64>,
 
-    /// The seed from which the faults' moments follow
+    /// Random seed for the timing of the injected faults
     #[arg(long)]
     pub seed: Option<u64>,
 
-    /// Leave the gateway and its backends running afterwards, to look at
+    /// Keep the gateway and the backends running afterwards for inspection
     #[arg(long)]
     pub keep: bool,
 }
@@ -475,16 +474,18 @@ fn bytes(text: &str) -> Result<u64, String> {
     text.parse().map(syntax::ByteSize::bytes)
 }
 
-/// `host:port`, where an empty host is every interface, as with Alloy.
+/// Parses `host:port`. As in Alloy, an empty host means all interfaces.
 fn address(text: &str) -> Result<Address, String> {
     Address::new("tcp", text)
 }
 
-/// A path as it stands before others: empty, or with a slash before it and none behind.
+/// Normalises a path prefix: it is empty, or has a leading slash and no trailing slash.
 fn prefix(text: &str) -> Result<String, String> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._~/".contains(letter);
     if !text.chars().all(is_plain) {
-        return Err("a path has letters, digits, slashes and any of -._~ here".to_owned());
+        return Err(
+            "the path may contain only letters, digits, slashes and the characters -._~".to_owned(),
+        );
     }
     let steps = text.split('/').filter(|step| !step.is_empty());
     Ok(steps.flat_map(|step| ["/", step]).collect())
@@ -497,7 +498,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
@@ -507,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_taken_with_a_reason() {
+    fn ignored_flags_are_accepted_with_a_warning() {
         for (flag, reason) in [
             (
                 "--cluster.discover-peers=provider=aws",
@@ -533,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn other_languages_are_taken_with_their_flags() {
+    fn conversion_flags_are_parsed() {
         let flags = [
             "--config.format=promtail",
             "--config.bypass-conversion-errors",
@@ -557,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_chart_of_alloy_passes_is_taken() {
+    fn accepts_flags_of_alloy_helm_chart() {
         let found = options(&[
             "/bin/alloy",
             "run",
@@ -570,7 +571,7 @@ mod tests {
             "--cluster.join-addresses=alloy-cluster",
             "--cluster.name=alloy",
             "--stability.level=generally-available",
-            // The chart's extraArgs may say again what it says itself.
+            // The chart's extraArgs may repeat a flag that the chart already sets.
             "--stability.level=experimental",
         ]);
         assert_eq!(found.storage, Path::new("/tmp/alloy"));
@@ -583,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_in_the_place_of_alloy_keeps_its_data_there() {
+    fn storage_path_defaults_to_alloys_when_invoked_as_alloy() {
         for (program, expected) in [
             ("/usr/bin/alloy", "data-alloy/"),
             ("corten", "data-corten/"),
@@ -597,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn what_alloy_convert_takes_is_taken() {
+    fn accepts_flags_of_alloy_convert() {
         let flags = [
             "-f",
             "promtail",
@@ -610,7 +611,7 @@ mod tests {
         let arguments = ["alloy", "convert"].into_iter().chain(flags);
         let cli = Cli::read(arguments.map(OsString::from)).unwrap();
         let Command::Convert(options) = cli.command else {
-            panic!("not a convert");
+            panic!("expected the convert command");
         };
         assert!(matches!(options.source_format, SourceFormat::Promtail));
         assert!(options.bypass_errors && options.file == Path::new("-"));
@@ -619,11 +620,11 @@ mod tests {
     }
 
     #[test]
-    fn the_admin_server_listens_where_alloy_can() {
+    fn listen_address_accepts_alloy_formats() {
         for address in ["127.0.0.1:12345", ":12345", "localhost:12345", "[::1]:0"] {
             let cli = read(&format!("--server.http.listen-addr={address}")).unwrap();
             let Command::Run(options) = cli.command else {
-                panic!("not a run");
+                panic!("expected the run command");
             };
             assert_eq!(options.listen, Address::Tcp(address.to_owned()));
         }

@@ -1,11 +1,12 @@
-//! `corten`: parse the command line, and do what it says.
+//! The `corten` binary: parses the command line and runs the subcommand.
 
 use std::process::ExitCode;
 
 use corten::cli::{Cli, Command};
 use pprof_alloc::{Allocator, PprofAlloc};
 
-/// It takes samples for `/debug/pprof/heap` only where the environment asks for them: each release costs a look-up then.
+/// Heap sampling for `/debug/pprof/heap` is off unless enabled through the environment, because it
+/// adds a lookup to every deallocation.
 #[global_allocator]
 static ALLOCATOR: PprofAlloc = PprofAlloc::new()
     .with_default(Allocator::Mimalloc)

@@ -1,4 +1,4 @@
-//! `--cluster.*`, under Alloy's names, and `corten cluster`.
+//! The `--cluster.*` flags, named as in Alloy, and the `corten cluster` command.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -7,10 +7,10 @@ use clap::{ArgAction, Args, Subcommand, builder::BoolishValueParser};
 use super::duration;
 use crate::net::Address;
 
-/// How a node takes part in a cluster.
+/// Clustering flags.
 #[derive(Clone, Debug, Args)]
 pub struct ClusterOptions {
-    /// Take part in a cluster: share out what clustered components do among its members
+    /// Join a cluster and distribute the work of clustered components across its members
     #[arg(
         long = "cluster.enabled",
         default_value_t = false,
@@ -23,30 +23,31 @@ pub struct ClusterOptions {
     )]
     pub enabled: bool,
 
-    /// This node's name, which no other member has. Default: the host's name
+    /// Unique name of this node. Default: the hostname
     #[arg(long = "cluster.node-name", value_name = "NAME")]
     pub node_name: Option<String>,
 
-    /// The cluster's name: members of another one are not heard
+    /// Name of the cluster. Nodes with a different cluster name are ignored
     #[arg(long = "cluster.name", default_value = "", value_name = "NAME")]
     pub name: String,
 
-    /// Where gossip is received (UDP). Default: all interfaces, the port of --server.http.listen-addr
+    /// UDP listen address for gossip. Default: all interfaces, on the port of
+    /// --server.http.listen-addr
     #[arg(long = "cluster.listen-addr", value_name = "ADDRESS", value_parser = address)]
     pub gossip_listen: Option<String>,
 
-    /// Where peers hand over what this node owns (TCP). Default: where gossip is received, one port
-    /// higher
+    /// TCP listen address for data that peers forward to this node. Default: the gossip address,
+    /// with the port increased by one
     #[arg(long = "cluster.peer-listen-addr", value_name = "ADDRESS", value_parser = address)]
     pub peer_listen: Option<String>,
 
-    /// Where the others reach this node's gossip: an IP address, with or without a port. Default: that of
-    /// --cluster.listen-addr if it names one, or the first of --cluster.advertise-interfaces
+    /// Gossip address to advertise to peers: an IP address with an optional port. Default: the
+    /// address in --cluster.listen-addr if it has one, otherwise the first address of
+    /// --cluster.advertise-interfaces
     #[arg(long = "cluster.advertise-address", value_name = "ADDRESS")]
     pub advertise: Option<String>,
 
-    /// Network interfaces of which one has the address under which the others reach this node; all
-    /// is every interface
+    /// Network interfaces from which to pick the advertised address. Use all for every interface
     #[arg(
         long = "cluster.advertise-interfaces",
         default_value = "eth0,en0",
@@ -55,8 +56,8 @@ pub struct ClusterOptions {
     )]
     pub interfaces: Vec<String>,
 
-    /// Where members may be found: host, host:port, dns+host:port, dnssrv+name, dnssrvnoa+name, or
-    /// file+path, a file that has one of these in each line
+    /// Addresses of members to join: host, host:port, dns+host:port, dnssrv+name, dnssrvnoa+name,
+    /// or file+path for a file with one address per line
     #[arg(
         long = "cluster.join-addresses",
         value_delimiter = ',',
@@ -64,7 +65,7 @@ pub struct ClusterOptions {
     )]
     pub join: Vec<String>,
 
-    /// How many of the found members are greeted at a time; 0 is all
+    /// Maximum number of discovered members to contact per join attempt. 0 means all
     #[arg(
         long = "cluster.max-join-peers",
         default_value_t = 5,
@@ -72,7 +73,7 @@ pub struct ClusterOptions {
     )]
     pub join_peers_max: usize,
 
-    /// How often members are looked for again, which heals a cluster that fell apart
+    /// How often to rediscover and rejoin members, which heals a partitioned cluster
     #[arg(
         long = "cluster.rejoin-interval",
         default_value = "60s",
@@ -81,8 +82,8 @@ pub struct ClusterOptions {
     )]
     pub rejoin_interval: Duration,
 
-    /// Members that there must be before targets are shared out and asked; 0 waits for nobody. OTLP is
-    /// taken at once
+    /// Minimum number of members before targets are distributed and scraped. 0 does not wait. OTLP
+    /// is accepted regardless
     #[arg(
         long = "cluster.wait-for-size",
         default_value_t = 0,
@@ -90,7 +91,7 @@ pub struct ClusterOptions {
     )]
     pub wait_size: usize,
 
-    /// How long to wait for them; 0s waits for ever
+    /// How long to wait for --cluster.wait-for-size members. 0s waits indefinitely
     #[arg(
         long = "cluster.wait-timeout",
         default_value = "0s",
@@ -99,8 +100,8 @@ pub struct ClusterOptions {
     )]
     pub wait_timeout: Duration,
 
-    /// For how long members measure what they do, before heavy targets and streams move from a member that
-    /// does much more than the others; 0s leaves them where they are
+    /// How long members measure their load before heavy targets and streams are moved off an
+    /// overloaded member. 0s disables rebalancing
     #[arg(
         long = "cluster.balance-interval",
         default_value = "60s",
@@ -109,8 +110,8 @@ pub struct ClusterOptions {
     )]
     pub balance_interval: Duration,
 
-    /// The cluster's keys, one in each line: the first seals gossip, all of them open it. The file is
-    /// read again when it changes. `corten cluster key` makes a key
+    /// File with the cluster keys, one per line. The first key encrypts gossip, and all keys can
+    /// decrypt it. The file is reloaded when it changes. Generate a key with `corten cluster key`
     #[arg(
         long = "cluster.key-file",
         value_name = "FILE",
@@ -118,7 +119,8 @@ pub struct ClusterOptions {
     )]
     pub key_file: Option<PathBuf>,
 
-    /// Do without a key: anybody who reaches the port for gossip can join and take targets
+    /// Run without a cluster key. Any host that can reach the gossip port can then join and be
+    /// assigned targets
     #[arg(long = "cluster.insecure-gossip")]
     pub insecure: bool,
 }
@@ -126,21 +128,21 @@ pub struct ClusterOptions {
 /// `corten cluster`
 #[derive(Debug, Args)]
 pub struct ClusterCommandOptions {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: ClusterCommand,
 }
 
-/// What can be done about a cluster.
+/// Subcommands of `corten cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Print a new key, for the file of --cluster.key-file
+    /// Generate a key for --cluster.key-file
     Key,
-    /// Show the cluster as a node sees it; exits 1 if something is wrong with it
+    /// Show the cluster from one node's point of view. Exits 1 if the cluster has a problem
     Status(super::StatusOptions),
 }
 
-/// `host:port`, where an empty host is every interface.
+/// Parses `host:port`. An empty host means all interfaces.
 fn address(text: &str) -> Result<String, String> {
     Address::new("tcp", text)?;
     Ok(text.to_owned())

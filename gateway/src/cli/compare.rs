@@ -1,59 +1,60 @@
-//! Options of the command that compares what two programs have delivered.
+//! Options of `corten compare`.
 
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-/// What `compare` prints, for its help and its page.
+/// Examples and exit codes of `compare`, for its help and reference page.
 const HELP: &str = "\
-It asks for counts only, so it costs a backend little. Groups in which both have the same are not shown.
+The queries only request counts, so they put little load on a backend. Groups that match are not printed.
 
     corten compare metrics http://mimir:9009/prometheus --tenants=alloy,corten
     corten compare logs http://loki:3100 --tenants=alloy,corten --selector='{job=\"apps\"}' --by=filename
     corten compare traces http://tempo-old:3200 http://tempo-new:3200 --range=10m
     corten compare metrics http://prometheus:9090 --selector='{job=\"a\",via=\"\"}' --other-selector='{job=\"a\",via=\"corten\"}'
 
-It exits 0 if both have the same, and 1 if they differ, have nothing, or cannot be asked.";
+Exits 0 if both sides match, and 1 if they differ, are both empty, or cannot be queried.";
 
 /// `corten compare`
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub struct CompareOptions {
-    /// What is compared
+    /// Signal to compare
     pub signal: Compared,
 
-    /// The backend: what stands before /api/v1/query of Prometheus and Mimir, /loki of Loki, /api of Tempo. A
-    /// name and a password may stand in it
+    /// Base URL of the backend: the part before /api/v1/query (Prometheus, Mimir), /loki (Loki) or
+    /// /api (Tempo). It may include a username and password
     pub url: String,
 
-    /// The other backend, if there are two
+    /// Base URL of the second backend, if there is one
     pub other: Option<String>,
 
-    /// The tenants to compare, as X-Scope-OrgID has them
+    /// The two tenants to compare, as sent in X-Scope-OrgID
     #[arg(long, value_name = "ONE,OTHER", value_parser = tenants)]
     pub tenants: Option<[String; 2]>,
 
-    /// How far back to look
+    /// Length of the time range to compare
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::duration)]
     pub range: Duration,
 
-    /// How long ago that ends: what is younger may still be on its way
+    /// How long before now the range ends, which excludes data that is still in flight
     #[arg(long, default_value = "2m", value_name = "DURATION", value_parser = super::duration)]
     pub delay: Duration,
 
-    /// The series, streams or spans that count; all that have a name, a job, or neither
+    /// Selector for the series, streams or spans to count. Default: all series, all streams with a
+    /// job label, or all spans
     #[arg(long, value_name = "SELECTOR")]
     pub selector: Option<String>,
 
-    /// Those of the other side, where a label tells the two apart
+    /// Selector for the second side, if a label distinguishes the two sides
     #[arg(long, value_name = "SELECTOR")]
     pub other_selector: Option<String>,
 
-    /// The labels by which they are grouped: job, or resource.service.name of traces
+    /// Labels to group by. Default: job, or resource.service.name for traces
     #[arg(long, value_name = "LABELS")]
     pub by: Option<String>,
 
-    /// By how many percent counts may differ
+    /// Allowed difference between counts, in percent
     #[arg(long, default_value_t = 1.0, value_name = "PERCENT")]
     pub tolerance: f64,
 }
@@ -61,17 +62,17 @@ pub struct CompareOptions {
 fn tenants(text: &str) -> Result<[String; 2], String> {
     match text.split_once(',') {
         Some((one, other)) => Ok([one, other].map(|tenant| tenant.trim().to_owned())),
-        None => Err("two are expected, with a comma between them".to_owned()),
+        None => Err("expected two comma-separated tenants".to_owned()),
     }
 }
 
-/// What can be compared.
+/// Signals that can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Compared {
-    /// Series in Prometheus, Mimir and their kind: how many there are of each metric in each minute
+    /// Number of series per metric and minute in a Prometheus-compatible backend
     Metrics,
-    /// Lines and their bytes in Loki
+    /// Number of lines and bytes in Loki
     Logs,
-    /// Spans in Tempo
+    /// Number of spans in Tempo
     Traces,
 }

@@ -1,14 +1,14 @@
-//! Options of the command that converts configurations of other programs.
+//! Options of `corten convert`.
 
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-/// What `convert` prints and how it exits, for its help and its page.
+/// Examples and exit codes of `convert`, for its help and reference page.
 const HELP: &str = "\
-What cannot be converted is named on standard error, with its line and what to do instead. It exits 1 if \
-there is such an error, and then prints no configuration unless --bypass-errors is given. What is only \
-different afterwards is a warning.
+Anything that cannot be converted is reported on standard error with its line number and an alternative. \
+After such an error the command exits 1 and prints no configuration, unless --bypass-errors is set. \
+Differences in behaviour are reported as warnings.
 
     corten convert --source-format=promtail --output=config.alloy promtail.yaml
     corten validate config.alloy";
@@ -17,28 +17,28 @@ different afterwards is a warning.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub struct ConvertOptions {
-    /// A file, or - for standard input
+    /// File to convert, or - for standard input
     #[arg(default_value = "-")]
     pub file: PathBuf,
 
-    /// Write the configuration to this file, and not to standard output
+    /// Write the configuration to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Write what there is to say to this file, too
+    /// Also write the diagnostics to this file
     #[arg(short, long, value_name = "FILE")]
     pub report: Option<PathBuf>,
 
-    /// The program whose configuration it is
+    /// Format of the source file
     #[arg(short = 'f', long, value_name = "FORMAT")]
     pub source_format: SourceFormat,
 
-    /// Leave out what cannot be converted, and print the rest
+    /// Skip the parts that cannot be converted and print the rest
     #[arg(short, long)]
     pub bypass_errors: bool,
 
-    /// Flags with which the other program was started, with blanks between them, as far as they change what its
-    /// configuration means: -config.expand-env of Promtail and the Agent
+    /// Space-separated flags of the source program that affect its configuration, such as
+    /// -config.expand-env for Promtail and Grafana Agent
     #[arg(
         short,
         long,
@@ -50,20 +50,20 @@ pub struct ConvertOptions {
     pub extra_args: String,
 }
 
-/// The programs whose configurations are read.
+/// Supported source formats.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum SourceFormat {
-    /// Fluent Bit, in its own language or in YAML
+    /// Fluent Bit, in classic or YAML format
     Fluentbit,
-    /// The OpenTelemetry Collector
+    /// OpenTelemetry Collector
     Otelcol,
-    /// Prometheus, as an agent or not
+    /// Prometheus, in server or agent mode
     Prometheus,
     /// Promtail
     Promtail,
-    /// The Grafana Agent in static mode
+    /// Grafana Agent in static mode
     Static,
-    /// Vector, in YAML, TOML or JSON
+    /// Vector, in YAML, TOML or JSON format
     Vector,
 }
 

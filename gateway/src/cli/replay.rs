@@ -1,44 +1,45 @@
-//! Options of the command that sends what Prometheus has in its log.
+//! Options of `corten replay`.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use jiff::Timestamp;
 
-/// What `replay` prints, for its help and its page.
+/// Examples and exit codes of `replay`, for its help and reference page.
 const HELP: &str = "\
-Prometheus and Alloy do not send after a start what they have not sent before. Up to when they have is in their metric \
-prometheus_remote_storage_queue_highest_sent_timestamp_seconds. Stop them, and send the rest before something newer of \
-the same series is written, because most backends take samples in their order only:
+After a restart, Prometheus and Alloy do not send the samples that were still unsent in their WAL. Their metric \
+prometheus_remote_storage_queue_highest_sent_timestamp_seconds shows how far they got. Stop them and replay the \
+rest before newer samples of the same series are written, because most backends reject out-of-order samples:
 
     corten replay /var/lib/alloy/data/prometheus.remote_write.default/wal --since=1767312000 \\
-      --label=cluster=eu http://mimir:9009/api/v1/push
+        --label=cluster=eu http://mimir:9009/api/v1/push
 
-The log has series as they were scraped: say with --label what external_labels has. What write_relabel_configs changed \
-is not changed here.
+The WAL holds series as they were scraped, so pass any external_labels with --label. write_relabel_configs are \
+not applied. The WAL is not modified.
 
-The log stays as it is. It exits 0 if everything was taken, and 1 if something was refused.";
+Exits 0 if the backend accepted all samples, and 1 if it rejected any.";
 
 /// `corten replay`
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub struct ReplayOptions {
-    /// The folder `wal` of a Prometheus, its agent, or a prometheus.remote_write of Alloy, or the one around it
+    /// The `wal` directory of Prometheus, a Prometheus agent or Alloy's prometheus.remote_write, or
+    /// its parent directory
     pub folder: PathBuf,
 
-    /// Where samples are written to, by remote write. A name and a password may stand in it
+    /// Remote write URL. It may include a username and password
     pub url: String,
 
-    /// Leave out samples up to this time: in seconds since 1970, or as 2026-01-02T15:04:05Z
+    /// Skip samples up to this time, given as Unix seconds or as 2026-01-02T15:04:05Z
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub since: Option<Timestamp>,
 
-    /// A label that each series gets if it has none of that name, as cluster=eu: the log has no external_labels. It
-    /// can be given several times
+    /// External label to add to series that lack it, such as cluster=eu. The WAL does not store
+    /// external_labels. Can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
 
-    /// The tenant, as X-Scope-OrgID has it
+    /// Tenant to send in X-Scope-OrgID
     #[arg(long, value_name = "TENANT")]
     pub tenant: Option<String>,
 }
@@ -46,7 +47,7 @@ pub struct ReplayOptions {
 fn label(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').unwrap_or_default();
     match name.is_empty() || value.is_empty() {
-        true => Err("a label is expected, such as cluster=eu".to_owned()),
+        true => Err("expected NAME=VALUE, such as cluster=eu".to_owned()),
         false => Ok((name.to_owned(), value.to_owned())),
     }
 }
@@ -57,5 +58,5 @@ fn time(text: &str) -> Result<Timestamp, String> {
         Some(seconds) => Timestamp::from_millisecond((seconds * 1000.0) as i64),
         None => text.parse(),
     };
-    found.map_err(|_| "a time is expected, such as 1767312000 or 2026-01-02T15:04:05Z".to_owned())
+    found.map_err(|_| "expected a time such as 1767312000 or 2026-01-02T15:04:05Z".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Options of the command that tests a configuration.
+//! Options of `corten test`.
 
 use std::path::PathBuf;
 
@@ -6,9 +6,9 @@ use clap::{Args, ValueEnum};
 
 use super::ConfigOptions;
 
-/// What a test is, for the help and the page of `test`.
+/// An example and the exit codes of `test`, for its help and reference page.
 const HELP: &str = "\
-A test names a configuration, gives a component something, and says what must come out of another:
+A test names a configuration, sends input to one component, and states the expected output of another:
 
     test \"errors_get_a_label\" {
     \tconfig  = \"config.alloy\"
@@ -16,16 +16,16 @@ A test names a configuration, gives a component something, and says what must co
     \toutputs = {\"loki.write.default\" = [`{level=\"error\"} level=error msg=full`]}
     }
 
-docs/testing.md has the rest. No socket is opened and nothing is sent: what exporters would send is compared. Time \
-passes only where a test says so.
+See docs/testing.md for details. Tests open no sockets: they check the data that exporters would send. The \
+clock is simulated and advances only as the test specifies.
 
-It exits 1 if a test fails, 2 if a file or a configuration cannot be read or there is no test, and 0 otherwise.";
+Exits 1 if a test fails, 2 if a file or configuration cannot be loaded or no test is found, and 0 otherwise.";
 
 /// `corten test`
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub struct TestOptions {
-    /// Files with tests, or folders whose *.test files are read
+    /// Test files, or directories of *.test files
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
 
@@ -33,7 +33,7 @@ pub struct TestOptions {
     #[arg(long, value_name = "PATTERN")]
     pub run: Option<String>,
 
-    /// How to say what was found
+    /// Output format
     #[arg(long = "format", default_value = "text", value_name = "FORMAT")]
     pub output: TestFormat,
 
@@ -41,13 +41,13 @@ pub struct TestOptions {
     pub config: ConfigOptions,
 }
 
-/// The forms of what `test` finds.
+/// Output formats of `test`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum TestFormat {
-    /// For people
+    /// Human-readable text
     Text,
-    /// An array with an object for each test
+    /// JSON array with one object per test
     Json,
-    /// The XML that CI servers read
+    /// JUnit XML for CI servers
     Junit,
 }

@@ -1,25 +1,26 @@
-//! Flags of Alloy that have no effect here. They are known, so that a command line that Alloy takes is taken,
-//! with a warning that says why.
+//! Alloy flags that have no effect in Corten. They are accepted with a warning, so that any valid
+//! Alloy command line works.
 //!
-//! They are sifted out before the command line is parsed: none of them is part of it, and where a
-//! flag asks for nothing but what Corten does anyway nothing is said.
+//! They are removed before clap parses the command line. There is no warning if the value matches
+//! what Corten does anyway.
 
 use std::ffi::OsString;
 
 /// A flag that has no effect.
 pub(crate) struct Unused {
-    /// Without the dashes. One that ends in a dot stands for all that begin with it.
+    /// The name without leading dashes. A name that ends in a dot matches all flags with that
+    /// prefix.
     pub(crate) name: &'static str,
     kind: Kind,
-    /// Why, for a person.
+    /// The reason shown in the warning.
     pub(crate) why: &'static str,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// It has a value, which may be the next word.
+    /// Takes a value, which may be the next argument.
     Text,
-    /// It is on or off; the state in which Corten is may be asked for.
+    /// A boolean flag. The payload is the value that matches Corten's behaviour.
     Switch(bool),
 }
 
@@ -34,14 +35,15 @@ const fn switch(state: bool, name: &'static str, why: &'static str) -> Unused {
 }
 
 const CLUSTER_TLS: &str =
-    "gossip is not HTTP here; it is sealed with the key of --cluster.key-file";
-const GRAPHQL: &str = "there is no GraphQL API in this version";
+    "gossip does not use HTTP; it is encrypted with the key in --cluster.key-file";
+const GRAPHQL: &str = "Corten has no GraphQL API";
 
-/// A flag stands before the prefix that would cover it.
+/// A flag must precede any prefix that also matches it.
 const TABLE: &[Unused] = &[
     text(
         "cluster.discover-peers",
-        "clouds are not asked for members; name them by DNS or in a file, see --cluster.join-addresses",
+        "peer discovery through cloud APIs is not supported; use DNS or a file with \
+         --cluster.join-addresses",
     ),
     switch(false, "cluster.enable-tls", CLUSTER_TLS),
     text("cluster.tls-ca-path", CLUSTER_TLS),
@@ -51,23 +53,23 @@ const TABLE: &[Unused] = &[
     switch(
         false,
         "cluster.use-discovery-v1",
-        "members are found in one way only",
+        "Corten has only one peer discovery mechanism",
     ),
-    switch(true, "disable-reporting", "Corten reports to nobody"),
+    switch(true, "disable-reporting", "Corten sends no usage reports"),
     switch(
         false,
         "feature.community-components.enabled",
-        "no community components exist here",
+        "Corten has no community components",
     ),
     switch(
         true,
         "feature.prometheus.direct-fanout.enabled",
-        "fan-out is always direct here",
+        "fan-out is always direct",
     ),
     switch(
         false,
         "feature.prometheus.",
-        "Prometheus components have no such switch here",
+        "Corten's Prometheus components have no such feature flag",
     ),
     switch(false, "server.http.enable-graphql", GRAPHQL),
     switch(false, "server.http.enable-graphql-playground", GRAPHQL),
@@ -78,15 +80,15 @@ const TABLE: &[Unused] = &[
     ),
     text(
         "server.http.memory-addr",
-        "components reach each other without HTTP here",
+        "components communicate in-process, without HTTP",
     ),
-    text("windows.", "this program does not run on Windows"),
+    text("windows.", "Corten does not run on Windows"),
 ];
 
-/// The commands that take them.
+/// The commands that accept these flags.
 const COMMANDS: [&str; 2] = ["run", "validate"];
 
-/// All of them, to be described.
+/// Returns all ignored flags, for the reference.
 pub(crate) fn flags() -> &'static [Unused] {
     TABLE
 }
@@ -99,7 +101,7 @@ impl Unused {
         }
     }
 
-    /// The state that may be asked for without a warning, if it is on or off.
+    /// For a boolean flag, returns the value that causes no warning.
     pub(crate) fn state(&self) -> Option<bool> {
         match self.kind {
             Kind::Switch(state) => Some(state),
@@ -107,7 +109,7 @@ impl Unused {
         }
     }
 
-    /// Whether the flag, with this value, asks for what is so anyway.
+    /// Whether this value matches what Corten does anyway.
     fn asks_for_nothing(&self, value: Option<&str>) -> bool {
         let asked = match value {
             None => Some(true),
@@ -122,7 +124,7 @@ impl Unused {
     }
 }
 
-/// Takes those flags out, up to a `--`; the second list says of which there is something to say.
+/// Removes ignored flags that precede `--`. Returns the remaining arguments and the warnings.
 pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     let mut warnings = Vec::new();
     let is_command = |word: &OsString| COMMANDS.iter().any(|command| word == command);
@@ -160,8 +162,8 @@ pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     (kept, warnings)
 }
 
-/// Takes out the flags that only `run` has, if this is a `validate`: it can be given the same command line then, and they
-/// say nothing of how a configuration is read.
+/// For `validate`, removes the flags that only `run` has, so that both commands can share a command
+/// line. These flags do not affect how the configuration is loaded.
 pub(super) fn sift_for_validate(arguments: Vec<OsString>, cli: &clap::Command) -> Vec<OsString> {
     let flag = |command: &str, name: &str| {
         let mut flags = cli.find_subcommand(command)?.get_arguments();
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn each_flag_of_alloy_is_taken_with_its_reason() {
+    fn ignored_alloy_flags_warn_with_a_reason() {
         for flag in [
             "cluster.discover-peers",
             "cluster.tls-ca-path",
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_so_anyway_may_be_asked_for() {
+    fn values_matching_actual_behaviour_do_not_warn() {
         for flag in [
             "--cluster.discover-peers=",
             "--cluster.enable-tls=false",
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn validate_takes_the_command_line_of_run() {
+    fn validate_accepts_flags_of_run() {
         let sifted = |flags: &[&str]| {
             let arguments = ["corten", "validate"].iter().chain(flags);
             let arguments = arguments.map(OsString::from).collect();
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn all_else_is_left_alone() {
+    fn other_arguments_are_kept() {
         for flags in [
             &["a.alloy", "--storage.path=/tmp", "--nonsense"][..],
             &["--", "--cluster.enable-tls"],

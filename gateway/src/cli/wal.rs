@@ -1,4 +1,4 @@
-//! `corten wal`: the log of a gateway that does not run.
+//! Options of `corten wal`, which works on the WAL of a stopped gateway.
 
 use std::path::PathBuf;
 
@@ -10,44 +10,43 @@ use crate::batch::Signal;
 /// `corten wal`
 #[derive(Debug, Args)]
 pub struct WalOptions {
-    /// What to look at.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: WalCommand,
 }
 
-/// What `check` and `repair` say by how they exit, for their help and their page.
+/// Exit codes of the `wal` subcommands, for their help and reference page.
 const EXIT_HELP: &str = "\
-It exits 0 if everything that was acknowledged is there, 3 if something is damaged or lost, and 1 if \
-nothing can be said: there is no log, a gateway has it open, or a newer version has written it.";
+Exits 0 if all acknowledged data is intact, 3 if data is corrupt or lost, and 1 if the WAL cannot be \
+inspected because it does not exist, is open in a gateway, or was written by a newer version.";
 
-/// What can be done with a log.
+/// Subcommands of `corten wal`.
 #[derive(Debug, Subcommand)]
 pub enum WalCommand {
-    /// Say what the WAL holds: its queues, what is pending in each, how old it is
+    /// List the queues in the WAL with the amount and age of their pending data
     List(LogOptions),
-    /// Read all of it and say what is damaged and what that cost. Nothing is changed
+    /// Read the whole WAL and report corruption and lost data, without modifying it
     #[command(after_long_help = EXIT_HELP)]
     Check(LogOptions),
-    /// Print what is queued, a JSON object for each record on a line of its own, oldest first. It
-    /// stays queued
+    /// Print the queued records as JSON lines, oldest first, without removing them
     #[command(after_long_help = EXIT_HELP)]
     Export(ExportOptions),
-    /// Make a damaged log one that opens, and put back what is whole behind the damage. Damaged files
-    /// are kept in the folder quarantine
+    /// Repair a corrupt WAL and recover the intact records after the corruption. Corrupt files are
+    /// moved to the quarantine directory
     #[command(after_long_help = EXIT_HELP)]
     Repair(LogOptions),
-    /// Take over what is queued in another WAL, whose node does not come back, and empty that. It may be
-    /// interrupted and done again: nothing is taken over twice
+    /// Move the queued data of a permanently lost node's WAL into this WAL. It is safe to interrupt
+    /// and rerun: no record is adopted twice
     #[command(after_long_help = EXIT_HELP)]
     Adopt(AdoptOptions),
-    /// What destinations refused for good
+    /// Manage dead letters: data that a destination permanently rejected
     DeadLetters(DeadLettersOptions),
 }
 
-/// Which log is meant, and how to speak of it.
+/// Selects a WAL and an output format.
 #[derive(Debug, Args)]
 pub struct LogOptions {
-    /// Where the write-ahead log (WAL) is kept. The gateway must not be running
+    /// Directory of the write-ahead log (WAL). The gateway must be stopped
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -55,7 +54,7 @@ pub struct LogOptions {
     )]
     pub storage: PathBuf,
 
-    /// How to say what was found
+    /// Output format
     #[arg(long, default_value = "text")]
     pub output: Output,
 }
@@ -66,7 +65,7 @@ pub struct AdoptOptions {
     #[command(flatten)]
     pub log: LogOptions,
 
-    /// The storage path of the node that does not come back. No gateway may be running there either
+    /// Storage path of the lost node. No gateway may be using it
     #[arg(long = "from", value_name = "FOLDER")]
     pub from: PathBuf,
 }
@@ -74,7 +73,7 @@ pub struct AdoptOptions {
 /// `corten wal export`
 #[derive(Debug, Args)]
 pub struct ExportOptions {
-    /// Where the write-ahead log (WAL) is kept. The gateway must not be running
+    /// Directory of the write-ahead log (WAL). The gateway must be stopped
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -82,7 +81,7 @@ pub struct ExportOptions {
     )]
     pub storage: PathBuf,
 
-    /// A queue, as `list` shows it; may be given several times. Without it: all
+    /// Queue to export, as printed by `list`. Can be repeated. Default: all queues
     #[arg(long = "queue", value_name = "NAME")]
     pub queues: Vec<String>,
 }
@@ -90,29 +89,29 @@ pub struct ExportOptions {
 /// `corten wal dead-letters`
 #[derive(Debug, Args)]
 pub struct DeadLettersOptions {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: DeadLettersCommand,
 }
 
-/// What can be done with dead letters.
+/// Subcommands of `corten wal dead-letters`.
 #[derive(Debug, Subcommand)]
 pub enum DeadLettersCommand {
-    /// Show them, a line each
+    /// List dead letters, one per line
     List(LetterOptions),
-    /// Print them with their contents, a JSON object each on a line of its own
+    /// Print dead letters with their payloads as JSON lines
     Export(LetterOptions),
-    /// Put them back into the queues of their destinations
+    /// Requeue dead letters for their destinations
     Replay(LetterOptions),
-    /// Remove them for good
+    /// Delete dead letters permanently
     Remove(LetterOptions),
 }
 
-/// Which letters are meant.
+/// Selects dead letters.
 #[derive(Debug, Args)]
 pub struct LetterOptions {
-    /// Where the write-ahead log (WAL) is kept. The gateway must not be running; of one that runs, ask the admin
-    /// server: /api/v0/dead-letters
+    /// Directory of the write-ahead log (WAL). The gateway must be stopped. For a running gateway,
+    /// use /api/v0/dead-letters on the admin server
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -120,23 +119,23 @@ pub struct LetterOptions {
     )]
     pub storage: PathBuf,
 
-    /// Those of this component, such as otelcol.exporter.otlphttp.loki
+    /// Select by component ID, such as otelcol.exporter.otlphttp.loki
     #[arg(long, value_name = "ID")]
     pub component: Option<String>,
 
-    /// Those of this signal: logs, metrics, profiles or traces
+    /// Select by signal: logs, metrics, profiles or traces
     #[arg(long, value_name = "SIGNAL")]
     pub signal: Option<Signal>,
 
-    /// Those of this tenant
+    /// Select by tenant
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
 
-    /// The one with this name, as `list` shows it; may be given several times
+    /// Select by ID, as printed by `list`. Can be repeated
     #[arg(long = "id", value_name = "ID")]
     pub ids: Vec<String>,
 
-    /// All of them; replay and remove want this or a choice
+    /// Select all dead letters. replay and remove require this flag or a filter
     #[arg(long)]
     pub all: bool,
 }

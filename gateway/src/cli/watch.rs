@@ -1,13 +1,13 @@
-//! Flags of the commands that look at a gateway that runs.
+//! Options of the commands that connect to a running gateway.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-/// Which node is asked.
+/// Selects the node to connect to.
 #[derive(Debug, Args)]
 pub struct NodeOptions {
-    /// The admin server of the node that is asked
+    /// URL of the node's admin server
     #[arg(
         long = "server",
         default_value = "http://127.0.0.1:12345",
@@ -22,7 +22,7 @@ pub struct StatusOptions {
     #[command(flatten)]
     pub node: NodeOptions,
 
-    /// Print what the admin server says, as JSON
+    /// Print the admin server's JSON response
     #[arg(long)]
     pub json: bool,
 }
@@ -33,7 +33,7 @@ pub struct TopOptions {
     #[command(flatten)]
     pub node: NodeOptions,
 
-    /// How often
+    /// Refresh interval
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = interval)]
     pub interval: Duration,
 }
@@ -41,21 +41,22 @@ pub struct TopOptions {
 /// `corten tap`
 #[derive(Debug, Args)]
 pub struct TapOptions {
-    /// The component's id, such as loki.process.default. The configuration has to allow live debugging
+    /// Component ID, such as loki.process.default. Live debugging must be enabled in the
+    /// configuration
     pub component: String,
 
     #[command(flatten)]
     pub node: NodeOptions,
 
-    /// The share of batches to show, from 0 to 1
+    /// Fraction of batches to print, from 0 to 1
     #[arg(long, default_value_t = 1.0, value_name = "SHARE")]
     pub sample: f64,
 
-    /// End after so many batches
+    /// Exit after this many batches
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub count: Option<u64>,
 
-    /// Print an object of JSON a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
 }
@@ -63,26 +64,26 @@ pub struct TapOptions {
 /// `corten queue`
 #[derive(Debug, Args)]
 pub struct QueueOptions {
-    /// What to do
+    /// The subcommand to run
     #[command(subcommand)]
     pub command: QueueCommand,
 }
 
-/// What can be done with queues of a gateway that runs.
+/// Subcommands of `corten queue`.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// Send nothing more to a destination. What comes for it is kept in the WAL, also over a restart,
-    /// until it is resumed
+    /// Pause delivery to a destination. Its data is queued in the WAL until delivery is resumed,
+    /// even across restarts
     Pause(ChosenQueue),
-    /// Let a destination have what is its own
+    /// Resume delivery to a paused destination
     Resume(ChosenQueue),
 }
 
-/// Whose queue is meant.
+/// Selects a destination.
 #[derive(Debug, Args)]
 pub struct ChosenQueue {
-    /// The component's id, such as loki.write.default, with all its endpoints; or one of these, as
-    /// `corten status` names it
+    /// Component ID, such as loki.write.default, which selects all its endpoints, or a single
+    /// endpoint as printed by `corten status`
     pub component: String,
 
     #[command(flatten)]
@@ -91,7 +92,7 @@ pub struct ChosenQueue {
 
 fn interval(text: &str) -> Result<Duration, String> {
     match syntax::parse_duration(text)? {
-        Duration::ZERO => Err("must be longer than 0s".to_owned()),
+        Duration::ZERO => Err("must be greater than 0s".to_owned()),
         interval => Ok(interval),
     }
 }

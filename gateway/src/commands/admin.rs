@@ -1,4 +1,4 @@
-//! What commands ask of a gateway that runs, by its admin server.
+//! A client for the admin server of a running gateway.
 
 use std::{future::Future, time::Duration};
 
@@ -12,20 +12,20 @@ use crate::net::{
     dial,
 };
 
-/// How long a node may take to answer.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of a refusal that are shown.
+/// Maximum number of bytes of an error response to print.
 const REFUSAL_BYTES_MAX: usize = 4096;
 
-/// The admin server of a node.
+/// A client for one node's admin server.
 pub(super) struct Admin<'s> {
     client: Client,
     server: &'s str,
 }
 
 impl<'s> Admin<'s> {
-    /// The one at this URL. Nothing is opened yet.
+    /// Creates a client for this URL without connecting.
     pub(super) fn at(server: &'s str) -> Self {
         let client = Client::new(Settings {
             dial: dial::Settings::default(),
@@ -38,18 +38,18 @@ impl<'s> Admin<'s> {
         Self { client, server }
     }
 
-    /// What is at a path, as JSON.
+    /// Sends a GET request and parses the JSON response.
     ///
     /// # Errors
-    /// If nobody answers, or with something else.
+    /// Fails if the server is unreachable, or the response is not 200 with a JSON body.
     pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
         self.ask(Method::GET, path).await
     }
 
-    /// The same for what changes something.
+    /// Sends a POST request and parses the JSON response.
     ///
     /// # Errors
-    /// As [`Admin::get`].
+    /// See [`Admin::get`].
     pub(super) async fn post(&self, path: &str) -> Result<Value, String> {
         self.ask(Method::POST, path).await
     }
@@ -59,20 +59,20 @@ impl<'s> Admin<'s> {
         let answer = answer.map_err(|error| self.failed(&error.to_string()))?;
         match answer.status {
             StatusCode::OK => serde_json::from_slice(&answer.body)
-                .map_err(|error| self.failed(&format!("its answer is no JSON: {error}"))),
+                .map_err(|error| self.failed(&format!("the response is not valid JSON: {error}"))),
             status => Err(self.refused(status, &answer.body)),
         }
     }
 
-    /// What comes from a path for as long as anything does.
+    /// Sends a GET request and returns the streaming response body.
     ///
     /// # Errors
-    /// If nobody answers, or with a refusal.
+    /// Fails if the server is unreachable or responds with an error.
     pub(super) async fn open(&self, path: &str) -> Result<Body, String> {
         let request = self.request(Method::GET, path)?;
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response
-            .map_err(|_| self.failed(&format!("no answer within {TIMEOUT:?}")))?
+            .map_err(|_| self.failed(&format!("no response within {TIMEOUT:?}")))?
             .map_err(|error| self.failed(&error.to_string()))?;
         let (head, body) = response.into_parts();
         if head.status == StatusCode::OK {
@@ -101,34 +101,34 @@ impl<'s> Admin<'s> {
         let words = plain(String::from_utf8_lossy(words).trim());
         let hint = match status {
             StatusCode::UNAUTHORIZED => {
-                "it wants a name and a password: --server=http://NAME:PASSWORD@HOST"
+                "a username and password are required: --server=http://NAME:PASSWORD@HOST"
             }
             StatusCode::NOT_FOUND if words.is_empty() => {
-                "behind the address has to stand what --server.http.ui-path-prefix says, if it is set"
+                "if --server.http.ui-path-prefix is set, append it to --server"
             }
             _ => &words,
         };
-        self.failed(&format!("it answered {status}: {hint}"))
+        self.failed(&format!("{status}: {hint}"))
     }
 
     fn failed(&self, why: &str) -> String {
-        format!("cannot ask {}: {why}", without_password(self.server))
+        format!("request to {} failed: {why}", without_password(self.server))
     }
 }
 
-/// Runs what a command has to wait for.
+/// Runs a command's future on a single-threaded runtime.
 ///
 /// # Errors
-/// As the work, and if the system gives no means to wait.
+/// Returns the future's error, or an error if the runtime cannot be created.
 pub(super) fn wait<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
+        .map_err(|error| format!("cannot start the async runtime: {error}"))?;
     runtime.block_on(work)
 }
 
-/// An address as it may stand in a log.
+/// Removes the credentials from a URL so that it can be printed.
 fn without_password(server: &str) -> String {
     let start = server.find("://").map_or(0, |colon| colon + 3);
     match server.rfind('@') {
@@ -137,7 +137,7 @@ fn without_password(server: &str) -> String {
     }
 }
 
-/// Text of others for a terminal, which would obey what is not plain.
+/// Escapes control characters in untrusted text, which a terminal would otherwise interpret.
 pub(super) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_message_tells_a_password() {
+    fn credentials_are_removed_from_urls() {
         for (server, shown) in [
             ("http://me:pw@host:1/ui", "http://host:1/ui"),
             ("me:p@w@host:1", "host:1"),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_obeys_nobodys_log_lines() {
+    fn control_characters_are_escaped() {
         assert_eq!(
             plain("a\tb\n\u{1b}[2Jc\u{9b}d"),
             "a\tb\n\\u{1b}[2Jc\\u{9b}d"

@@ -1,4 +1,5 @@
-//! `corten compare`: whether two programs have delivered the same, by what their backends count.
+//! `corten compare`: compares the data that two agents delivered by querying their backends for
+//! counts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,16 +18,16 @@ use super::{
 };
 use crate::cli::{CompareOptions, Compared};
 
-/// How long a backend may take to count.
+/// Query timeout.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Bytes that an answer may have.
+/// Maximum response size.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Groups that are shown of one question.
+/// Maximum number of groups to print per query.
 const SHOWN_MAX: usize = 50;
 
-/// Compares, and says what differs.
+/// Runs the comparison and prints the differences.
 pub fn compare(options: &CompareOptions) -> ExitCode {
     match wait(ask(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same)) {
         Ok(true) => ExitCode::SUCCESS,
@@ -35,7 +36,7 @@ pub fn compare(options: &CompareOptions) -> ExitCode {
     }
 }
 
-/// What is counted, and how that is asked for.
+/// A backend query and the name of what it counts.
 struct Question {
     what: &'static str,
     query: String,
@@ -44,7 +45,7 @@ struct Question {
 /// A count for each group.
 type Counts = BTreeMap<String, f64>;
 
-/// One of the two that are compared.
+/// One side of the comparison.
 struct Side {
     name: String,
     client: HttpClient,
@@ -57,8 +58,8 @@ async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
         options.other.is_none() && options.tenants.is_none() && options.other_selector.is_none();
     if is_one {
         return Err(
-            "there is one side only: name another URL, two tenants with --tenants=ONE,OTHER, or what the \
-             other one has written with --other-selector"
+            "nothing to compare with: give a second URL, two tenants with --tenants=ONE,OTHER, \
+             or a second selector with --other-selector"
                 .to_owned(),
         );
     }
@@ -83,7 +84,7 @@ async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
     }
     if found == 0 {
         return Err(
-            "neither of them has anything in this time: look at --range and --selector".to_owned(),
+            "neither side has data in this time range; check --range and --selector".to_owned(),
         );
     }
     Ok((text, is_same))
@@ -99,7 +100,7 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
         if let Some(tenant) = tenant {
             let tenant = HeaderValue::from_str(tenant);
             let tenant =
-                tenant.map_err(|_| "a tenant has letters that no header may have".to_owned())?;
+                tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
             headers.insert("x-scope-orgid", tenant);
         }
         Ok::<_, String>(Side {
@@ -134,11 +135,11 @@ fn questions(options: &CompareOptions, selector: Option<&str>) -> Vec<Question> 
         Compared::Metrics => {
             let (selector, by) = (selector("{__name__=~\".+\"}"), by("job"));
             let there = format!("count by (__name__, {by}) ({selector})");
-            // Functions over time lose the name, and fail where two series differ by that alone.
+            // Range functions drop the metric name, and fail if two series differ only by name.
             let named =
                 format!("label_replace({there}, \"metric\", \"$1\", \"__name__\", \"(.+)\")");
             let counted = format!("sum by (metric, {by}) (sum_over_time({named}[{range}:1m]))");
-            vec![question("series in each minute", counted)]
+            vec![question("series per minute", counted)]
         }
         Compared::Logs => {
             let (selector, by) = (selector("{job=~\".+\"}"), by("job"));
@@ -156,7 +157,7 @@ fn questions(options: &CompareOptions, selector: Option<&str>) -> Vec<Question> 
     }
 }
 
-/// Where a question is asked.
+/// Returns the request path and query string for a query.
 fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
     let (path, name) = match options.signal {
         Compared::Metrics => ("/api/v1/query", "query"),
@@ -175,9 +176,9 @@ fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
 
 impl Side {
     async fn count(&self, path: &str) -> Result<Counts, String> {
-        let failed = |why: &str| format!("cannot ask {}: {}", self.url, plain(why));
+        let failed = |why: &str| format!("query to {} failed: {}", self.url, plain(why));
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
-        let url = url.parse().map_err(|_| failed("that is no URL"))?;
+        let url = url.parse().map_err(|_| failed("invalid URL"))?;
         let answer = self
             .client
             .get_whole(&url, &self.headers, TIMEOUT, ANSWER_BYTES_MAX);
@@ -185,18 +186,18 @@ impl Side {
         if answer.status() != StatusCode::OK {
             let words = String::from_utf8_lossy(answer.body());
             return Err(failed(&format!(
-                "it answered {}: {}",
+                "the backend responded {}: {}",
                 answer.status(),
                 words.trim()
             )));
         }
         let answer: Value = serde_json::from_slice(answer.body())
-            .map_err(|_| failed("its answer is no JSON: is it the URL of the backend?"))?;
-        counts(&answer).ok_or_else(|| failed("its answer has no counts"))
+            .map_err(|_| failed("the response is not valid JSON; check the backend URL"))?;
+        counts(&answer).ok_or_else(|| failed("the response contains no counts"))
     }
 }
 
-/// The counts in an answer of Prometheus, Loki or Tempo.
+/// Extracts the counts from a Prometheus, Loki or Tempo response.
 fn counts(answer: &Value) -> Option<Counts> {
     if let Some(result) = answer["data"]["result"].as_array() {
         let counts = result.iter().map(|row| {
@@ -206,7 +207,7 @@ fn counts(answer: &Value) -> Option<Counts> {
         });
         return counts.collect();
     }
-    // Tempo leaves out what is empty.
+    // Tempo omits empty fields.
     let series = match answer.get("series") {
         Some(series) => series.as_array()?,
         None => return answer.get("metrics").map(|_| Counts::new()),
@@ -222,7 +223,7 @@ fn counts(answer: &Value) -> Option<Counts> {
     counts.collect()
 }
 
-/// Labels as a selector has them.
+/// Formats labels as a selector.
 fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     let labels: BTreeMap<&str, &Value> = labels.collect();
     let labels: Vec<String> = labels
@@ -232,7 +233,7 @@ fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     format!("{{{}}}", labels.join(", "))
 }
 
-/// Writes in which groups two sides differ. Whether they do in none.
+/// Writes the groups in which the two sides differ. Returns `true` if there are none.
 fn describe(
     what: &str,
     names: [&str; 2],
@@ -249,11 +250,11 @@ fn describe(
         |(_, one, other): &(_, f64, f64)| (one - other).abs() * 100.0 > tolerance * one.max(*other);
     let mut different: Vec<(&String, f64, f64)> = rows.filter(differs).collect();
     different.sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
-    // The sum of nothing is -0.
+    // An empty float sum is -0.
     let total = |counts: &Counts| counts.values().sum::<f64>() + 0.0;
     let _ = writeln!(
         text,
-        "{what}: {} and {} in all; {} of {} groups differ",
+        "{what}: {} and {} in total; {} of {} groups differ",
         total(one),
         total(other),
         different.len(),
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_named_and_a_little_is_tolerated() {
+    fn reports_differences_above_tolerance() {
         let answer = |rows: &[(&str, &str)]| {
             let rows = rows
                 .iter()
@@ -304,7 +305,7 @@ mod tests {
         let mut text = String::new();
         let counted = (one, other);
         assert!(!describe("lines", ["old", "new"], &counted, 1.0, &mut text));
-        let expected = "lines: 1057 and 1069 in all; 2 of 3 groups differ\n             old            new\n              \
+        let expected = "lines: 1057 and 1069 in total; 2 of 3 groups differ\n             old            new\n              \
                         50             60  {job=\"b\"}\n               7              0  {job=\"c\\u001b\"}\n";
         assert_eq!(text, expected);
         assert!(describe(
@@ -319,11 +320,11 @@ mod tests {
         text.clear();
         let nothing = (Counts::new(), counted.1);
         assert!(!describe("lines", ["old", "new"], &nothing, 1.0, &mut text));
-        assert!(text.starts_with("lines: 0 and 1069 in all"), "{text}");
+        assert!(text.starts_with("lines: 0 and 1069 in total"), "{text}");
     }
 
     #[test]
-    fn answers_of_tempo_are_read() {
+    fn parses_tempo_responses() {
         let answer = json!({"series": [
             {"labels": [{"key": "resource.service.name", "value": {"stringValue": "shop"}}], "value": 3.0},
             {"labels": []},
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_what_backends_understand() {
+    fn builds_backend_queries() {
         let options = options(&[
             "metrics",
             "http://h/prometheus",
@@ -367,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_label_can_tell_the_sides_apart() {
+    async fn sides_can_be_selected_by_label() {
         let answer = async |query: axum::extract::RawQuery| {
             let query = query.0.unwrap_or_default();
             let count = if query.contains("corten") { "4" } else { "5" };
@@ -386,7 +387,7 @@ mod tests {
         assert!(ask(&options(&arguments)).await.is_err());
         arguments.extend(selectors);
         let (text, is_same) = ask(&options(&arguments)).await.unwrap();
-        assert!(!is_same && text.contains("5 and 4 in all"), "{text}");
+        assert!(!is_same && text.contains("5 and 4 in total"), "{text}");
         assert!(text.contains(r#"{via="corten"}"#), "{text}");
     }
 }

@@ -1,11 +1,11 @@
-//! `corten completion`: the command line, for a shell that completes it.
+//! `corten completion`: generates shell completion scripts.
 
 use std::process::ExitCode;
 
 use super::{fail, write_out};
 use crate::cli::{self, CompletionOptions};
 
-/// Prints the shell's script.
+/// Prints the completion script.
 pub fn completion(options: &CompletionOptions) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(options.shell, &mut cli::command(), "corten", &mut script);

@@ -1,4 +1,4 @@
-//! `corten convert`: the configuration of another program as one that runs here.
+//! `corten convert`: converts another program's configuration.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use syntax::SourceFile;
 use super::{fail, sources::Sources, write_out};
 use crate::{cli::ConvertOptions, components, graph::Stability};
 
-/// Exits 0 only if there is a configuration.
+/// Converts a file. Exits 0 only if a configuration was written.
 pub fn convert(options: &ConvertOptions) -> ExitCode {
     match run(options) {
         Ok(()) => ExitCode::SUCCESS,
@@ -24,7 +24,7 @@ pub fn convert(options: &ConvertOptions) -> ExitCode {
 fn run(options: &ConvertOptions) -> Result<(), String> {
     if options.file.is_dir() {
         let folder = options.file.display();
-        return Err(format!("{folder} is a folder; name a file"));
+        return Err(format!("{folder} is a directory; specify a file"));
     }
     let files = Sources::new(Some(options.file.clone())).read()?;
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
@@ -52,12 +52,12 @@ fn run(options: &ConvertOptions) -> Result<(), String> {
     }
 }
 
-/// Whether a component that a conversion would use works here.
+/// Whether Corten implements this component.
 pub(super) fn exists(component: &str) -> bool {
     components::VOCABULARY.has(component)
 }
 
-/// Names the flag without which a configuration is refused, if there is one.
+/// Returns a warning if the configuration requires `--stability.level`.
 fn needed_flag(text: &str) -> Option<Diagnostic> {
     let (file, _) = syntax::parse(&SourceFile::new("", text));
     let blocks = file.body.blocks().map(|block| block.name.dotted());
@@ -67,7 +67,7 @@ fn needed_flag(text: &str) -> Option<Diagnostic> {
     (least.stability < Stability::GenerallyAvailable).then(|| Diagnostic {
         level: Level::Warning,
         line: None,
-        message: format!("`{name}` needs the flag `--stability.level={level}`"),
+        message: format!("`{name}` requires the flag `--stability.level={level}`"),
     })
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flag_that_a_configuration_needs_is_named() {
+    fn warns_about_required_stability_level() {
         let text =
             "logging { }\notelcol.receiver.filelog \"a\" { }\notelcol.connector.count \"a\" { }\n";
         let found = needed_flag(text).unwrap();

@@ -1,5 +1,4 @@
-//! `corten wal dead-letters`: what destinations refused for good, in the log of a gateway that does
-//! not run.
+//! `corten wal dead-letters`: manages permanently rejected data in the WAL of a stopped gateway.
 
 use std::process::ExitCode;
 
@@ -9,14 +8,14 @@ use crate::{
     delivery::{DeadLetters, Kept, Letter, Selection},
 };
 
-/// Lists, exports, replays or removes.
+/// Lists, exports, replays or removes dead letters.
 pub(super) fn dead_letters(command: &DeadLettersCommand) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return fail(format!("cannot start: {error}")),
+        Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
     match runtime.block_on(run(command)) {
         Ok(()) => ExitCode::SUCCESS,
@@ -41,7 +40,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
     );
     if changes && selection == Selection::default() && !options.all {
         return Err(
-            "choose dead letters by --component, --signal, --tenant or --id, or say --all"
+            "select dead letters with --component, --signal, --tenant or --id, or pass --all"
                 .to_owned(),
         );
     }
@@ -54,26 +53,24 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
             let _shown = super::progress::spinner("replaying");
             let moved = letters.replay(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("{letters} dead letters with {items} items wait for delivery again\n")
+            format!("requeued {letters} dead letters with {items} items\n")
         }
         DeadLettersCommand::Remove(_) => {
             let moved = letters.remove(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("{letters} dead letters with {items} items are removed\n")
+            format!("removed {letters} dead letters with {items} items\n")
         }
     };
     log.close();
     write_out(&text)
 }
 
-/// Opens a log that is there already.
+/// Opens an existing WAL.
 fn open(options: &LetterOptions) -> Result<wal::Log, String> {
     let path = &options.storage;
     if !path.join("store").is_dir() {
         let path = path.display();
-        return Err(format!(
-            "there is no log in {path}; name its folder with --storage.path"
-        ));
+        return Err(format!("no WAL found in {path}; set --storage.path"));
     }
     wal::Log::open(wal::Options::new(path)).map_err(|error| error.to_string())
 }
@@ -89,7 +86,7 @@ fn lines(kept: &[Kept], show: fn(&str, &Letter) -> String) -> String {
     text
 }
 
-/// A letter in a line, its parts with tabs between them.
+/// Formats a dead letter as one tab-separated line.
 fn line(component: &str, letter: &Letter) -> String {
     let (id, key) = (letter.id(), &letter.key);
     let refused_at = humantime::format_rfc3339_millis(letter.refused_at);

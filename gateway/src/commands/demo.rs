@@ -1,22 +1,23 @@
-//! `corten demo`: this very binary between a load and stand-in backends, with its ledger at the end.
+//! `corten demo`: runs this binary between a load generator and mock backends, then prints the
+//! delivery totals.
 
 use std::process::ExitCode;
 
 use super::fail;
 use crate::cli::DemoOptions;
 
-/// Exits 0 only if everything that was acknowledged has arrived.
+/// Runs the demo. Exits 0 only if all acknowledged data was delivered.
 pub fn demo(options: DemoOptions) -> ExitCode {
     let gateway = match std::env::current_exe() {
         Ok(gateway) => gateway,
-        Err(error) => return fail(format!("cannot find this program: {error}")),
+        Err(error) => return fail(format!("cannot find the path of this binary: {error}")),
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return fail(format!("cannot start threads: {error}")),
+        Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
     let mut demo = loadtest::demo::Options::new(gateway);
     demo.duration = options.duration;

@@ -1,6 +1,6 @@
-//! What differs between two texts, line by line.
+//! A line-based diff.
 
-/// A line of one text, or of both.
+/// A line of the diff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Line<'t> {
     Both(&'t str),
@@ -8,14 +8,14 @@ pub(super) enum Line<'t> {
     New(&'t str),
 }
 
-/// Lines that agree behind a difference before it counts as over. What follows is compared anew, so that
-/// many small differences cost no more than each by itself.
+/// Number of matching lines that end a hunk. The diff restarts after each hunk, so the cost of many
+/// small hunks is linear.
 const AGREEING: usize = 16;
 
-/// Lines that one difference can have. What differs in more is taken as another text from there on.
+/// Maximum number of edits in a hunk. Beyond it, the rest of the text is reported as replaced.
 const EDITS_MAX: usize = 1000;
 
-/// The lines of two texts, put side by side.
+/// Returns the diff of two texts.
 pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<Line<'t>> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let (mut old, mut new) = (&*old, &*new);
@@ -33,11 +33,10 @@ pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<Line<'t>> {
     }
 }
 
-/// Appends the least difference between what two texts begin with, and says how many lines of each it takes:
-/// Myers' algorithm, which follows all ways of so many edits at once, each as far as it gets.
+/// Appends the shortest edit script for the first hunk, using Myers' algorithm. Returns the number
+/// of old and new lines consumed.
 fn difference<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -> (usize, usize) {
-    // How far each diagonal gets with so many edits: lines of the old text, by how many more of them there are
-    // than of the new one.
+    // For each edit count, the furthest position in the old text that each diagonal reaches.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     for edits in 0..=EDITS_MAX {
         let mut round = vec![0; 2 * edits + 1];
@@ -46,7 +45,7 @@ fn difference<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -
                 None => 0,
                 Some(before) => step(before, place).0,
             };
-            // Diagonals are counted from the one with `edits` new lines more.
+            // Diagonal 0 is the one with `edits` insertions and no deletions.
             let mut y = x + edits - place;
             let start = x;
             while x < old.len() && y < new.len() && old[x] == new[y] {
@@ -66,9 +65,10 @@ fn difference<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -
     (old.len(), new.len())
 }
 
-/// Where a diagonal is entered with one edit more, and whether that edit takes a line of the old text.
+/// Returns the position at which one more edit enters a diagonal, and whether that edit is a
+/// deletion.
 fn step(before: &[usize], place: usize) -> (usize, bool) {
-    // The diagonal to the left is two places further to the front, for this round is one place wider.
+    // Each round is one diagonal wider on both sides, so the left neighbour is at index - 2.
     let removing = place.checked_sub(2).and_then(|left| before.get(left));
     let adding = before.get(place);
     match (removing, adding) {
@@ -78,7 +78,7 @@ fn step(before: &[usize], place: usize) -> (usize, bool) {
     }
 }
 
-/// Appends the lines on the way to an end, from the last to the first and then turned round.
+/// Backtracks from an end point and appends the lines of that path in order.
 fn trace<'t>(
     old: &[&'t str],
     new: &[&'t str],
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_difference_is_found() {
+    fn finds_shortest_diff() {
         for (old, new, expected) in [
             ("", "", ""),
             ("a\nb", "a\nb", " a b"),
@@ -141,7 +141,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_texts_are_in_the_difference(
+        fn diff_contains_both_texts(
             old in proptest::collection::vec("[a-c]", 0..60),
             new in proptest::collection::vec("[a-c]", 0..60),
         ) {

@@ -1,4 +1,4 @@
-//! `corten docs`: the reference, on a machine that has only the program.
+//! `corten docs`: prints the reference that is embedded in the binary.
 
 use std::{
     fs, io,
@@ -15,7 +15,7 @@ use crate::{
     reference,
 };
 
-/// Prints a page, or writes all of them into a folder.
+/// Prints a page, or writes all pages to a directory.
 pub fn docs(options: &DocsOptions) -> ExitCode {
     let done = match options {
         DocsOptions {
@@ -36,7 +36,7 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
     }
 }
 
-/// The page of a component, or the one for the command line.
+/// Returns the page of a component or of the command line.
 fn page(name: &str) -> Result<String, String> {
     let file = format!("{name}.md");
     let mut pages = reference::pages();
@@ -44,7 +44,7 @@ fn page(name: &str) -> Result<String, String> {
         return Ok(pages.swap_remove(at).1);
     }
     if VOCABULARY.has(name) {
-        let what = "is part of the language and has no page of its own; see docs/modules.md";
+        let what = "is part of the language and has no reference page; see docs/modules.md";
         return Err(format!("{name} {what}"));
     }
     if VOCABULARY.known(name).is_some() {
@@ -54,13 +54,13 @@ fn page(name: &str) -> Result<String, String> {
     }
     let names = TABLE.iter().map(|definition| definition.name);
     let help = did_you_mean(name, names).map_or_else(
-        || "`corten docs` lists the names".to_owned(),
+        || "run `corten docs` to list all names".to_owned(),
         |help| help.replace("help: ", ""),
     );
-    Err(format!("there is no component {name:?}; {help}"))
+    Err(format!("unknown component {name:?}; {help}"))
 }
 
-/// A line for each page.
+/// Lists the pages, one per line.
 fn names() -> String {
     let width = TABLE.iter().map(|definition| definition.name.len()).max();
     let width = width.unwrap_or_default();
@@ -71,11 +71,11 @@ fn names() -> String {
             reference::summary(definition)
         )
     };
-    let cli = format!("{:width$}  The command line.\n", "cli");
+    let cli = format!("{:width$}  Command-line reference.\n", "cli");
     TABLE.iter().map(line).chain([cli]).collect()
 }
 
-/// `corten.1`, and a page for each command.
+/// Writes `corten.1` and a man page for each subcommand.
 fn write_manual(folder: &Path) -> Result<(), String> {
     fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(cli::command(), folder))
@@ -99,7 +99,7 @@ fn write_all(folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Pages that were written once and have no component any more. Other files are let alone.
+/// Returns the generated pages whose component no longer exists. Other files are ignored.
 fn stale(folder: &Path, pages: &[(String, String)]) -> Vec<PathBuf> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let is_stale = |path: &PathBuf| {

@@ -1,4 +1,4 @@
-//! `corten fmt`: the canonical form of files, as `alloy fmt` prints it.
+//! `corten fmt`: formats files in the same way as `alloy fmt`.
 
 use std::{
     fs,
@@ -13,16 +13,16 @@ use syntax::SourceFile;
 use super::{fail, sources::Sources};
 use crate::cli::FmtOptions;
 
-/// Prints the files, writes them back, or tests whether they are in their canonical form.
+/// Prints, rewrites or checks the formatted files.
 #[expect(
     clippy::manual_try_fold,
-    reason = "each file is looked at, whatever is wrong with those before it"
+    reason = "every file is processed, even if an earlier one fails"
 )]
 pub fn fmt(options: &FmtOptions) -> ExitCode {
     let mut is_well = true;
     for path in &options.paths {
         if options.write && path == Path::new("-") {
-            return fail("cannot write back to standard input");
+            return fail("--write cannot be used with standard input");
         }
         let done = Sources::new(Some(path.clone())).read().and_then(|files| {
             let done = files.iter().map(|file| format(options, file));
@@ -45,7 +45,7 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
     }
 }
 
-/// Whether a file is as it should be now.
+/// Formats one file. Returns `false` if `--test` finds it unformatted.
 fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, String> {
     let (file, diagnostics) = syntax::parse(source);
     if diagnostics.has_errors() {
@@ -71,14 +71,14 @@ fn format(options: &FmtOptions, source: &SourceFile) -> Result<bool, String> {
     }
 }
 
-/// Replaces a file's contents, in one step where the file can stay whose it is.
+/// Replaces a file's contents, atomically if its ownership can be preserved.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let target = fs::canonicalize(path)?;
     let mut beside = target.clone().into_os_string();
     beside.push(".formatting");
     let replaced = fs::metadata(&target).and_then(|before| {
         fs::write(&beside, text)?;
-        // The mode last: a change of the owner takes bits from it.
+        // Set the mode last, because chown clears the setuid and setgid bits.
         chown(&beside, Some(before.uid()), Some(before.gid()))?;
         fs::set_permissions(&beside, before.permissions())?;
         fs::rename(&beside, &target)
@@ -97,12 +97,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_stays_whose_it_is() {
+    fn replace_preserves_owner_and_mode() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.alloy");
         fs::write(&path, "a").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        // Only root can give it away.
+        // Only root can change to an arbitrary group.
         let is_given = chown(&path, None, Some(12)).is_ok();
         replace(&path, "b").unwrap();
         let after = fs::metadata(&path).unwrap();

@@ -1,4 +1,4 @@
-//! `corten lsp`: serves an editor on standard input and output.
+//! `corten lsp`: runs the language server on standard input and output.
 
 use std::process::ExitCode;
 
@@ -10,10 +10,10 @@ use crate::{
     lsp::{self, Options},
 };
 
-/// Serves until the editor says to end, or closes standard input.
+/// Runs until the editor requests shutdown or closes standard input.
 pub fn lsp(options: &LspOptions) -> ExitCode {
     if options.config.format.converted().is_some() {
-        return fail("an editor is served for Alloy's language alone; leave out --config.format");
+        return fail("the language server supports only Alloy syntax; remove --config.format");
     }
     let (connection, threads) = Connection::stdio();
     let served = lsp::serve(
@@ -23,7 +23,7 @@ pub fn lsp(options: &LspOptions) -> ExitCode {
             folder: options.folder,
         },
     );
-    // What is still to be written is written once nobody can send any more.
+    // The writer thread flushes and exits once all senders are dropped.
     drop(connection);
     let joined = threads.join().map_err(|error| error.to_string());
     match served.and(joined) {

@@ -1,4 +1,4 @@
-//! What the commands do.
+//! Implementations of the subcommands.
 
 mod admin;
 mod cluster;
@@ -50,12 +50,12 @@ use std::{
     process::ExitCode,
 };
 
-/// Writes to standard output. Who reads it may stop when it has seen enough.
+/// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {
     write_on(text).map(drop)
 }
 
-/// The same for what has no end by itself: says whether anybody still reads it.
+/// Writes streaming output. Returns `false` if the reader closed the pipe.
 fn write_on(text: &str) -> Result<bool, String> {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => Ok(true),
@@ -64,7 +64,7 @@ fn write_on(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Ends a command with a sentence on standard error.
+/// Prints an error to standard error and returns the failure exit code.
 fn fail(reason: impl Display) -> ExitCode {
     let _ = writeln!(io::stderr(), "{reason}");
     ExitCode::FAILURE

@@ -1,4 +1,4 @@
-//! `corten wal list|check|export|repair|adopt`: the log of a gateway that does not run, as a whole.
+//! `corten wal list|check|export|repair|adopt`: operations on the WAL of a stopped gateway.
 
 use std::{
     fmt::Write as _,
@@ -21,11 +21,11 @@ use crate::{
     delivery,
 };
 
-/// How a command ends that has found damage. It is neither 1, with which those end that could not
-/// look, nor 2, with which a command line is refused.
+/// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage
+/// error.
 const DAMAGED: u8 = 3;
 
-/// Says what a log holds.
+/// Prints the contents of a WAL.
 pub(super) fn list(options: &LogOptions) -> ExitCode {
     let contents = match offline::list(&options.storage) {
         Ok(contents) => contents,
@@ -39,7 +39,7 @@ pub(super) fn list(options: &LogOptions) -> ExitCode {
     )
 }
 
-/// Says whether a log is whole.
+/// Checks a WAL for corruption.
 pub(super) fn check(options: &LogOptions) -> ExitCode {
     let check = match progress::during("checking", || offline::check(&options.storage)) {
         Ok(check) => check,
@@ -54,7 +54,7 @@ pub(super) fn check(options: &LogOptions) -> ExitCode {
     )
 }
 
-/// Prints what queues owe.
+/// Prints the pending records.
 pub(super) fn export(options: &ExportOptions) -> ExitCode {
     let present = match offline::list(&options.storage) {
         Ok(contents) => contents.queues.into_iter().map(|queue| queue.stats),
@@ -62,7 +62,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
     };
     let is_wanted = |name: &String| options.queues.is_empty() || options.queues.contains(name);
     let wanted: Vec<_> = present.filter(|queue| is_wanted(&queue.name)).collect();
-    // On a terminal the records themselves show how far it is.
+    // On a terminal, the printed records already show the progress.
     let bar = (!io::stdout().is_terminal())
         .then(|| progress::bar("exporting", wanted.iter().map(|queue| queue.records).sum()));
     let mut queues = options.queues.clone();
@@ -91,11 +91,11 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
     if damage.is_empty() {
         return ExitCode::SUCCESS;
     }
-    fail(damage_text("could not be read", &damage).trim_end());
+    fail(damage_text("unreadable", &damage).trim_end());
     ExitCode::from(DAMAGED)
 }
 
-/// Makes a log whole.
+/// Repairs a WAL.
 pub(super) fn repair(options: &LogOptions) -> ExitCode {
     let repaired = match progress::during("repairing", || offline::repair(&options.storage)) {
         Ok(repaired) => repaired,
@@ -110,9 +110,9 @@ pub(super) fn repair(options: &LogOptions) -> ExitCode {
     )
 }
 
-/// Takes over what another log owes.
+/// Adopts the pending data of another WAL.
 pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
-    let bar = progress::bar("taking over", 1);
+    let bar = progress::bar("adopting", 1);
     let adopted = offline::adopt_telling(&options.log.storage, &options.from, &|done, all| {
         bar.set_length(all);
         bar.set_position(done);
@@ -148,26 +148,26 @@ fn print(
     }
 }
 
-/// Ends a command that could not look into the log, and says what to do about it.
+/// Reports that the WAL could not be opened, with a repair hint if it is corrupt.
 fn refuse(storage: &Path, error: OfflineError) -> ExitCode {
     let damaged = matches!(error, OfflineError::Damaged { .. });
     let code = fail(&error);
     if damaged {
         let path = storage.display();
         fail(format!(
-            "`corten wal repair --storage.path={path}` makes it one that opens"
+            "to repair it, run `corten wal repair --storage.path={path}`"
         ));
         return ExitCode::from(DAMAGED);
     }
     code
 }
 
-// === in words ===
+// === Text output ===
 
 fn contents_text(contents: &Contents) -> String {
     let closed = match contents.closed {
-        true => "closed properly",
-        false => "not closed: its process was killed, or is of another machine",
+        true => "closed cleanly",
+        false => "not closed cleanly (the process was killed, or ran on another host)",
     };
     let mut text = format!(
         "format {}, {closed}, {} on disk\n",
@@ -200,12 +200,16 @@ fn contents_text(contents: &Contents) -> String {
     if contents.request_keys > 0 {
         let _ = writeln!(
             text,
-            "{} requests are remembered, to recognise one that comes again",
+            "{} request keys are stored for deduplication",
             contents.request_keys
         );
     }
     for folder in &contents.quarantined {
-        let _ = writeln!(text, "damaged files are kept in {}", folder.display());
+        let _ = writeln!(
+            text,
+            "corrupt files are quarantined in {}",
+            folder.display()
+        );
     }
     text
 }
@@ -219,13 +223,13 @@ fn check_text(check: &Check) -> String {
     for torn in &check.torn {
         let _ = writeln!(
             text,
-            "torn, as a crash leaves it, and holds nothing that was acknowledged: {torn}"
+            "torn write from a crash, with no acknowledged data: {torn}"
         );
     }
-    text.push_str(&damage_text("is damaged", &check.damage));
+    text.push_str(&damage_text("corrupt", &check.damage));
     let _ = writeln!(text, "whole: {}", counts(&check.whole));
     if check.is_sound() {
-        text.push_str("everything that was acknowledged is there\n");
+        text.push_str("all acknowledged data is intact\n");
         return text;
     }
     if check.lost.records > 0 {
@@ -235,22 +239,26 @@ fn check_text(check: &Check) -> String {
         let _ = writeln!(text, "missing from the end: {} records", check.missing);
     }
     if check.contents.is_none() {
-        text.push_str("the WAL does not open before it is repaired: corten wal repair\n");
+        text.push_str("the WAL cannot be opened until it is repaired; run `corten wal repair`\n");
     }
     text
 }
 
 fn repaired_text(repaired: &Repaired) -> String {
-    let mut text = damage_text("was damaged", &repaired.recovery.damage);
+    let mut text = damage_text("corrupt", &repaired.recovery.damage);
     let _ = writeln!(
         text,
-        "put back: {}\nfound and delivered before: {} records\nlost for good: {} records",
+        "recovered: {}\nalready delivered: {} records\npermanently lost: {} records",
         counts(&repaired.salvaged),
         repaired.settled,
         repaired.lost
     );
     for folder in &repaired.quarantined {
-        let _ = writeln!(text, "damaged files are kept in {}", folder.display());
+        let _ = writeln!(
+            text,
+            "corrupt files are quarantined in {}",
+            folder.display()
+        );
     }
     text
 }
@@ -260,8 +268,8 @@ fn adopted_text(adopted: &Adopted) -> String {
         true => repaired_text(&adopted.repaired),
         false => String::new(),
     };
-    text.push_str(&damage_text("could not be read", &adopted.damage));
-    let _ = writeln!(text, "taken over: {}", counts(&adopted.taken));
+    text.push_str(&damage_text("unreadable", &adopted.damage));
+    let _ = writeln!(text, "adopted: {}", counts(&adopted.taken));
     text
 }
 
@@ -281,7 +289,7 @@ fn counts(counts: &Counts) -> String {
     )
 }
 
-/// Columns under their heads, each as wide as its widest cell.
+/// Formats a table in which each column is as wide as its widest cell.
 fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     let mut text = String::new();
     let width = |column: usize| {
@@ -300,7 +308,7 @@ fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     text
 }
 
-/// Bytes for people.
+/// Formats a byte count with a binary unit.
 fn size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut amount = bytes as f64;
@@ -318,7 +326,7 @@ fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-// === for programs ===
+// === JSON output ===
 
 fn contents_json(contents: &Contents) -> Value {
     let queues = contents.queues.iter().map(|queue| {
@@ -427,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_read_well() {
+    fn sizes_use_binary_units() {
         for (bytes, expected) in [
             (0, "0 B"),
             (1023, "1023 B"),
@@ -440,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn table_columns_are_aligned() {
         let rows = vec![["long name".to_owned(), "1".to_owned()]];
         assert_eq!(table(["a", "b"], rows), "a          b\nlong name  1\n");
         assert_eq!(table(["a", "b"], Vec::new()), "a  b\n");

@@ -1,4 +1,4 @@
-//! `corten ottl`: what a statement would do, before it is deployed.
+//! `corten ottl`: previews the effect of an OTTL statement.
 
 use std::{
     fs,
@@ -20,11 +20,11 @@ use crate::{
     components::{otelcol::statements::pattern, test_mode::text::signal},
 };
 
-/// Applies a statement to a file and prints what differs.
+/// Applies a statement to a file and prints the diff.
 pub fn ottl(options: &OttlOptions) -> ExitCode {
     let done = run(options).and_then(|(changes, failures)| {
         write_out(match &*changes {
-            "" => "nothing changes\n",
+            "" => "no changes\n",
             changes => changes,
         })?;
         failures.map_or(Ok(()), Err)
@@ -35,7 +35,7 @@ pub fn ottl(options: &OttlOptions) -> ExitCode {
     }
 }
 
-/// What the statement changes, and how often it fails and why.
+/// Returns the diff and, if the statement failed for any item, an error message.
 fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
     let level = options.context.as_deref().map(level).transpose()?;
     let (mut shown, mut failed, mut reason) = (String::new(), 0_u64, None);
@@ -50,8 +50,8 @@ fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
         }
     }
     let failures = reason.map(|reason| match failed {
-        1 => format!("the statement fails: {reason}"),
-        _ => format!("the statement fails {failed} times, first with: {reason}"),
+        1 => format!("the statement failed: {reason}"),
+        _ => format!("the statement failed {failed} times; first error: {reason}"),
     });
     Ok((shown, failures))
 }
@@ -62,13 +62,13 @@ fn level(name: &str) -> Result<Level, String> {
     found.ok_or_else(|| {
         let names: Vec<&str> = known().map(Level::name).collect();
         format!(
-            "there is no context {name}: it is one of {}",
+            "unknown context {name}: expected one of {}",
             names.join(", ")
         )
     })
 }
 
-/// The request as the statement leaves it, or none if it stays as it is.
+/// Returns the modified request, or `None` if it is unchanged.
 fn apply(
     options: &OttlOptions,
     level: Option<Level>,
@@ -100,29 +100,40 @@ fn apply(
     applied.map_err(|failure| failure.to_string())
 }
 
-/// The requests of the file, in protobuf.
+/// Reads the requests in the file and returns them as protobuf.
 fn requests(options: &OttlOptions, level: Option<Level>) -> Result<Vec<(Signal, Vec<u8>)>, String> {
     let input = read(&options.file)?;
     let budget = Budget::for_bodies(input.len() as u64);
     if input.trim_ascii_start().first() != Some(&b'{') {
-        let missing = "is not JSON: say with --signal what it holds";
+        let missing = "is not JSON; for protobuf, specify the signal with --signal";
         let signal = options.signal.or(level.and_then(signal_of));
         let signal = signal.ok_or_else(|| about(&options.file, missing))?;
         let checked = protos::check(signal, &input, &budget);
-        let malformed = |error| about(&options.file, &format!("holds no {signal}: {error}"));
+        let malformed = |error| {
+            about(
+                &options.file,
+                &format!("does not contain valid {signal}: {error}"),
+            )
+        };
         checked.map_err(malformed)?;
         return Ok(vec![(signal, input)]);
     }
     let values = serde_json::Deserializer::from_slice(&input).into_iter::<Value>();
     let request = |value: Result<Value, serde_json::Error>| -> Result<_, String> {
-        let value = value.map_err(|error| about(&options.file, &format!("is no JSON: {error}")))?;
+        let value =
+            value.map_err(|error| about(&options.file, &format!("is not valid JSON: {error}")))?;
         let signal = signal(&value).or(options.signal);
         let signal = signal.ok_or_else(|| {
-            let missing = "has neither resourceLogs nor resourceMetrics nor resourceSpans";
+            let missing = "has no resourceLogs, resourceMetrics or resourceSpans field";
             about(&options.file, missing)
         })?;
         let body = json::to_protobuf(signal, value.to_string().as_bytes(), &budget);
-        let malformed = |error| about(&options.file, &format!("holds no {signal}: {error}"));
+        let malformed = |error| {
+            about(
+                &options.file,
+                &format!("does not contain valid {signal}: {error}"),
+            )
+        };
         Ok((signal, body.map_err(malformed)?))
     };
     values.map(request).collect()
@@ -155,11 +166,11 @@ fn about(path: &Path, what: &str) -> String {
     }
 }
 
-/// Columns that a line of JSON may have before it is broken.
+/// Maximum width of a JSON line before it is wrapped.
 const COLUMNS: usize = 100;
 
-/// A request as JSON, with an attribute on each line. There are no commas at the ends of lines, so that a line
-/// differs only if what stands in it does.
+/// Formats a request as JSON with one attribute per line. Trailing commas are omitted, so that a
+/// line differs only if its content does.
 pub(super) fn print(signal: Signal, body: &[u8]) -> Result<String, String> {
     let json = json::from_protobuf(signal, body).map_err(|error| error.to_string())?;
     let value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
@@ -203,10 +214,10 @@ fn print_value(value: &Value, indent: usize, out: &mut String) {
     out.push(close);
 }
 
-/// Lines around a difference that are shown, too.
+/// Number of context lines around a change.
 const AROUND: usize = 3;
 
-/// Appends what differs, with some lines around it.
+/// Appends the changed lines and their context.
 pub(super) fn show(lines: &[Line<'_>], out: &mut String) {
     let mut is_near = vec![false; lines.len()];
     for (place, line) in lines.iter().enumerate() {
@@ -262,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_statement_changes_is_shown() {
+    fn prints_diff_of_statement() {
         let twice = format!("{LOGS}\n{LOGS}");
         let changes = tried(
             twice.as_bytes(),
@@ -292,10 +303,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn reports_invalid_input() {
         for (file, statement, context, words) in [
             (LOGS, "sett(body, 1)", Some("log"), "did you mean set"),
-            (LOGS, "set(body, 1)", Some("lgo"), "there is no context lgo"),
+            (LOGS, "set(body, 1)", Some("lgo"), "unknown context lgo"),
             (
                 LOGS,
                 "set(body, ParseJSON(body))",

@@ -1,8 +1,7 @@
-//! The size of the pages in which the kernel gives memory.
+//! Controls transparent huge pages.
 //!
-//! The allocator asks for no huge ones of 2 MiB, but many systems give them by themselves.
-//! Under load they save some hundredths of the processor time; a
-//! gateway that only looks at its machine now and then has four times as much memory with them, most of it empty.
+//! The allocator does not request 2 MiB pages, but many systems enable them by default. They save a
+//! few percent of CPU time under load, but quadruple the resident memory of a mostly idle gateway.
 
 use std::time::Duration;
 
@@ -10,18 +9,19 @@ use rustix::thread::disable_transparent_huge_pages;
 
 use crate::batch::MemoryBudget;
 
-/// How often it is looked whether there is load.
+/// How often to check for load.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes in flight that are load: what a machine tells of itself is a hundredth.
+/// In-flight bytes that count as load. Host metrics alone use about 1% of this.
 const LOAD_BYTES: u64 = 1 << 20;
 
-/// Takes small pages alone. A huge one stays once it is there, so this comes first in `main`.
+/// Disables huge pages. Call this first in `main`, because huge pages that are already mapped
+/// remain.
 pub fn take_small_pages() {
     allow_huge(false);
 }
 
-/// Takes huge ones, too, from the first load on.
+/// Enables huge pages once the gateway is under load.
 pub(super) async fn grow_with_load(memory: MemoryBudget) {
     while memory.used() < LOAD_BYTES {
         tokio::time::sleep(INTERVAL).await;
@@ -31,6 +31,6 @@ pub(super) async fn grow_with_load(memory: MemoryBudget) {
 
 fn allow_huge(are_allowed: bool) {
     if let Err(error) = disable_transparent_huge_pages(!are_allowed) {
-        tracing::debug!("the size of pages stays as it is: {error}");
+        tracing::debug!("cannot configure transparent huge pages: {error}");
     }
 }

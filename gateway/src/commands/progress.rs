@@ -1,13 +1,14 @@
-//! How far long work has come, on standard error if that is a terminal. It is gone when the work is.
+//! Progress indicators on standard error. They appear only on a terminal and are cleared on
+//! completion.
 
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-/// How often the time in it moves on.
+/// Redraw interval.
 const TICK: Duration = Duration::from_millis(200);
 
-/// For work of so many steps.
+/// Returns a progress bar for a known number of steps.
 pub(super) fn bar(doing: &'static str, steps: u64) -> ProgressBar {
     styled(
         ProgressBar::new(steps),
@@ -16,23 +17,23 @@ pub(super) fn bar(doing: &'static str, steps: u64) -> ProgressBar {
     )
 }
 
-/// For work of which it is not known beforehand how much it is.
+/// Shows a spinner while `work` runs.
 pub(super) fn during<T>(doing: &'static str, work: impl FnOnce() -> T) -> T {
     let _shown = spinner(doing);
     work()
 }
 
-/// The same for work that waits.
+/// Returns a spinner, for async work of unknown length.
 pub(super) fn spinner(doing: &'static str) -> ProgressBar {
     styled(
         ProgressBar::new_spinner(),
         doing,
-        "{spinner} {msg}, {elapsed} so far",
+        "{spinner} {msg}, {elapsed} elapsed",
     )
 }
 
 fn styled(bar: ProgressBar, doing: &'static str, template: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).expect("the templates are those above");
+    let style = ProgressStyle::with_template(template).expect("the built-in templates are valid");
     let bar = bar.with_style(style).with_message(doing);
     let bar = bar.with_finish(ProgressFinish::AndClear);
     if !bar.is_hidden() {

@@ -1,4 +1,4 @@
-//! `corten queue`: an operator pauses the delivery to a destination of a running gateway, and lets it go on.
+//! `corten queue`: pauses and resumes delivery to a destination of a running gateway.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::cli::{QueueCommand, QueueOptions};
 
-/// Pauses or resumes.
+/// Pauses or resumes delivery.
 pub fn queue(options: &QueueOptions) -> ExitCode {
     let (word, done, chosen) = match &options.command {
         QueueCommand::Pause(chosen) => ("pause", "paused", chosen),

@@ -1,4 +1,4 @@
-//! `corten replay`: sends what a Prometheus or an Alloy has in its write-ahead log and has not sent.
+//! `corten replay`: sends the unsent samples in a Prometheus or Alloy WAL.
 
 mod endpoint;
 mod record;
@@ -26,10 +26,10 @@ use super::{
 };
 use crate::cli::ReplayOptions;
 
-/// Samples in a request.
+/// Samples per request.
 const REQUEST_SAMPLES: usize = 2000;
 
-/// Sends it.
+/// Replays the WAL and prints a summary.
 pub fn replay(options: &ReplayOptions) -> ExitCode {
     match wait(send(options)) {
         Ok(sent) => match write_out(&format!("{}\n", sent.describe())) {
@@ -41,21 +41,21 @@ pub fn replay(options: &ReplayOptions) -> ExitCode {
     }
 }
 
-/// What was done.
+/// The result of a replay.
 #[derive(Debug, Default)]
 struct Sent {
     account: Account,
-    /// Samples whose series is not in the log.
+    /// Number of samples whose series record is missing from the WAL.
     unknown: u64,
-    /// When the newest sample of the log is of.
+    /// Timestamp of the newest sample in the WAL.
     newest: i64,
 }
 
-/// Samples on their way, by the numbers of their series.
+/// Replay state, with the buffered samples keyed by series reference.
 struct Replay {
     endpoint: Endpoint,
     since: i64,
-    /// Labels that series get if they have none of these names.
+    /// External labels, which are added to series that lack them.
     external: Vec<Label>,
     names: HashMap<u64, Vec<Label>>,
     waiting: BTreeMap<u64, TimeSeries>,
@@ -94,7 +94,7 @@ fn external((name, value): &(String, String)) -> Label {
     }
 }
 
-/// The labels of a series with external ones, in their order.
+/// Merges external labels into a series' sorted labels.
 fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
     for label in external {
         match labels.binary_search_by(|own| own.name.cmp(&label.name)) {
@@ -106,7 +106,7 @@ fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
 }
 
 impl Replay {
-    /// Says something above the bar.
+    /// Prints a message above the progress bar.
     fn say(&self, text: &str) {
         self.bar.suspend(|| say(text));
     }
@@ -119,14 +119,15 @@ impl Replay {
             match record {
                 Ok(record) => match record::read(&record) {
                     Some(record) => self.take(record).await?,
-                    None => self.say(&format!("{shown}: a record cannot be read and is left out")),
+                    None => self.say(&format!("{shown}: skipping an unreadable record")),
                 },
                 Err(at) => damaged.push(at),
             }
         }
         if let Some(first) = damaged.first() {
             self.say(&format!(
-                "{shown} is damaged at byte {first}, in {} of its pages: what stood there is not sent",
+                "{shown} is corrupt from byte {first}, in {} pages; skipping the affected \
+                 records",
                 damaged.len()
             ));
         }
@@ -166,14 +167,14 @@ impl Replay {
             Record::Other => {}
             Record::Unknown(kind) => {
                 return Err(format!(
-                    "the log has records of kind {kind}, which this version does not know"
+                    "the WAL contains records of unsupported type {kind}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Where a sample of that time belongs, if it is to be sent.
+    /// Returns the buffered series for a sample, or `None` if the sample is skipped.
     fn series(&mut self, number: u64, time: i64) -> Option<&mut TimeSeries> {
         self.sent.newest = self.sent.newest.max(time);
         if time <= self.since {
@@ -198,15 +199,15 @@ impl Replay {
         }
     }
 
-    /// Sends what waits.
+    /// Sends the buffered samples.
     async fn flush(&mut self) -> Result<(), String> {
         self.count = 0;
         let series = std::mem::take(&mut self.waiting).into_values().collect();
         let account = self.endpoint.write(united(series)).await?;
         for (reason, refusal) in &account.refused {
-            // Once each: there may be as many as samples.
+            // Print each reason only once, because every sample may be rejected.
             if !self.sent.account.refused.contains_key(reason) {
-                self.say(&format!("something is refused: {}", refusal.words));
+                self.say(&format!("the backend rejected samples: {}", refusal.words));
             }
         }
         self.sent.account.add(account);
@@ -214,7 +215,7 @@ impl Replay {
     }
 }
 
-/// Series with the samples of those that have the same labels: one that came back has another number since.
+/// Merges series with identical labels. A series that disappears and returns gets a new reference.
 fn united(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     fn labels(series: &TimeSeries) -> impl Iterator<Item = (&str, &str)> {
         let labels = series.labels.iter();
@@ -239,37 +240,38 @@ impl Sent {
         if let Ok(newest) = Timestamp::from_millisecond(self.newest)
             && self.newest > 0
         {
-            text += &format!("; the newest of the log is of {newest}");
+            text += &format!("; the newest sample in the WAL is from {newest}");
         }
         for (reason, refusal) in &self.account.refused {
             if refusal.samples > 0 {
-                text += &format!("; {} were refused ({reason})", refusal.samples);
+                text += &format!("; {} were rejected ({reason})", refusal.samples);
             }
             if refusal.among > 0 {
-                text += &format!("; some of {} were refused ({reason})", refusal.among);
+                text += &format!("; some of {} were rejected ({reason})", refusal.among);
             }
         }
         if self.unknown > 0 {
             text += &format!(
-                "; {} are of series that the log does not name",
+                "; {} were skipped because their series is missing from the WAL",
                 self.unknown
             );
         }
         text
     }
 
-    /// Why it ended, and how far it had come.
+    /// Adds the progress so far to an error message.
     fn broken_off(&self, reason: &str) -> String {
         match self.account.taken {
             0 => reason.to_owned(),
             taken => format!(
-                "{reason}\n{taken} samples were sent before; the next time these are refused, and the rest is sent"
+                "{reason}\n{taken} samples were already sent; a rerun sends the rest, and the \
+                 backend will reject the duplicates"
             ),
         }
     }
 }
 
-/// Says something beside what the command prints.
+/// Prints a message to standard error.
 fn say(text: &str) {
     let _ = writeln!(io::stderr(), "{}", plain(text));
 }

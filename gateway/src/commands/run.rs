@@ -1,4 +1,4 @@
-//! `corten run`: load, build, run, drain.
+//! `corten run`: loads, builds and runs a configuration, then drains on shutdown.
 
 use std::{
     env, io,
@@ -30,18 +30,18 @@ use crate::{
     telemetry::Logs,
 };
 
-/// How long an admin request may take to end when the process does.
+/// How long shutdown waits for in-flight admin requests.
 const ADMIN_GRACE: Duration = Duration::from_secs(1);
 
-/// How long threads that wait for the disk may take to end when the process does.
+/// How long shutdown waits for threads that are blocked on disk I/O.
 const THREADS_GRACE: Duration = Duration::from_secs(1);
 
-/// How long the log may take to close when the gateway ends with an error. Everything that was
-/// acknowledged is on the disk before; it only saves the next start some work.
+/// How long to wait for the WAL to close after a fatal error. Acknowledged data is already on disk;
+/// a clean close only speeds up the next start.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
-/// Runs until SIGTERM or SIGINT; SIGHUP reloads. Warnings are about the command line. A second SIGTERM or SIGINT does not wait until
-/// components have stopped.
+/// Runs until SIGTERM or SIGINT, and reloads on SIGHUP. A second SIGTERM or SIGINT exits without
+/// waiting for components. `warnings` come from command-line parsing.
 pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     let logs = Logs::start();
     for warning in warnings {
@@ -53,7 +53,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return fail(format!("cannot start threads: {error}")),
+        Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
     let code = match runtime.block_on(gateway(options, logs)) {
         Ok(()) => 0,
@@ -63,30 +63,31 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         }
     };
     runtime.shutdown_timeout(THREADS_GRACE);
-    // Without the exit handlers of C++: RocksDB's take away what a thread may still stand on that
-    // waits for the disk, and the process would end by SIGSEGV instead of saying how it ended.
+    // Skip the C++ exit handlers. RocksDB's handlers free state that a thread blocked on disk I/O
+    // may still use, which would replace the exit code with SIGSEGV.
     signal_hook::low_level::exit(code)
 }
 
-/// Raises the number of files that may be open as far as the system allows it: each log that is followed is one, and shells
-/// give 1024.
+/// Raises the open file limit to the hard limit. Each tailed file needs a descriptor, and shells
+/// default to 1024.
 fn allow_open_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!("the limit of open files stays: {error}");
+        tracing::debug!("cannot raise the open file limit: {error}");
     }
 }
 
 async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
-    // Before anything else: a SIGHUP that nobody listens for ends the process.
+    // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = Signals::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
     tokio::spawn(pages::grow_with_load(memory.clone()));
     let services = Services::new(memory, logs);
     let log = tokio::select! {
         log = open_log(&options) => log?,
-        // The log has taken nothing yet, and a restart opens it as a kill would have left it.
+        // Nothing has been written yet, and the next start recovers the WAL as it would after a
+        // crash.
         () = signals.stop() => {
             tracing::info!("stopped before the WAL was open");
             return Ok(());
@@ -96,7 +97,7 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
     services.keep_in(options.storage.clone());
     let ended = tokio::select! {
         joined = join(&options, &services) => joined,
-        () = signals.stop() => Err("stopped before the cluster was joined".to_owned()),
+        () = signals.stop() => Err("stopped before joining the cluster".to_owned()),
     };
     let ended = match ended {
         Ok(()) => serve(options, services.clone(), &mut signals).await,
@@ -110,8 +111,7 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
     ended
 }
 
-/// Runs the configuration, with the log open, until a signal says to stop. Without an error the
-/// log is closed then.
+/// Runs the configuration until a shutdown signal arrives. On success, the WAL is closed on return.
 async fn serve(
     options: RunOptions,
     services: Services,
@@ -130,11 +130,11 @@ async fn serve(
         .open(&options.listen)
         .await
         .map_err(|error| {
-            format!("{error}; this is the admin server (--server.http.listen-addr)")
+            format!("cannot start the admin server (--server.http.listen-addr): {error}")
         })?;
     let address = listener
         .local_address()
-        .ok_or("the admin server needs an address of TCP (--server.http.listen-addr)")?;
+        .ok_or("the admin server requires a TCP address (--server.http.listen-addr)")?;
     let pages = admin::Options {
         listen: address,
         prefix: &options.prefix,
@@ -159,9 +159,11 @@ async fn serve(
 
     let drain = options.drain_timeout;
     match drain.is_zero() {
-        true => tracing::info!("stopping: no new data is taken, what is queued stays in the WAL"),
+        true => tracing::info!("stopping: refusing new data; queued data stays in the WAL"),
         false => {
-            tracing::info!("stopping: no new data is taken, what is queued is sent for {drain:?}")
+            tracing::info!(
+                "stopping: refusing new data; delivering queued data for up to {drain:?}"
+            )
         }
     }
     let deadline = options.shutdown_deadline.saturating_add(drain);
@@ -172,8 +174,8 @@ async fn serve(
             })?;
         }
         () = signals.stop() => {
-            let reason = "a second signal: components are not waited for; what was acknowledged is \
-                          in the WAL";
+            let reason = "received a second signal; exiting without waiting for components; \
+                 acknowledged data is in the WAL";
             tracing::error!("{reason}");
             return Err(reason.to_owned());
         }
@@ -183,7 +185,7 @@ async fn serve(
     Ok(())
 }
 
-/// Starts what runs beside a configuration that is loaded, and says that it is.
+/// Starts the background tasks after the first load and reports readiness.
 async fn begin(
     app: &Arc<App>,
     address: std::net::SocketAddr,
@@ -209,16 +211,17 @@ async fn begin(
     match app.readiness().await {
         Ok(()) => {
             let (storage, window) = (storage.display(), admin::window(app, address, prefix));
-            tracing::info!(admin = %address, %storage, "corten is ready; look at {window}");
+            tracing::info!(admin = %address, %storage, "corten is ready; web UI at {window}");
         }
         Err(missing) => tracing::error!(admin = %address, "corten is not ready: {missing}"),
     }
     if let Err(error) = tell_systemd("READY=1") {
-        tracing::warn!("systemd does not hear that the configuration is loaded: {error}");
+        tracing::warn!("failed to notify systemd of readiness: {error}");
     }
 }
 
-/// Tells systemd how the service stands, if it has asked for that: it knows then whether a start has succeeded.
+/// Sends a state notification to systemd if `NOTIFY_SOCKET` is set, so that it knows whether
+/// startup succeeded.
 fn tell_systemd(state: &str) -> io::Result<()> {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else {
         return Ok(());
@@ -231,7 +234,7 @@ fn tell_systemd(state: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Joins the cluster that the flags name, if they name one.
+/// Joins the cluster if clustering is enabled.
 async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
     if let Some(membership) = membership(&options.cluster, &options.listen)? {
         let (metrics, listeners) = (services.metrics(), services.listeners());
@@ -252,7 +255,7 @@ async fn open_log(options: &RunOptions) -> Result<wal::Log, String> {
         .map_err(|error| error.to_string())
 }
 
-/// What an operator can tell the process. A signal that comes while nobody waits for it is kept.
+/// The process's signal streams. A signal that arrives between polls is not lost.
 struct Signals {
     hangup: Signal,
     terminate: Signal,
@@ -262,7 +265,7 @@ struct Signals {
 impl Signals {
     fn install() -> Result<Self, String> {
         let listen =
-            |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
+            |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         Ok(Self {
             hangup: listen(SignalKind::hangup())?,
             terminate: listen(SignalKind::terminate())?,
@@ -270,7 +273,7 @@ impl Signals {
         })
     }
 
-    /// Waits until a signal says to stop.
+    /// Waits for SIGTERM or SIGINT.
     async fn stop(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -278,7 +281,7 @@ impl Signals {
         }
     }
 
-    /// Reloads on SIGHUP until a signal says to stop.
+    /// Reloads on SIGHUP until SIGTERM or SIGINT arrives.
     async fn serve(&mut self, app: &App) {
         loop {
             tokio::select! {
@@ -287,7 +290,7 @@ impl Signals {
                 _ = self.interrupt.recv() => return,
             }
             tokio::select! {
-                // What is wrong was logged; the old configuration goes on.
+                // A failed reload logs its errors and keeps the previous configuration.
                 _ = app.reload() => {}
                 () = self.stop() => return,
             }

@@ -1,4 +1,4 @@
-//! Where configurations come from: a file, a folder, standard input, or the binary itself.
+//! Reads the configuration from a file, a directory, standard input or the built-in default.
 
 use std::{
     fs,
@@ -14,29 +14,28 @@ use syntax::SourceFile;
 
 use crate::cli::ConfigOptions;
 
-/// The configuration of a gateway that was told nothing.
+/// The configuration used when no path is given.
 const DEFAULT: &str = include_str!("../../../examples/default.alloy");
 
-/// Files that a folder may have; more is a wrong folder.
+/// Maximum number of files in a configuration directory. More suggests a mistyped path.
 const FILES_MAX: usize = 256;
 
-/// Bytes of a file that are read; the parser refuses what is longer than it takes, and says so.
+/// Maximum number of bytes read from a file. The parser reports files above its own, lower limit.
 const BYTES_READ_MAX: u64 = 4 << 20;
 
-/// A place that can be read again and again. Standard input has an end: what was read of it is
-/// kept, and every later reading is given the same text.
+/// A configuration source that can be reread on reload. Standard input is read once and cached.
 #[derive(Debug)]
 pub(super) struct Sources {
     path: Option<PathBuf>,
     input: Mutex<Option<SourceFile>>,
-    /// How they are read, if that is to be known.
+    /// The format and conversion flags, if any.
     options: Option<ConfigOptions>,
-    /// Whether a folder may have no files yet.
+    /// Whether the directory may still be empty.
     awaited: AtomicBool,
 }
 
 impl Sources {
-    /// The files at a path; without one, the embedded default.
+    /// Reads from `path`, or uses the built-in default if it is `None`.
     pub(super) fn new(path: Option<PathBuf>) -> Self {
         Self {
             path,
@@ -46,20 +45,21 @@ impl Sources {
         }
     }
 
-    /// The same for a program that goes on: whoever fills its folder may come later, and ask for a
-    /// reload then. A folder that had files and has none is refused all the same: it is being changed.
+    /// Allows the directory to be empty at startup, because another process may populate it and
+    /// trigger a reload. A directory that becomes empty later is still an error, since it is
+    /// probably being rewritten.
     pub(super) fn awaited(self) -> Self {
         let awaited = AtomicBool::new(true);
         Self { awaited, ..self }
     }
 
-    /// The same for files that may be in the language of another program.
+    /// Applies `--config.format` and the conversion flags.
     pub(super) fn in_language(self, options: &ConfigOptions) -> Self {
         let options = Some(options.clone());
         Self { options, ..self }
     }
 
-    /// Reads all of it, in the language that runs here.
+    /// Reads all files, converting them to Alloy syntax if necessary.
     pub(super) fn read(&self) -> Result<Vec<SourceFile>, String> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
@@ -68,7 +68,7 @@ impl Sources {
         if path.is_dir() {
             let folder = path.display();
             return Err(format!(
-                "{folder} is a folder; with this --config.format name a file"
+                "{folder} is a directory; this --config.format requires a file"
             ));
         }
         let files = self.read_as_it_is()?;
@@ -88,7 +88,8 @@ impl Sources {
                     let said = conversion.diagnostics.iter().map(ToString::to_string);
                     let said = said.collect::<Vec<_>>().join("\n");
                     Err(format!(
-                        "cannot convert {}; --config.bypass-conversion-errors leaves out what is named here:\n{said}",
+                        "cannot convert {}; set --config.bypass-conversion-errors to skip the \
+                         following:\n{said}",
                         file.name()
                     ))
                 }
@@ -107,7 +108,7 @@ impl Sources {
         if !path.is_dir() {
             return Ok(vec![read_file(path)?]);
         }
-        let unreadable = |error| format!("cannot read folder {}: {error}", path.display());
+        let unreadable = |error| format!("cannot read directory {}: {error}", path.display());
         let mut files = Vec::new();
         for entry in fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
@@ -120,18 +121,18 @@ impl Sources {
             }
         }
         if files.is_empty() {
-            let nothing = format!("no *.alloy files in folder {}", path.display());
+            let nothing = format!("no *.alloy files in directory {}", path.display());
             if !self.awaited.load(Ordering::Relaxed) {
                 return Err(nothing);
             }
-            tracing::warn!("{nothing}: nothing runs until there are some, and a reload");
+            tracing::warn!("{nothing}; add files and reload to start components");
             return Ok(vec![SourceFile::new(path.display().to_string(), "")]);
         }
         self.awaited.store(false, Ordering::Relaxed);
         if files.len() > FILES_MAX {
             let folder = path.display();
             return Err(format!(
-                "more than {FILES_MAX} *.alloy files in folder {folder}"
+                "more than {FILES_MAX} *.alloy files in directory {folder}"
             ));
         }
         files.sort();
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_program_has_is_converted() {
+    fn other_formats_are_converted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("promtail.yaml");
         let text = "clients: [{url: 'http://127.0.0.1:9/loki/api/v1/push'}]\nscrape_configs: []\n";
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_its_alloy_files_by_name() {
+    fn directory_loads_alloy_files_in_name_order() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["b.alloy", "a.alloy", "c.txt"] {
             fs::write(folder.path().join(name), "").unwrap();
@@ -220,7 +221,7 @@ mod tests {
         let empty = tempfile::tempdir().unwrap();
         let sources = || Sources::new(Some(empty.path().to_owned()));
         assert!(sources().read().is_err());
-        // A program may start before its files are there, and does not lose them later.
+        // The directory may be empty at startup, but not after it has had files.
         let awaited = sources().awaited();
         assert_eq!(awaited.read().unwrap()[0].text(), "");
         let file = empty.path().join("a.alloy");

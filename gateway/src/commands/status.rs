@@ -1,4 +1,4 @@
-//! `corten status` and `corten top`: how a gateway that runs is.
+//! `corten status` and `corten top`: show the state of a running gateway.
 
 use std::{
     fmt::Write as _,
@@ -18,13 +18,13 @@ use crate::cli::{StatusOptions, TopOptions};
 
 const PATH: &str = "/api/v0/status";
 
-/// Goes to the upper left corner and clears what was there.
+/// Moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// What needs somebody to do something: the word of the API.
+/// The API's state for problems that need operator action.
 const UNHEALTHY: &str = "unhealthy";
 
-/// Shows it once. Fails if somebody has to do something.
+/// Prints the status once. Exits 1 if the gateway is unhealthy.
 pub fn status(options: &StatusOptions) -> ExitCode {
     let answer = match wait(Admin::at(&options.node.server).get(PATH)) {
         Ok(answer) => answer,
@@ -41,13 +41,13 @@ pub fn status(options: &StatusOptions) -> ExitCode {
     }
 }
 
-/// Shows it again and again, until it is interrupted.
+/// Refreshes the status periodically until interrupted.
 pub fn top(options: &TopOptions) -> ExitCode {
     let is_screen = io::stdout().is_terminal();
     let admin = Admin::at(&options.node.server);
     let shown = wait(async {
         loop {
-            // A node that is started anew answers again.
+            // Keep polling on a terminal, because the node may be restarting.
             let text = match admin.get(PATH).await {
                 Ok(answer) => describe(&answer),
                 Err(reason) if is_screen => format!("{reason}\n"),
@@ -66,7 +66,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
     shown.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-/// What of a text has room on this terminal, which would scroll the worst away.
+/// Crops the text to the terminal, so that the problems at the top do not scroll away.
 fn on_screen(text: &str) -> String {
     match tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_row > 1 && size.ws_col > 1 => {
@@ -76,7 +76,7 @@ fn on_screen(text: &str) -> String {
     }
 }
 
-/// The beginnings of the first lines. The last row stays free for the cursor.
+/// Crops the text to `rows` and `columns`, leaving the last row for the cursor.
 fn fitted(text: &str, rows: usize, columns: usize) -> String {
     let cut = |line: &str| match line.chars().count() > columns {
         true => line.chars().take(columns - 1).chain(['…']).collect(),
@@ -94,7 +94,7 @@ fn fitted(text: &str, rows: usize, columns: usize) -> String {
     fitted.join("\n") + "\n"
 }
 
-/// The answer as text, the worst first.
+/// Formats the status response, with problems first.
 fn describe(status: &Value) -> String {
     let mut text = format!("{}\n", word(&status["summary"]));
     for problem in list(&status["problems"]) {
@@ -112,17 +112,17 @@ fn describe(status: &Value) -> String {
         units::bytes(number(&disk["queuedBytes"]))
     );
     if let Some(free) = disk["freeBytes"].as_u64() {
-        let _ = write!(text, ", room for {} more", units::bytes(free));
+        let _ = write!(text, ", {} free", units::bytes(free));
     }
     if let Some(lasts) = disk["lastsSeconds"].as_u64() {
-        let _ = write!(text, ": enough for {} without any delivery", time(lasts));
+        let _ = write!(text, ": enough for an outage of {}", time(lasts));
     }
     text.push('\n');
     let letters = number(&status["deadLetters"]);
     if letters > 0 {
         let _ = writeln!(
             text,
-            "{letters} items were rejected by destinations and are kept as dead letters"
+            "dead letters (items rejected by destinations): {letters}"
         );
     }
     text
@@ -182,7 +182,7 @@ fn destinations(status: &Value, text: &mut String) {
     }
 }
 
-/// How fast each destination takes what it is owed, and what is left.
+/// Writes each queue's delivery rate and backlog.
 fn queues(status: &Value, text: &mut String) {
     let queues: Vec<&Value> = list(&status["queues"]).collect();
     let names = queues.iter().map(|queue| word(&queue["destination"]));
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_stays_on_a_small_screen() {
+    fn small_screen_keeps_first_lines() {
         let text = "All is well, and nothing is lost.\n\nSIGNAL\nlogs\n";
         assert_eq!(fitted(text, 5, 80), text);
         assert_eq!(fitted(text, 4, 12), "All is well…\n\n2 more line…\n");
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_stands_first_and_the_account_adds_up() {
+    fn problems_come_first_and_totals_add_up() {
         let text = describe(&json!({
             "state": "retrying",
             "summary": "A destination is failing; its data is queued on disk.",
@@ -290,7 +290,7 @@ mod tests {
         let queue: Vec<&str> = lines[10].split_whitespace().collect();
         let expected = "loki.write.a logs 12 3 KiB 7 2 KiB 5 min retrying in 4 s";
         assert_eq!(queue.join(" "), expected);
-        assert!(text.contains("enough for 25 hours"), "{text}");
+        assert!(text.contains("an outage of 25 hours"), "{text}");
         assert!(describe(&json!({ "summary": "All is well." })).starts_with("All is well.\n"));
     }
 }

@@ -1,4 +1,4 @@
-//! `corten tap`: what goes through a component of a gateway that runs, as it comes.
+//! `corten tap`: streams the data passing through a component of a running gateway.
 
 use std::process::ExitCode;
 
@@ -12,17 +12,17 @@ use super::{
 };
 use crate::{admin::MARK, cli::TapOptions};
 
-/// What does not stand in a path as it is.
+/// Characters to percent-encode in a URL path.
 const UNSAFE: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'.')
     .remove(b'_')
     .remove(b'-');
 
-/// Bytes that may come without a mark behind them.
+/// Maximum size of a message without a delimiter.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
-/// Shows batches until it is interrupted, or has shown enough.
+/// Prints batches until interrupted or until `--count` is reached.
 pub fn tap(options: &TapOptions) -> ExitCode {
     wait(show(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
@@ -33,7 +33,8 @@ async fn show(options: &TapOptions) -> Result<(), String> {
     let mut body = Admin::at(&options.node.server).open(&path).await?;
     let (mut texts, mut left) = (Texts::default(), options.count.unwrap_or(u64::MAX));
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the gateway broke off: {error}"))?;
+        let frame =
+            frame.map_err(|error| format!("lost the connection to the gateway: {error}"))?;
         let Ok(data) = frame.into_data() else {
             continue;
         };
@@ -52,22 +53,22 @@ async fn show(options: &TapOptions) -> Result<(), String> {
         }
     }
     Err(format!(
-        "{} is gone, or may not be watched any more",
+        "{} was removed, or live debugging was disabled",
         options.component
     ))
 }
 
-/// Texts that come in pieces, each with a mark behind it.
+/// Splits a byte stream into delimited messages.
 #[derive(Default)]
 struct Texts {
     begun: Vec<u8>,
 }
 
 impl Texts {
-    /// The texts that are whole with these bytes.
+    /// Appends bytes and returns the messages that they complete.
     fn add(&mut self, bytes: &[u8]) -> Result<Vec<String>, String> {
         let mark = MARK.as_bytes();
-        // The mark may have begun before.
+        // The delimiter may span two chunks.
         let mut from = self.begun.len().saturating_sub(mark.len() - 1);
         self.begun.extend_from_slice(bytes);
         let mut texts = Vec::new();
@@ -81,7 +82,11 @@ impl Texts {
             from = 0;
         }
         match self.begun.len() > TEXT_BYTES_MAX {
-            true => Err("what the gateway sends has no end: is it an admin server?".to_owned()),
+            true => Err(
+                "the response has no message delimiter; check that --server is a Corten admin \
+                 server"
+                    .to_owned(),
+            ),
             false => Ok(texts),
         }
     }
@@ -92,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_put_together_however_they_come() {
+    fn messages_are_reassembled_for_any_chunk_size() {
         let whole = "one|;|t|;wo|;|\u{fc}|;|rest".as_bytes();
         for size in 1..=whole.len() {
             let mut texts = Texts::default();

@@ -1,4 +1,4 @@
-//! `corten test`: whether a configuration does what its tests say.
+//! `corten test`: runs unit tests against a configuration.
 
 mod check;
 mod file;
@@ -22,13 +22,13 @@ use self::{file::TestFile, report::Outcome};
 use super::write_out;
 use crate::{cli::TestOptions, components::otelcol::statements::pattern};
 
-/// What the names of test files in a folder end with.
+/// File extension of test files.
 const ENDING: &str = "test";
 
-/// The exit code where there is something that cannot be read.
+/// Exit code for a file or configuration that cannot be loaded.
 const UNREADABLE: u8 = 2;
 
-/// Runs the tests and says how they went.
+/// Runs the tests and prints a report.
 pub fn test(options: &TestOptions) -> ExitCode {
     let tested = run(options).and_then(|(outcomes, has_errors)| {
         write_out(&report::write(&outcomes, options.output))?;
@@ -46,7 +46,7 @@ pub fn test(options: &TestOptions) -> ExitCode {
     })
 }
 
-/// What became of each test, and whether there is something that cannot be read.
+/// Returns the outcome of each test, and whether any file failed to load.
 fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
     let wanted = options.run.as_deref().map(pattern).transpose()?;
     let (mut outcomes, mut has_errors) = (Vec::new(), false);
@@ -59,7 +59,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
                 continue;
             }
         };
-        // Most of what is wrong with a configuration is so in all tests.
+        // A configuration error usually affects every test, so print it only once.
         let mut known: HashMap<String, &str> = HashMap::new();
         for (line, test) in &file.tests {
             if wanted.as_ref().is_some_and(|it| !it.is_match(&test.name)) {
@@ -70,7 +70,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
                 has_errors = true;
                 let same = known
                     .get(&reason)
-                    .map(|first| format!("the same as in test {first}"));
+                    .map(|first| format!("same error as in test {first}"));
                 vec![same.unwrap_or_else(|| {
                     known.insert(reason.clone(), &test.name);
                     reason
@@ -86,7 +86,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
         }
     }
     match outcomes.is_empty() && !has_errors {
-        true => Err("there is no test of that name".to_owned()),
+        true => Err("no test matches --run".to_owned()),
         false => Ok((outcomes, has_errors)),
     }
 }
@@ -95,7 +95,7 @@ fn complain(reason: &str) {
     let _ = writeln!(io::stderr(), "{}", reason.trim_end());
 }
 
-/// The files, with those of folders in the order of their names.
+/// Expands directories to their test files, sorted by name.
 fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut paths = Vec::new();
     for path in named {
@@ -103,7 +103,7 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
             paths.push(path.clone());
             continue;
         }
-        let unreadable = |error| format!("cannot read folder {}: {error}", path.display());
+        let unreadable = |error| format!("cannot read directory {}: {error}", path.display());
         let mut inside = Vec::new();
         for entry in fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
@@ -113,7 +113,7 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
         }
         if inside.is_empty() {
             let folder = path.display();
-            return Err(format!("no *.{ENDING} files in folder {folder}"));
+            return Err(format!("no *.{ENDING} files in directory {folder}"));
         }
         inside.sort();
         paths.extend(inside);
@@ -121,7 +121,7 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(paths)
 }
 
-/// The folder of a file, from which paths in it are meant.
+/// Returns the directory against which a file's relative paths are resolved.
 fn folder(path: &str) -> &Path {
     Path::new(path).parent().unwrap_or(Path::new(""))
 }

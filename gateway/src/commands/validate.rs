@@ -1,4 +1,4 @@
-//! `corten validate`: all that is wrong with a configuration, without running it.
+//! `corten validate`: reports all errors in a configuration without running it.
 
 use std::{
     fs,
@@ -16,13 +16,14 @@ use crate::{
     components::alloy,
 };
 
-/// How the message ends that says that there is no such component, as Alloy has it.
+/// The suffix of Alloy's error for a reference to an unknown component.
 const OUT_OF_SCOPE: &str = "does not exist or is out of scope";
 
-/// Exits 0 only if nothing is wrong. Warnings are about the command line.
+/// Validates a configuration and exits 0 if it has no errors. `warnings` come from command-line
+/// parsing.
 pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     for warning in warnings {
-        // Who reads what was found does not have to read this.
+        // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
     let sources = Sources::new(Some(options.path.clone())).in_language(&options.config);
@@ -43,7 +44,8 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     {
         let _ = writeln!(
             std::io::stderr(),
-            "{} has other *.alloy files: if all are one configuration, name the folder",
+            "{} contains other *.alloy files; if they form one configuration, validate the \
+             directory",
             folder.display()
         );
     }
@@ -53,7 +55,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The folder of a file, if it has other configurations, too.
+/// Returns a file's directory if it contains other *.alloy files.
 fn shared_folder(file: &Path) -> Option<&Path> {
     let folder = file.parent().filter(|_| file.is_file())?;
     let folder = if folder == Path::new("") {
@@ -69,7 +71,7 @@ fn shared_folder(file: &Path) -> Option<&Path> {
     (paths.filter(is_configuration).take(2).count() == 2).then_some(folder)
 }
 
-/// What was found, and then a line for each component.
+/// Renders the diagnostics, followed by one compatibility line per component.
 fn report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
     let found = diagnostics.render();
     let between = if found.is_empty() { "" } else { "\n" };

@@ -1,11 +1,11 @@
-//! `corten wal`: the log of a gateway that does not run.
+//! `corten wal`: works on the WAL of a stopped gateway.
 
 use std::process::ExitCode;
 
 use super::{dead_letters::dead_letters, offline};
 use crate::cli::{WalCommand, WalOptions};
 
-/// Looks after a log.
+/// Dispatches a `wal` subcommand.
 pub fn wal(options: &WalOptions) -> ExitCode {
     match &options.command {
         WalCommand::List(options) => offline::list(options),

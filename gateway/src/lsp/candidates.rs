@@ -1,4 +1,4 @@
-//! What an editor is offered, for a block that somebody changes in a browser: without a document and without a session.
+//! Completions for the web UI's block editor, which has no LSP document or session.
 
 use syntax::SourceFile;
 
@@ -7,34 +7,35 @@ use super::{
     documents::{File, Unit},
 };
 
-/// How many are offered at most: who sees more types another letter.
+/// Maximum number of completions. Typing another character narrows the list.
 const CANDIDATES_MAX: usize = 50;
 
-/// What can be written at a place.
+/// The completions at a cursor position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Candidates {
-    /// How much of what stands before and behind the place each of them replaces, in bytes.
+    /// Number of bytes before and after the cursor that a completion replaces.
     pub replaces: (usize, usize),
-    /// Whether it is a value that is written there.
+    /// Whether the cursor is in an attribute value.
     pub is_value: bool,
-    /// The best first.
+    /// The completions, best match first.
     pub all: Vec<Candidate>,
 }
 
-/// Something that can be written.
+/// One completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its name.
+    /// The name shown in the list.
     pub label: String,
-    /// What it is, in a few words.
+    /// A short description, such as the type.
     pub detail: String,
-    /// What the reference says of it.
+    /// The text from the reference.
     pub documentation: String,
-    /// The text, and how it goes on behind the place where one goes on to write.
+    /// The text to insert, split at the new cursor position.
     pub text: (String, String),
 }
 
-/// What can be written between two parts of a block, beside which these stand.
+/// Returns the completions for a block with the cursor between `before` and `behind`. `beside`
+/// holds the sibling blocks that can be referenced.
 pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates {
     let texts = std::iter::once(format!("{before}{behind}")).chain(beside);
     let files = texts.enumerate().filter_map(|(number, text)| {
@@ -50,7 +51,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
     let Some((context, choices)) = choices(&unit, before.len() as u32) else {
         return Candidates::default();
     };
-    // The block is there already, and another one cannot be written here.
+    // The editor holds exactly one block, so there are no top-level completions.
     if context.owner().is_none() {
         return Candidates::default();
     }
@@ -64,7 +65,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
     let rank = |choice: &Choice| {
         let label = choice.label.to_lowercase();
         let at = label.find(&typed)?;
-        // What stands there as a whole needs no help.
+        // Skip a word that is already complete.
         (label != typed).then_some(at > 0)
     };
     let ranked = choices
@@ -81,7 +82,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
 }
 
 fn candidate(choice: Choice, indent: &str) -> Candidate {
-    // A placeholder is the text that it proposes.
+    // Replace each snippet placeholder with its default text.
     let mut text = String::new();
     let mut rest = choice.text.as_str();
     while let Some((plain, placeholder)) = rest.split_once("${") {
@@ -109,7 +110,7 @@ fn candidate(choice: Choice, indent: &str) -> Candidate {
 mod tests {
     use super::*;
 
-    /// The place is where the text has a `|`.
+    /// Returns the completions at the `|` in the text.
     fn at(text: &str) -> Candidates {
         let (before, behind) = text.split_once('|').unwrap();
         let beside = "loki.write \"next\" {\n}\nloki.process \"other\" {\n}";
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_block_may_have_is_offered_with_the_blocks_beside_it() {
+    fn completes_fields_and_sibling_references() {
         let found = at("loki.process \"a\" {\n\tforw|x\n}");
         assert_eq!(labels(&found), ["forward_to"]);
         assert_eq!((found.replaces, found.is_value), ((4, 1), false));
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_offered_where_nothing_can_be_written() {
+    fn no_completions_at_top_level_or_in_comments() {
         for text in [
             "|",
             "loki.pro|",

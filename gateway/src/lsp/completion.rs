@@ -1,5 +1,4 @@
-//! What can be written at a place: components, what a block may contain, words, and references to
-//! the components that there are.
+//! Completion of component names, block fields, keywords and references.
 
 use lsp_types::{
     CompletionItem, CompletionItemKind, CompletionTextEdit, Documentation, InsertTextFormat,
@@ -19,7 +18,7 @@ use crate::{
     reference,
 };
 
-/// What can stand at an offset.
+/// Returns the LSP completion items at an offset.
 pub(super) fn at(unit: &Unit, offset: u32, snippets: bool) -> Vec<CompletionItem> {
     let (Some(document), Some((context, choices))) = (unit.document(), choices(unit, offset))
     else {
@@ -32,7 +31,7 @@ pub(super) fn at(unit: &Unit, offset: u32, snippets: bool) -> Vec<CompletionItem
         .collect()
 }
 
-/// The same, with what is around the offset.
+/// Returns the completions at an offset, with its context.
 pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)> {
     let context = Context::at(unit.document()?, offset);
     let choices = match &context.attribute {
@@ -50,13 +49,13 @@ pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)
     Some((context, choices))
 }
 
-/// Something that can be written.
+/// One completion.
 pub(super) struct Choice {
     pub(super) label: String,
     kind: CompletionItemKind,
     pub(super) detail: String,
     pub(super) documentation: String,
-    /// The text, with `$0` where one goes on to write.
+    /// The snippet, with `$0` at the final cursor position.
     pub(super) text: String,
 }
 
@@ -64,7 +63,7 @@ impl Choice {
     fn item(self, range: lsp_types::Range, snippets: bool) -> CompletionItem {
         let (new_text, format) = match snippets {
             true => (self.text, InsertTextFormat::SNIPPET),
-            // Without placeholders the text ends where the first would stand.
+            // Without snippet support, truncate the text at the first placeholder.
             false => {
                 let plain = self.text.split(['$', '{']).next().unwrap_or_default();
                 (plain.to_owned(), InsertTextFormat::PLAIN_TEXT)
@@ -86,7 +85,7 @@ impl Choice {
     }
 }
 
-/// The blocks that a configuration, a `declare` or a template may consist of.
+/// Returns the blocks allowed at the top level, in a `declare` or in a template.
 fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
     let (spaces, _) = context.split();
     let innermost = spaces.last().map(|space| space.name.as_str());
@@ -99,7 +98,7 @@ fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
     let structural = structural.map(|name| labelled(name, "part of the language"));
     let names = Names::at(unit, context);
     let around: Vec<&str> = spaces.iter().map(|space| space.id.as_str()).collect();
-    // A custom component does not contain itself.
+    // A custom component cannot instantiate itself.
     let usable = |block: &&Block| !around.contains(&block.id().as_str());
     let custom = names.declares.iter().filter(usable);
     let custom = custom.map(|block| labelled(scope::label(block), "custom component"));
@@ -117,7 +116,7 @@ fn labelled(name: &str, detail: &str) -> Choice {
     }
 }
 
-/// What the innermost block may contain.
+/// Returns the attributes and blocks allowed in the innermost block.
 fn statements(context: &Context) -> Vec<Choice> {
     let mut choices = context.schema().map(fields).unwrap_or_default();
     if let [.., last] = context.blocks.as_slice()
@@ -127,7 +126,7 @@ fn statements(context: &Context) -> Vec<Choice> {
             label: TEMPLATE.to_owned(),
             kind: CompletionItemKind::STRUCT,
             detail: "block, required".to_owned(),
-            documentation: "What is there once for each item.".to_owned(),
+            documentation: "The components to create for each item of the collection.".to_owned(),
             text: format!("{TEMPLATE} {{\n\t$0\n}}"),
         });
     }
@@ -173,7 +172,7 @@ fn field(field: &Field) -> Choice {
     }
 }
 
-/// What the value of an attribute can be.
+/// Returns the possible values of an attribute.
 fn values(unit: &Unit, context: &Context, field: &Field) -> Vec<Choice> {
     let quote = if context.in_string { "" } else { "\"" };
     let mut choices: Vec<Choice> = field
@@ -206,7 +205,7 @@ fn word_choice(word: &str, text: &str, field: &Field) -> Choice {
     }
 }
 
-/// The type of what stands in a list.
+/// Returns the element type of a list type.
 fn element(type_name: &str) -> &str {
     let inner = type_name.strip_prefix("list(");
     inner
@@ -214,7 +213,7 @@ fn element(type_name: &str) -> &str {
         .unwrap_or(type_name)
 }
 
-/// The exports, of the components that there are, that fit. A block cannot refer to itself.
+/// Returns the exports of other components that have a compatible type.
 fn references(unit: &Unit, context: &Context, wanted: &str) -> Vec<Choice> {
     let own = context.owner().map(|block| block.id.as_str());
     let names = Names::at(unit, context);
@@ -227,7 +226,7 @@ fn references(unit: &Unit, context: &Context, wanted: &str) -> Vec<Choice> {
         if name == "argument" {
             choices.push(reference(format!("{id}.value"), "argument", String::new()));
         } else if let Some(declare) = names.declare(&name) {
-            // What kind of value an export is shows only when it is evaluated.
+            // The type of a custom component's export is not known until evaluation.
             let exports = declare.body.blocks();
             let exports = exports.filter(|block| block.name.dotted() == "export");
             let export = |block: &Block| format!("{id}.{}", scope::label(block));
@@ -259,7 +258,8 @@ fn reference(label: String, detail: &str, documentation: String) -> Choice {
     }
 }
 
-/// The names of the standard library that are not old; behind a name and its dot what is in it.
+/// Returns the standard library's non-deprecated names, or the members of a namespace once its dot
+/// is typed.
 fn library_names(typed: &str) -> Vec<Choice> {
     let library = standard_library();
     let current = library

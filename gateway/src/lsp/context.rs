@@ -1,52 +1,52 @@
-//! What stands around a place in a document. It is found from the words alone, without a tree: a
-//! document that is being written has seldom one.
+//! Determines the syntactic context of a cursor position. It uses tokens only, because a document
+//! that is being edited often does not parse.
 
 use syntax::{FieldKind, Schema, SourceFile, Span, Token, TokenKind, lex};
 
 use crate::{components::VOCABULARY, graph::structural};
 
-/// The block in a `foreach` that holds what is repeated.
+/// The block in a `foreach` that holds the repeated components.
 pub(super) const TEMPLATE: &str = "template";
 
-/// Where a place is.
+/// The context of a cursor position.
 #[derive(Debug, Default)]
 pub(super) struct Context {
-    /// The blocks around it, outermost first.
+    /// The enclosing blocks, outermost first.
     pub(super) blocks: Vec<Around>,
-    /// The attribute in whose value it is.
+    /// The attribute whose value contains the cursor.
     pub(super) attribute: Option<String>,
-    /// The text with dots that is there, or that ends there.
+    /// The dotted name that contains the cursor or ends at it.
     pub(super) word: Span,
-    /// Whether that is inside of quotes.
+    /// Whether the cursor is in a string.
     pub(super) in_string: bool,
-    /// Whether it is in a comment, where everything may be written.
+    /// Whether the cursor is in a comment.
     pub(super) in_comment: bool,
 }
 
-/// A block around a place.
+/// An enclosing block.
 #[derive(Debug)]
 pub(super) struct Around {
-    /// `otelcol.exporter.otlp`
+    /// The block name, such as `otelcol.exporter.otlp`.
     pub(super) name: String,
-    /// With its label: `otelcol.exporter.otlp.default`
+    /// The name with its label, such as `otelcol.exporter.otlp.default`.
     pub(super) id: String,
 }
 
-/// What an open bracket belongs to.
+/// The construct that an open bracket belongs to.
 enum Open {
     Block,
     Value,
 }
 
 impl Context {
-    /// What is around an offset.
+    /// Returns the context at an offset.
     pub(super) fn at(source: &SourceFile, offset: u32) -> Self {
         let (lexed, _) = lex(source);
         let mut comments = lexed.comments.iter().flat_map(|group| &group.comments);
         let mut context = Self {
             word: word(source, offset),
             in_comment: comments.any(|comment| {
-                // A line's comment goes on behind its last letter.
+                // A line comment includes the position after its last character.
                 let last = match comment.text.starts_with("/*") {
                     true => comment.span.last(),
                     false => comment.span.end,
@@ -116,8 +116,8 @@ impl Context {
         }
     }
 
-    /// The blocks around that only hold others, each `declare`, and each `foreach` with its template;
-    /// and the blocks inside of these.
+    /// Splits the enclosing blocks into scopes (`declare`, and `foreach` with its template) and the
+    /// blocks inside them.
     pub(super) fn split(&self) -> (&[Around], &[Around]) {
         let mut spaces = 0;
         loop {
@@ -130,12 +130,12 @@ impl Context {
         }
     }
 
-    /// The component that it is in, or what else is no part of another.
+    /// Returns the enclosing component or other top-level block.
     pub(super) fn owner(&self) -> Option<&Around> {
         self.split().1.first()
     }
 
-    /// What the innermost block may contain.
+    /// Returns the schema of the innermost block.
     pub(super) fn schema(&self) -> Option<&'static Schema> {
         let (_, inside) = self.split();
         let owner = inside.first()?;
@@ -169,7 +169,7 @@ fn around(source: &SourceFile, statement: &[Token]) -> Around {
     Around { name, id }
 }
 
-/// The name with dots that an offset touches.
+/// Returns the dotted name at an offset.
 fn word(source: &SourceFile, offset: u32) -> Span {
     let text = source.text();
     let offset = offset as usize;
@@ -184,7 +184,7 @@ fn word(source: &SourceFile, offset: u32) -> Span {
 mod tests {
     use super::*;
 
-    /// The place is where the text has a `|`.
+    /// Returns the context at the `|` in the text.
     fn at(text: &str) -> (String, Option<String>, String, bool) {
         let offset = text.find('|').unwrap();
         let source = SourceFile::new("t", text.replacen('|', "", 1));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_found_in_text_that_is_being_written() {
+    fn finds_context_in_incomplete_text() {
         for (text, ids, attribute, word, in_string) in [
             ("|", "", None, "", false),
             ("otelcol.exp|", "", None, "otelcol.exp", false),

@@ -1,4 +1,4 @@
-//! Where the component that a name refers to stands.
+//! Go-to-definition for component references.
 
 use lsp_types::Location;
 use syntax::ast::Block;
@@ -10,7 +10,7 @@ use super::{
     scope::Names,
 };
 
-/// The header of the block that the word at an offset refers to.
+/// Returns the header of the block that the name at an offset refers to.
 pub(super) fn at(unit: &Unit, offset: u32) -> Option<Location> {
     let document = unit.document()?;
     let context = Context::at(document, offset);
@@ -22,14 +22,14 @@ pub(super) fn at(unit: &Unit, offset: u32) -> Option<Location> {
     })
 }
 
-/// The block whose id a path begins with, its file, and the rest of the path.
+/// Resolves a path to a block. Returns its file, the block and the rest of the path.
 pub(super) fn referred<'a>(
     unit: &'a Unit,
     context: &Context,
     path: &'a str,
 ) -> Option<(&'a File, Block, &'a str)> {
     let blocks = Names::at(unit, context).blocks.into_iter();
-    // What is further inside hides what is outside.
+    // Inner scopes shadow outer ones.
     let mut inner_first = blocks.rev();
     inner_first.find_map(|(file, block)| {
         let rest = rest(path, &block.id())?;

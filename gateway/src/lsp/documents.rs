@@ -1,4 +1,4 @@
-//! The documents that are open in the editor, and the files that belong to the same configuration.
+//! Tracks the editor's open documents and the other files of the same configuration.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use lsp_types::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
-/// What may stand in the path of an address as it is.
+/// Characters to percent-encode in a file URI.
 const KEPT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -19,10 +19,10 @@ const KEPT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// Files of a folder that are read: as many as a configuration may have.
+/// Maximum number of files read from a directory, as for a configuration.
 const FILES_MAX: usize = 256;
 
-/// What is open, by its address.
+/// The open documents by URI.
 #[derive(Debug, Default)]
 pub(super) struct Documents {
     open: BTreeMap<Uri, SourceFile>,
@@ -35,7 +35,7 @@ pub(super) struct File {
     pub(super) source: SourceFile,
 }
 
-/// The files that are one configuration; the one that was asked about is the first.
+/// The files of one configuration. The requested document comes first.
 #[derive(Clone, Debug)]
 pub(super) struct Unit {
     pub(super) files: Vec<File>,
@@ -74,7 +74,7 @@ impl Documents {
         Unit { files }
     }
 
-    /// A file as the editor has it, or as it is on disk.
+    /// Returns the editor's version of a file if it is open, or else reads it from disk.
     fn file(&self, at: &Path) -> Option<File> {
         let open = self
             .open
@@ -86,7 +86,7 @@ impl Documents {
         }
         let mut bytes = Vec::new();
         let file = fs::File::open(at).ok()?;
-        // One byte more than a file may have, so that one that is too long is refused.
+        // Read one byte past the limit, so that the parser rejects an oversized file.
         file.take(FILE_BYTES_MAX as u64 + 1)
             .read_to_end(&mut bytes)
             .ok()?;
@@ -99,14 +99,14 @@ impl Documents {
     }
 }
 
-/// The path of a document that is a file.
+/// Returns the path of a `file://` URI.
 fn path(uri: &Uri) -> Option<PathBuf> {
     let path = uri.as_str().strip_prefix("file://")?;
     let path = percent_decode_str(path).decode_utf8().ok()?;
     Some(PathBuf::from(&*path))
 }
 
-/// The configuration files in the folder of a file, by name.
+/// Lists the *.alloy files in a file's directory, sorted by name.
 fn siblings(file: &Path) -> Vec<PathBuf> {
     let folder = file.parent().unwrap_or(Path::new("/"));
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -121,7 +121,7 @@ fn siblings(file: &Path) -> Vec<PathBuf> {
 }
 
 impl Unit {
-    /// The document that was asked about.
+    /// Returns the requested document.
     pub(super) fn document(&self) -> Option<&SourceFile> {
         self.files.first().map(|file| &file.source)
     }

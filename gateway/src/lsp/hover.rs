@@ -1,4 +1,4 @@
-//! What the reference says of the word under the cursor.
+//! Hover documentation for the name under the cursor.
 
 use lsp_types::{Hover, HoverContents, MarkupContent, MarkupKind};
 use syntax::Field;
@@ -6,7 +6,7 @@ use syntax::Field;
 use super::{context::Context, definition::referred, documents::Unit, position};
 use crate::{components::VOCABULARY, graph::Definition, reference};
 
-/// The text for the word at an offset.
+/// Returns the hover text at an offset.
 pub(super) fn at(unit: &Unit, offset: u32) -> Option<Hover> {
     let document = unit.document()?;
     let context = Context::at(document, offset);
@@ -24,7 +24,7 @@ pub(super) fn at(unit: &Unit, offset: u32) -> Option<Hover> {
     })
 }
 
-/// A component's page, without its blocks.
+/// Returns a component's reference page up to its nested blocks.
 fn top_level(name: &str) -> Option<String> {
     if let Some(definition) = VOCABULARY.definition(name) {
         let page = reference::component(definition);
@@ -48,7 +48,7 @@ pub(super) fn field(field: &Field) -> String {
     format!("`{}` ({summary})\n\n{doc}", field.name)
 }
 
-/// What a path refers to: a component, and one of its exports.
+/// Describes the component and export that a path refers to.
 fn reference_to(unit: &Unit, context: &Context, path: &str) -> Option<String> {
     let (_, block, rest) = referred(unit, context, path)?;
     let definition = VOCABULARY.definition(&block.name.dotted())?;

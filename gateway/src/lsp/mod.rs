@@ -1,8 +1,7 @@
-//! `corten lsp`: a language server, which is a thin layer over the language's own parser, checker,
-//! printer and reference.
+//! The language server: a thin layer over the parser, validator, formatter and reference.
 //!
-//! One thread, one message after the other: a configuration is checked in milliseconds. Documents
-//! are sent as a whole at each change, and checked when the editor has been quiet for a moment.
+//! Messages are handled sequentially on one thread, because validation takes only milliseconds.
+//! Documents use full sync, and validation is debounced.
 
 mod candidates;
 mod completion;
@@ -33,23 +32,23 @@ use crate::graph::Stability;
 pub use candidates::{Candidate, Candidates, candidates};
 use documents::Documents;
 
-/// How long an editor must be quiet before its documents are checked: shorter than a pause in
-/// typing, longer than the time between two keys.
+/// Debounce delay for validation: longer than the gap between keystrokes, shorter than a pause in
+/// typing.
 const QUIET: Duration = Duration::from_millis(150);
 
-/// What the server is told when it is started.
+/// Options of the language server.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The least stable components that may be used.
+    /// The minimum stability level of components.
     pub stability: Stability,
-    /// Whether the `*.alloy` files of a folder are one configuration.
+    /// Whether all `*.alloy` files in a directory form one configuration.
     pub folder: bool,
 }
 
-/// Serves an editor until it says to end, or is gone.
+/// Serves an editor until it requests shutdown or disconnects.
 ///
 /// # Errors
-/// What was wrong with the protocol.
+/// Returns protocol errors.
 pub fn serve(connection: &Connection, options: Options) -> Result<(), String> {
     let offered = serde_json::to_value(capabilities()).map_err(|error| error.to_string())?;
     let client = connection
@@ -83,10 +82,10 @@ fn capabilities() -> ServerCapabilities {
 struct Server<'a> {
     connection: &'a Connection,
     options: Options,
-    /// Whether the editor understands placeholders in what is completed.
+    /// Whether the editor supports snippets in completions.
     snippets: bool,
     documents: Documents,
-    /// Documents that have changed since they were checked.
+    /// Documents that changed since they were last validated.
     stale: BTreeSet<Uri>,
 }
 
@@ -124,7 +123,7 @@ impl Server<'_> {
 
     fn send(&self, message: Message) -> Result<(), String> {
         let sent = self.connection.sender.send(message);
-        sent.map_err(|_| "the editor is gone".to_owned())
+        sent.map_err(|_| "the editor disconnected".to_owned())
     }
 
     fn answer(&self, request: Request) -> Response {
@@ -158,7 +157,7 @@ impl Server<'_> {
         }
     }
 
-    /// Answers what asks about a place in a document.
+    /// Handles a request for a position in a document.
     fn at(&self, params: &Value, answer: impl Fn(&Uri, u32) -> Value) -> Result<Value, String> {
         let TextDocumentPositionParams {
             text_document,
@@ -171,7 +170,7 @@ impl Server<'_> {
         ))
     }
 
-    /// The edit that makes a document canonical; none where it cannot be parsed.
+    /// Returns the edit that formats a document, or null if it does not parse.
     fn format(&self, params: &Value) -> Result<Value, String> {
         let uri = params
             .pointer("/textDocument/uri")
@@ -193,7 +192,7 @@ impl Server<'_> {
 
     fn notice(&mut self, notification: Notification) -> Result<(), String> {
         let Notification { method, params } = notification;
-        // What cannot be understood is not answered: a notification has no answer.
+        // Malformed notifications are ignored, because notifications have no response.
         match method.as_str() {
             DidOpenTextDocument::METHOD => {
                 if let Ok(DidOpenTextDocumentParams { text_document }) =
@@ -226,7 +225,7 @@ impl Server<'_> {
         Ok(())
     }
 
-    /// Checks what has changed, and shows what was found in the documents that are open.
+    /// Validates the changed documents and publishes diagnostics for the open ones.
     fn check(&mut self) -> Result<(), String> {
         for uri in std::mem::take(&mut self.stale) {
             let unit = self.documents.unit(&uri, self.options.folder);

@@ -1,9 +1,9 @@
-//! Places as an editor counts them: lines from 0, and columns in UTF-16 units.
+//! Converts between byte offsets and LSP positions (zero-based lines, UTF-16 columns).
 
 use lsp_types::{Diagnostic, DiagnosticSeverity, Position, Range};
 use syntax::{Severity, SourceFile, Span};
 
-/// The offset of a place; one behind the end of a line is at its end.
+/// Returns the offset of a position, clamped to the end of its line.
 pub(super) fn offset(source: &SourceFile, position: Position) -> u32 {
     let line = position.line.saturating_add(1);
     let start = source.offset(syntax::Position { line, column: 1 });
@@ -20,7 +20,7 @@ pub(super) fn offset(source: &SourceFile, position: Position) -> u32 {
     start + behind.map_or(text.len(), |(at, _)| at) as u32
 }
 
-/// The place of an offset.
+/// Returns the position of an offset.
 pub(super) fn position(source: &SourceFile, offset: u32) -> Position {
     let line = source.line_of(offset);
     let start = source.offset(syntax::Position { line, column: 1 });
@@ -39,7 +39,7 @@ pub(super) fn range(source: &SourceFile, span: Span) -> Range {
     }
 }
 
-/// A finding as the editor shows it: the notes stand below the message.
+/// Converts a diagnostic for the editor, appending its notes to the message.
 pub(super) fn diagnostic(found: &syntax::Diagnostic) -> Diagnostic {
     let severity = match found.severity {
         Severity::Error => DiagnosticSeverity::ERROR,
@@ -67,7 +67,7 @@ mod tests {
             assert_eq!(offset(&source, place), at, "{place:?}");
             assert_eq!(position(&source, at), place, "{at}");
         }
-        // Within a pair, behind a line, behind the text.
+        // Inside a surrogate pair, past the end of a line, and past the end of the text.
         for (line, character, at) in [(1, 2, 9), (0, 9, 2), (9, 0, 18)] {
             assert_eq!(offset(&source, Position { line, character }), at);
         }

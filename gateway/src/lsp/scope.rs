@@ -1,5 +1,5 @@
-//! What the expressions and blocks at a place can name: the blocks beside it, and from inside a
-//! template those around it, too.
+//! Name resolution: sibling blocks are in scope and, inside a template, so are the blocks around
+//! it.
 
 use syntax::{
     ast::{Block, Expr, Statement},
@@ -11,18 +11,18 @@ use super::{
     documents::{File, Unit},
 };
 
-/// The blocks that can be named at a place.
+/// The names in scope at a position.
 pub(super) struct Names<'a> {
-    /// Each with its file.
+    /// The blocks with their files.
     pub(super) blocks: Vec<(&'a File, Block)>,
-    /// The `declare` blocks that can be used, those of the places around too.
+    /// The usable `declare` blocks, including those of enclosing scopes.
     pub(super) declares: Vec<Block>,
-    /// What templates call their items.
+    /// The loop variables of enclosing `foreach` blocks.
     pub(super) variables: Vec<String>,
 }
 
 impl<'a> Names<'a> {
-    /// What can be named where a context is of the unit's document.
+    /// Collects the names in scope at a context in the requested document.
     pub(super) fn at(unit: &'a Unit, context: &Context) -> Self {
         let mut names = Self {
             blocks: Vec::new(),
@@ -43,7 +43,7 @@ impl<'a> Names<'a> {
         names
     }
 
-    /// The custom component of a name.
+    /// Looks up a custom component by name.
     pub(super) fn declare(&self, name: &str) -> Option<&Block> {
         let mut inner_first = self.declares.iter().rev();
         inner_first.find(|block| label(block) == name)
@@ -55,9 +55,9 @@ impl<'a> Names<'a> {
         declares.cloned().collect()
     }
 
-    /// Goes on inside of a block.
+    /// Enters the scope of a block.
     fn enter(&mut self, id: &str) {
-        // The document is the first of the files.
+        // The requested document is the first file, so its block is found first.
         let Some((file, block)) = self.blocks.iter().find(|(_, block)| block.id() == id) else {
             return;
         };
@@ -77,12 +77,12 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The label of a block, or nothing.
+/// Returns a block's label, or an empty string.
 pub(super) fn label(block: &Block) -> &str {
     block.label.as_ref().map_or("", |label| &label.text)
 }
 
-/// What the template of a `foreach` calls its item.
+/// Returns the loop variable of a `foreach` block.
 fn variable(block: &Block) -> Option<String> {
     block.body.statements.iter().find_map(|statement| {
         let Statement::Attribute(attribute) = statement else {

@@ -1,4 +1,4 @@
-//! The server, spoken to as an editor does.
+//! Tests the language server through the protocol.
 
 use std::thread::JoinHandle;
 
@@ -22,7 +22,7 @@ otelcol.receiver.otlp \"in\" {
 otelcol.exporter.debug \"out\" { /* \u{1F600} */ verbosity = \"basc\" }
 ";
 
-/// An editor whose server runs in a thread.
+/// A mock editor whose server runs in a thread.
 struct Editor {
     connection: Connection,
     server: Option<JoinHandle<Result<(), String>>>,
@@ -90,7 +90,7 @@ impl Editor {
         self.tell("textDocument/didChange", params);
     }
 
-    /// The diagnostics that come next, and of which document they are.
+    /// Waits for the next diagnostics and returns them with their document URI.
     fn diagnostics(&self) -> (String, Vec<Value>) {
         loop {
             if let Message::Notification(found) = self.next() {
@@ -101,7 +101,7 @@ impl Editor {
         }
     }
 
-    /// Asks about the place of the `|` in a text, which the document becomes.
+    /// Replaces the document with `text` and sends a request for the position of its `|`.
     fn at(&mut self, method: &str, text: &str) -> Value {
         let offset = text.find('|').unwrap();
         let source = syntax::SourceFile::new("t", text.replacen('|', "", 1));
@@ -129,7 +129,7 @@ fn labels(items: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn what_is_wrong_is_shown_at_its_place_and_goes_when_it_is_right() {
+fn diagnostics_have_positions_and_clear_when_fixed() {
     let editor = Editor::start(false);
     editor.open(URI, PIPELINE);
     let (uri, found) = editor.diagnostics();
@@ -137,7 +137,7 @@ fn what_is_wrong_is_shown_at_its_place_and_goes_when_it_is_right() {
     assert_eq!(found.len(), 1, "{found:?}");
     let message = found[0]["message"].as_str().unwrap();
     assert!(message.contains("must be \"basic\""), "{message}");
-    // The comment before it has a character of two units.
+    // The preceding comment contains a surrogate pair.
     let start = &found[0]["range"]["start"];
     let column = "otelcol.exporter.debug \"out\" { /* 12 */ verbosity = ".len();
     assert_eq!(
@@ -196,7 +196,7 @@ fn hover_shows_the_reference() {
 }
 
 #[test]
-fn completion_knows_the_place() {
+fn completion_depends_on_context() {
     let mut editor = Editor::start(false);
     editor.open(URI, "");
     let inside = |text: &str| {
@@ -256,7 +256,7 @@ fn completion_knows_the_place() {
             "otelcol.auth.basic.b.handler",
         ),
         (
-            // What is outside of a declare is not seen inside.
+            // Blocks outside a declare are not in scope inside it.
             "declare \"c\" {\n\totelcol.exporter.debug \"in\" { }\n\texport \"x\" {\n\t\tvalue = 1\n\t}\n\totelcol.processor.batch \"y\" {\n\t\toutput {\n\t\t\tlogs = [|]\n\t\t}\n\t}\n}",
             "otelcol.exporter.debug.in.input",
             "otelcol.exporter.debug.out.input",
@@ -274,7 +274,7 @@ fn completion_knows_the_place() {
             "argument",
         ),
         (
-            // Here it is.
+            // Blocks outside a foreach are in scope in its template.
             "foreach \"f\" {\n\tvar = \"each\"\n\ttemplate {\n\t\totelcol.processor.batch \"y\" {\n\t\t\toutput {\n\t\t\t\tlogs = [|]\n\t\t\t}\n\t\t}\n\t}\n}",
             "otelcol.exporter.debug.out.input",
             "argument",
@@ -309,7 +309,7 @@ fn completion_knows_the_place() {
 }
 
 #[test]
-fn formatting_is_that_of_fmt_and_leaves_what_is_broken_alone() {
+fn formatting_matches_fmt_and_skips_invalid_documents() {
     let mut editor = Editor::start(false);
     let params = json!({ "textDocument": { "uri": URI }, "options": { "tabSize": 4, "insertSpaces": true } });
     for (text, expected) in [
@@ -329,7 +329,7 @@ fn formatting_is_that_of_fmt_and_leaves_what_is_broken_alone() {
 }
 
 #[test]
-fn a_name_leads_to_its_component_also_in_another_file_of_the_folder() {
+fn definition_resolves_across_files() {
     let folder = tempfile::tempdir().unwrap();
     let text = "\notelcol.exporter.debug \"out\" { }\n";
     std::fs::write(folder.path().join("b.alloy"), text).unwrap();
@@ -360,7 +360,7 @@ fn a_name_leads_to_its_component_also_in_another_file_of_the_folder() {
 }
 
 #[test]
-fn what_it_cannot_do_it_says() {
+fn unsupported_and_invalid_requests_return_errors() {
     let mut editor = Editor::start(false);
     let refused = editor.ask("textDocument/rename", json!({}));
     assert!(refused.unwrap_err().contains("not supported"));

@@ -1,4 +1,4 @@
-//! The page of the command line, made of what parses it.
+//! Generates the command-line reference from the clap definition.
 
 use std::fmt::Write;
 
@@ -7,13 +7,13 @@ use clap::{Arg, ArgAction, Command};
 use super::{MARK, prose};
 use crate::cli;
 
-/// The page.
+/// Renders the page.
 pub(super) fn page() -> String {
     let mut program = cli::command();
     program.build();
-    let mut out = String::from("# The command line\n");
+    let mut out = String::from("# Command-line reference\n");
     if let Some(about) = program.get_about() {
-        // Writing to a string cannot fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(out, "\n{about}");
     }
     for command in commands(&program) {
@@ -24,13 +24,13 @@ pub(super) fn page() -> String {
     out
 }
 
-/// The commands that a command has, without the one that explains them.
+/// Returns the visible subcommands, except `help`.
 fn commands(command: &Command) -> impl Iterator<Item = &Command> {
     let shown = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
     command.get_subcommands().filter(shown)
 }
 
-/// A command, below a heading of this level, and the commands that it has.
+/// Renders a command under a heading of this level, followed by its subcommands.
 fn subcommand(out: &mut String, before: &str, command: &Command, level: usize) {
     let name = format!("{before} {}", command.get_name());
     let about = command
@@ -56,7 +56,7 @@ fn arguments(out: &mut String, command: &Command) {
     if arguments.is_empty() {
         return;
     }
-    out.push_str("\n| argument | what it does | default |\n|---|---|---|\n");
+    out.push_str("\n| Argument | Description | Default |\n|---|---|---|\n");
     for argument in arguments {
         let _ = writeln!(
             out,
@@ -68,7 +68,7 @@ fn arguments(out: &mut String, command: &Command) {
     }
 }
 
-/// An argument as it is typed.
+/// Formats an argument's syntax.
 fn written(argument: &Arg) -> String {
     let mut text = match (argument.get_short(), argument.get_long()) {
         (Some(short), Some(long)) => format!("-{short}, --{long}"),
@@ -94,7 +94,7 @@ fn written(argument: &Arg) -> String {
     text
 }
 
-/// What an argument does, with the words that it can be.
+/// Returns an argument's description with its possible values.
 fn help(argument: &Arg) -> String {
     let text = argument.get_long_help().or_else(|| argument.get_help());
     let mut text = prose::cell(&text.map(ToString::to_string).unwrap_or_default());
@@ -129,12 +129,12 @@ fn default(argument: &Arg) -> String {
     values.join(", ")
 }
 
-/// The flags of Alloy that have no effect.
+/// Renders the Alloy flags that have no effect.
 fn unused(out: &mut String) {
     out.push_str(
-        "\n## Flags of `alloy run` without effect\n\n`corten run` and `corten validate` take them. A warning \
-         says that a flag has no effect, unless it asks for what is so anyway.\n\n| flag | why | so anyway \
-         |\n|---|---|---|\n",
+        "\n## Ignored `alloy run` flags\n\n`corten run` and `corten validate` accept these \
+         flags and log a warning, unless the value matches what Corten does anyway.\n\n| Flag | \
+         Reason | Value without a warning |\n|---|---|---|\n",
     );
     for flag in cli::unused_flags() {
         let name = match flag.name.strip_suffix('.') {

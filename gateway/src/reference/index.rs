@@ -1,32 +1,33 @@
-//! The list of all pages.
+//! Generates the index of the reference.
 
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{MARK, file_name, prose};
 use crate::components::{TABLE, VOCABULARY};
 
-/// The page that links to all others.
+/// Renders the index page.
 pub(super) fn page() -> String {
     let mut out = String::from(
-        "# Reference\n\nA page for each component and configuration block that Corten has, and one \
-         for its [command line](cli.md). `corten docs NAME` prints a page on a machine that has only \
-         the program.\n\n| name | what it does | stability |\n|---|---|---|\n",
+        "# Reference\n\nThe reference has a page for each component and configuration block, \
+         and one for the [command line](cli.md). `corten docs NAME` prints the same pages \
+         offline.\n\n| Name | Description | Stability |\n|---|---|---|\n",
     );
     for definition in TABLE.iter() {
         let (name, file) = (definition.name, file_name(definition));
         let (summary, stability) = (prose::summary(definition), definition.stability.as_str());
-        // Writing to a string cannot fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(out, "| [{name}]({file}) | {summary} | {stability} |");
     }
     out.push_str(
-        "\nThe blocks that make custom components and repeat others, `argument`, `declare`, `export` and \
-         `foreach`, are part of the language: see [modules](../modules.md).\n\n## What Alloy has and Corten has not\n\nA configuration that uses one of these is refused; \
-         `corten validate` names the line, and checks the rest of the file.\n\n",
+        "\nThe `argument`, `declare`, `export` and `foreach` blocks are part of the language; \
+         see [modules](../modules.md).\n\n## Unsupported Alloy components\n\nA configuration \
+         that uses one of these components fails to load. `corten validate` reports the line \
+         and checks the rest of the file.\n\n",
     );
     for (space, names) in missing() {
         let _ = writeln!(out, "- {space}: {}", names.join(", "));
     }
-    out.push_str("\n| left out on purpose | why |\n|---|---|\n");
+    out.push_str("\n| Intentionally omitted | Reason |\n|---|---|\n");
     for known in VOCABULARY.alloy {
         if let Some(reason) = known.reason {
             let _ = writeln!(out, "| `{}` | {reason} |", known.name);
@@ -36,7 +37,7 @@ pub(super) fn page() -> String {
     out
 }
 
-/// Alloy's blocks that are not here, by the first part of their names.
+/// Returns the unsupported Alloy blocks, grouped by namespace.
 fn missing() -> BTreeMap<&'static str, Vec<String>> {
     let mut missing: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for known in VOCABULARY.alloy {

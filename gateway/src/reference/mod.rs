@@ -1,5 +1,5 @@
-//! The reference: a page for each component, made of the very structs that decode its arguments,
-//! and one for the command line, made of what parses it.
+//! Generates the reference: a page per component from its argument structs, and a command-line page
+//! from the clap definition.
 
 mod command_line;
 mod index;
@@ -12,15 +12,15 @@ pub use prose::summary;
 
 use crate::{components::TABLE, graph::Definition};
 
-/// What stands at the end of each page, so that nobody edits one, and so that stale ones are known.
+/// The footer of each generated page. It discourages manual edits and identifies stale pages.
 pub const MARK: &str = "<!-- Written by `make docs` from the source. -->\n";
 
-/// The page's file name.
+/// Returns the file name of a component's page.
 pub fn file_name(definition: &Definition) -> String {
     format!("{}.md", definition.name)
 }
 
-/// All pages, each with its file name, in the order of the names.
+/// Returns the file name and contents of every page, sorted by name.
 pub fn pages() -> Vec<(String, String)> {
     let mut pages: Vec<_> = TABLE
         .iter()

@@ -1,4 +1,4 @@
-//! The page of a component.
+//! Generates the reference page of a component.
 
 use std::{collections::HashMap, fmt::Write};
 
@@ -10,20 +10,20 @@ use crate::{
     graph::{Definition, Known, Label},
 };
 
-/// The whole page.
+/// Renders the page.
 pub fn component(definition: &Definition) -> String {
     let mut out = format!(
         "# {}\n\n{}\n",
         definition.name,
         prose::markdown(prose::comment(definition))
     );
-    // Writing to a string cannot fail, here and below.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(out, "\n{}", standing(definition));
     let skeleton = usage::skeleton(definition);
     let _ = writeln!(out, "\n## Usage\n\n```alloy\n{}```", skeleton);
     let schema = (definition.arguments)();
     out.push_str("\n## Arguments\n\n");
-    attributes(&mut out, schema, "It has no arguments.");
+    attributes(&mut out, schema, "This component has no arguments.");
     let blocks = Blocks::of(schema);
     blocks.list(&mut out);
     blocks.sections(&mut out);
@@ -33,24 +33,24 @@ pub fn component(definition: &Definition) -> String {
     out
 }
 
-/// How finished it is, here and in Alloy, and how often there may be one.
+/// Describes the stability level in Corten and Alloy, and whether the block takes a label.
 fn standing(definition: &Definition) -> String {
     let mut text = format!("Stability: {}.", definition.stability.as_str());
     match VOCABULARY.known(definition.name).map(Known::stability) {
-        None => text.push_str(" Alloy has no block of this name."),
+        None => text.push_str(" This block does not exist in Alloy."),
         Some(there) if there != definition.stability.as_str() => {
             let _ = write!(text, " In Alloy it is {there}.");
         }
         Some(_) => {}
     }
     text.push_str(match definition.label {
-        Label::Required => " Each block needs a label of its own.",
-        Label::None => " There is at most one, without a label.",
+        Label::Required => " Each instance requires a unique label.",
+        Label::None => " This block takes no label and can appear only once.",
     });
     text
 }
 
-/// The attributes of a block, or a sentence if there are none.
+/// Renders a block's attribute table, or `none` if it has no attributes.
 fn attributes(out: &mut String, schema: &Schema, none: &str) {
     let fields: Vec<&Field> = schema
         .fields
@@ -61,7 +61,7 @@ fn attributes(out: &mut String, schema: &Schema, none: &str) {
         let _ = writeln!(out, "{none}");
         return;
     }
-    out.push_str("| name | type | what it is for | default | required |\n|---|---|---|---|---|\n");
+    out.push_str("| Name | Type | Description | Default | Required |\n|---|---|---|---|---|\n");
     for field in fields {
         let name = match field.kind {
             FieldKind::Label => "(label)".to_owned(),
@@ -81,7 +81,7 @@ fn attributes(out: &mut String, schema: &Schema, none: &str) {
     }
 }
 
-/// What a field is for, with the words that it can be.
+/// Returns a field's description with its allowed values.
 pub fn describe(field: &Field) -> String {
     let mut text = prose::cell(field.doc);
     let written = |word: &&str| match *word {
@@ -98,10 +98,10 @@ pub fn describe(field: &Field) -> String {
     text
 }
 
-/// Type, default and necessity of a field in a line: `string, required`.
+/// Summarises a field's type, default and whether it is required, such as `string, required`.
 pub fn field_summary(field: &Field) -> String {
     let mut text = match field.kind {
-        FieldKind::Block { repeated: true, .. } => "block, may be repeated".to_owned(),
+        FieldKind::Block { repeated: true, .. } => "block, repeatable".to_owned(),
         FieldKind::Block { .. } => "block".to_owned(),
         _ => field.type_name.clone(),
     };
@@ -117,16 +117,16 @@ pub fn field_summary(field: &Field) -> String {
 fn exports(out: &mut String, schema: &Schema) {
     out.push_str("\n## Exports\n\n");
     if schema.fields.is_empty() {
-        return out.push_str("It exports nothing.\n");
+        return out.push_str("This component has no exports.\n");
     }
-    out.push_str("| name | type | what it is |\n|---|---|---|\n");
+    out.push_str("| Name | Type | Description |\n|---|---|---|\n");
     for field in &schema.fields {
         let (name, type_name, doc) = (&field.name, &field.type_name, describe(field));
         let _ = writeln!(out, "| `{name}` | `{type_name}` | {doc} |");
     }
 }
 
-/// What Alloy's block of the same name has beyond this one.
+/// Lists the arguments of Alloy's block that Corten does not support.
 fn missing(out: &mut String, definition: &Definition) {
     let Some(missing) = alloy::missing(definition) else {
         return;
@@ -134,29 +134,29 @@ fn missing(out: &mut String, definition: &Definition) {
     out.push_str("\n## Beside Alloy\n\n");
     if missing.is_empty() {
         return out.push_str(
-            "All arguments of Alloy's block are known here. Where one has no effect, or not all of \
-             it, a warning says why.\n",
+            "Corten accepts all arguments of the Alloy block. An argument that is ignored or \
+             only partly supported causes a warning.\n",
         );
     }
     let names: Vec<String> = missing.iter().map(|name| format!("`{name}`")).collect();
     let names = names.join(", ");
     let _ = writeln!(
         out,
-        "Alloy's block has arguments that are refused here: {names}."
+        "These arguments of the Alloy block are not supported and cause an error: {names}."
     );
 }
 
-/// The blocks inside of a component, each described once.
+/// The nested blocks of a component, each documented once.
 struct Blocks {
     found: Vec<Found>,
 }
 
 struct Found {
-    /// `client > tls`
+    /// The block's path, such as `client > tls`.
     path: String,
     field: &'static Field,
     schema: &'static Schema,
-    /// The path under which blocks of the same content are described, if that is another.
+    /// The path of an earlier block with the same schema, if any.
     same_as: Option<String>,
 }
 
@@ -190,7 +190,7 @@ impl Blocks {
                 schema,
                 same_as,
             });
-            // Also ends the descent into a block that contains itself.
+            // This also stops the recursion for a block that contains itself.
             if is_new {
                 seen.insert(schema, path.clone());
                 self.add(&path, schema, seen);
@@ -203,7 +203,8 @@ impl Blocks {
             return;
         }
         out.push_str(
-            "\n## Blocks\n\n| block | what it is for | required | repeated |\n|---|---|---|---|\n",
+            "\n## Blocks\n\n| Block | Description | Required | Repeatable \
+             |\n|---|---|---|---|\n",
         );
         for found in &self.found {
             let link = found.same_as.as_ref().unwrap_or(&found.path);
@@ -215,7 +216,7 @@ impl Blocks {
                 continue;
             };
             let repeated = match (repeated, group) {
-                (_, Some(_)) => "yes, order counts",
+                (_, Some(_)) => "yes, in order",
                 (true, None) => "yes",
                 (false, None) => "no",
             };
@@ -233,12 +234,12 @@ impl Blocks {
         for found in self.found.iter().filter(|found| found.same_as.is_none()) {
             let doc = prose::markdown(found.schema.doc);
             let _ = writeln!(out, "\n### {}\n\n{doc}\n", found.path);
-            attributes(out, found.schema, "It has no arguments.");
+            attributes(out, found.schema, "This block has no arguments.");
         }
     }
 }
 
-/// What a heading is linked by, as Git hosts make it.
+/// Returns a heading's anchor, as GitHub generates it.
 fn anchor(heading: &str) -> String {
     let kept = |character: &char| character.is_alphanumeric() || " -_".contains(*character);
     let text = heading

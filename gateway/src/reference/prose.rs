@@ -1,17 +1,17 @@
-//! Comments of the source as text for people.
+//! Converts doc comments to Markdown for the reference.
 
 use crate::graph::Definition;
 
 include!(concat!(env!("OUT_DIR"), "/comments.rs"));
 
-/// The comment at the head of a component's file; of a component that has no file under its own
-/// name, what is said of its arguments.
+/// Returns the module comment of a component's file or, if it has no file of its own, the comment
+/// on its arguments.
 pub(super) fn comment(definition: &Definition) -> &'static str {
     let found = COMMENTS.iter().find(|(name, _)| *name == definition.name);
     found.map_or((definition.arguments)().doc, |(_, comment)| comment)
 }
 
-/// What a component does, in a sentence.
+/// Returns a one-sentence description of a component.
 pub fn summary(definition: &Definition) -> String {
     first_sentence(comment(definition))
 }
@@ -22,9 +22,10 @@ pub(super) fn first_sentence(comment: &str) -> String {
     one_line(paragraph)
 }
 
-/// Markdown of a comment. Links to code lead nowhere outside of it, so they become the code's name.
+/// Converts a comment to Markdown. Intra-doc links become plain code, because they only resolve in
+/// rustdoc.
 pub(super) fn markdown(comment: &str) -> String {
-    // Every other piece is an example, in which brackets and backquotes are the language's.
+    // Odd pieces are code blocks, which must stay unchanged.
     let pieces = comment
         .split("```")
         .enumerate()
@@ -35,7 +36,7 @@ pub(super) fn markdown(comment: &str) -> String {
     pieces.collect::<Vec<_>>().join("```").trim().to_owned()
 }
 
-/// A comment on one line, as it fits into a cell of a table.
+/// Formats a comment as a single-line table cell.
 pub(super) fn cell(comment: &str) -> String {
     one_line(&markdown(comment)).replace('|', "\\|")
 }

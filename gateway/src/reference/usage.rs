@@ -1,4 +1,4 @@
-//! The shortest configuration of a component: what must be there, with something to replace.
+//! Generates a component's usage example: its required fields with placeholder values.
 
 use std::fmt::Write;
 
@@ -9,10 +9,10 @@ use crate::{
     graph::{Definition, Label},
 };
 
-/// How deep blocks that must be there are shown; no component has more.
+/// Maximum nesting depth of required blocks. No component exceeds it.
 const DEPTH_MAX: usize = 8;
 
-/// The skeleton in its canonical form.
+/// Returns the formatted example.
 pub(super) fn skeleton(definition: &Definition) -> String {
     let mut text = definition.name.to_owned();
     if definition.label == Label::Required {
@@ -42,7 +42,7 @@ fn body(text: &mut String, schema: &Schema, depth: usize) {
             }
             _ => {
                 let value = placeholder(&field.name, &field.type_name, field.keywords);
-                // Writing to a string cannot fail.
+                // Writing to a `String` cannot fail.
                 let _ = writeln!(text, "{} = {value}", field.name);
             }
         }
@@ -50,7 +50,7 @@ fn body(text: &mut String, schema: &Schema, depth: usize) {
     text.push_str("}\n");
 }
 
-/// Something of the type, to be replaced.
+/// Returns a placeholder value of the given type.
 pub(super) fn placeholder(name: &str, type_name: &str, keywords: &[&str]) -> String {
     let inner = |prefix: &str| {
         let inner = type_name.strip_prefix(prefix)?.strip_suffix(')')?;
@@ -77,7 +77,8 @@ pub(super) fn placeholder(name: &str, type_name: &str, keywords: &[&str]) -> Str
     }
 }
 
-/// The first export of the type that a component has, if possible one of the type's own family: `capsule(loki.Receiver)`.
+/// Returns a reference to an export of this capsule type, preferring the type's own family, such as
+/// `loki` for `capsule(loki.Receiver)`.
 fn exported(type_name: &str) -> String {
     let family = type_name.trim_start_matches("capsule(").split('.').next();
     let is_of_it = |name: &str| name.split('.').next() == family;

@@ -1,7 +1,7 @@
-//! What telemetry costs: which services, metrics, labels and tenants bring how much to destinations.
+//! Estimates how much data each service, metric, label and tenant contributes to the destinations.
 //!
-//! It is estimated. Of each destination a few batches are looked at in each round, and count for all that it took
-//! meanwhile, so that it costs next to nothing however much flows.
+//! Each round samples a few batches per destination and scales them to the destination's total, so
+//! the overhead is small and independent of throughput.
 
 mod parts;
 mod rule;
@@ -25,10 +25,11 @@ use crate::{
     graph::{Port, Tap},
 };
 
-/// How long a round lasts.
+/// Length of a sampling round.
 pub const ROUND: Duration = Duration::from_secs(15);
 
-/// Batches of a destination that are looked at in a round: some in any case, and more as long as they are small.
+/// Minimum and maximum number of batches sampled per destination and round. Above the minimum,
+/// sampling stops at `BYTES`.
 const BATCHES_MIN: usize = 4;
 const BATCHES_MAX: usize = 200;
 const BYTES: f64 = 1_048_576.0;
@@ -36,15 +37,15 @@ const BYTES: f64 = 1_048_576.0;
 /// Items by signal, in the order of [`Signal::ALL`].
 type Items = [u64; Signal::ALL.len()];
 
-/// What was seen in the last hour.
+/// Usage over the last hour.
 #[derive(Debug, Default)]
 pub struct Usage {
     hour: Mutex<Hour>,
-    /// What each destination had taken when it was last reckoned with.
+    /// Each destination's item counters when it was last sampled.
     reckoned: Mutex<HashMap<Arc<str>, Items>>,
 }
 
-/// Some batches of a destination.
+/// The sampled batches of one destination.
 #[derive(Debug, Default)]
 pub struct Sample {
     items: Items,
@@ -52,10 +53,10 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Looks at the next batches that a destination takes, for a round at most.
+    /// Samples the next batches that a destination receives, for at most one round.
     pub async fn of(port: &Port) -> Self {
         let (mut sample, mut tap) = (Self::default(), port.tap());
-        // Who has no batches until the round is over has told all that it can.
+        // A timeout only means that the destination received few batches.
         let _ = timeout(ROUND, sample.fill(&mut tap)).await;
         sample
     }
@@ -70,7 +71,7 @@ impl Sample {
                     self.items[batch.signal() as usize] += batch.items();
                     let measured = tokio::task::spawn_blocking(move || parts::measure(&batch));
                     for (key, sum) in measured.await.unwrap_or_default() {
-                        // What a tenant has is all that is in a batch.
+                        // The tenant entry covers the whole batch.
                         if key.kind == Kind::Tenant {
                             bytes += sum.bytes;
                         }
@@ -85,14 +86,14 @@ impl Sample {
 }
 
 impl Usage {
-    /// Lets a sample count for all that its destination took since the last one. Where there is none of a signal, what
-    /// was taken waits for the next.
+    /// Scales a sample to everything that its destination received since the previous sample. Items
+    /// of a signal that is missing from the sample carry over to the next round.
     pub fn reckon(&self, destination: &Arc<str>, taken: Items, sample: &Sample) {
         let mut reckoned = self.reckoned.lock().unwrap_or_else(PoisonError::into_inner);
         let before = reckoned.entry(destination.clone()).or_insert(taken);
         let mut weights = [0.0; Signal::ALL.len()];
         for (signal, weight) in weights.iter_mut().enumerate() {
-            // A component that took the name of another begins with less.
+            // The counter resets when a component is replaced by one with the same ID.
             let grown = taken[signal].saturating_sub(before[signal]);
             if sample.items[signal] > 0 || taken[signal] < before[signal] {
                 *weight = grown as f64 / sample.items[signal].max(1) as f64;
@@ -110,14 +111,14 @@ impl Usage {
         }
     }
 
-    /// Forgets destinations that are gone.
+    /// Drops the state of destinations that no longer exist.
     pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
         let reckoned = self.reckoned.lock();
         let mut reckoned = reckoned.unwrap_or_else(PoisonError::into_inner);
         reckoned.retain(|id, _| is_there(id));
     }
 
-    /// The last hour.
+    /// Returns the totals for the last hour.
     pub fn totals(&self) -> Totals {
         let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
         hour.turn();
@@ -133,7 +134,7 @@ mod tests {
     use crate::batch::{Batch, Context, Entry, Labels, Loki, Payload, Stream};
 
     #[tokio::test]
-    async fn many_small_batches_are_looked_at_and_few_large_ones() {
+    async fn sample_size_depends_on_batch_size() {
         for (length, expected) in [(10, BATCHES_MAX as u64), (10 << 20, BATCHES_MIN as u64)] {
             let stream = Stream {
                 labels: Labels::default(),
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sample_counts_for_all_that_was_taken() {
+    async fn sample_is_scaled_to_destination_total() {
         let (usage, destination) = (Usage::default(), Arc::from("loki.write.a"));
         let logs = Signal::Logs as usize;
         let key = |name: &str| Key {
@@ -182,6 +183,9 @@ mod tests {
         assert_eq!((items("shop"), items("bank")), (900.0, 100.0));
         assert_eq!(totals.sums[&key("bank")].bytes, 10_000.0);
         tokio::time::advance(Duration::from_secs(2 * 3600)).await;
-        assert!(usage.totals().sums.is_empty(), "an hour is an hour");
+        assert!(
+            usage.totals().sums.is_empty(),
+            "usage expires after an hour"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What a batch consists of, by service, metric, label and tenant.
+//! Breaks a batch down by service, metric, label and tenant.
 
 use std::collections::HashMap;
 
@@ -8,58 +8,58 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Sum;
 use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
 
-/// The attribute that says which service a resource is of.
+/// The resource attribute that identifies the service.
 const SERVICE_ATTRIBUTE: &str = "service.name";
 
-/// The form of a payload, which says how it is changed.
+/// The data model of a payload, which determines the component that can filter it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Form {
-    /// OpenTelemetry's.
+    /// OTLP.
     Otlp,
-    /// Series of Prometheus.
+    /// Prometheus series.
     Prometheus,
-    /// Streams of Loki.
+    /// Loki streams.
     Loki,
-    /// Profiles of Pyroscope.
+    /// Pyroscope profiles.
     Pyroscope,
 }
 
-/// By what telemetry is told apart.
+/// The dimension by which usage is grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// The service that it is of, by a label or an attribute of this name.
+    /// The service, identified by the label or attribute with this name.
     Service(&'static str),
-    /// The metric.
+    /// The metric name.
     Metric,
-    /// A label, or an attribute of its own, that it has.
+    /// A label, or an attribute of an individual item.
     Label,
-    /// An attribute that it has from its resource.
+    /// A resource attribute.
     Resource,
-    /// Whose it is.
+    /// The tenant.
     Tenant,
 }
 
-/// A part of the telemetry.
+/// Identifies one usage group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
-    /// Its signal.
+    /// The signal.
     pub signal: Signal,
-    /// Its form.
+    /// The data model.
     pub form: Form,
-    /// By what it is told apart.
+    /// The dimension.
     pub kind: Kind,
-    /// What that is called.
+    /// The name of the service, metric, label or tenant.
     pub name: Box<str>,
 }
 
-/// Sums of a batch.
+/// The totals of one batch.
 struct Measure {
     signal: Signal,
     form: Form,
     sums: HashMap<Key, Sum>,
 }
 
-/// How much a batch has of what.
+/// Returns a batch's totals per group.
 pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
     let form = match &batch.payload {
         Payload::Otlp(_) => Form::Otlp,
@@ -74,7 +74,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
     };
     match &batch.payload {
         Payload::Otlp(otlp) => {
-            // It was checked when it came in.
+            // The payload was validated on ingestion.
             if let Ok(body) = otlp.bytes() {
                 measure.otlp(&body);
             }
@@ -134,7 +134,7 @@ impl Measure {
         self.sum(kind, name).add(&Sum::new(items, bytes), 1.0);
     }
 
-    /// Counts what labels take, and how many values they have.
+    /// Counts the size and distinct values of labels.
     fn labels<'l>(&mut self, labels: impl Iterator<Item = (&'l str, &'l str)>, items: u64) {
         for (name, value) in labels {
             self.label(Kind::Label, name, value, items);
@@ -147,7 +147,7 @@ impl Measure {
         self.sum(kind, name).add(&sum, 1.0);
     }
 
-    /// The same for attributes of OpenTelemetry.
+    /// Counts the size and distinct values of OTLP attributes.
     fn attributes<'a>(
         &mut self,
         kind: Kind,
@@ -191,7 +191,7 @@ impl Measure {
         }
     }
 
-    /// The whole, which is that of all services.
+    /// Records the tenant's total, which is the sum over all services.
     fn tenant(&mut self, name: &str) {
         let mut whole = Sum::default();
         for (key, sum) in &self.sums {
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::batch::{Context, Entry, Labels, Loki, Otlp, Stream};
 
-    /// What a payload has of something: items, bytes, and values.
+    /// Returns a lookup for a group's items, bytes and distinct values in a payload.
     fn sums(payload: Payload) -> impl Fn(Kind, &str) -> (f64, f64, usize) {
         let sums = measure(&Batch {
             context: Context::default(),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_of_opentelemetry_are_labels() {
+    fn otlp_attributes_count_as_labels() {
         let attribute =
             |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
         let span = |route: &str| json!({ "name": "a", "attributes": [attribute("route", route)] });
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_of_a_service_and_have_labels() {
+    fn log_lines_are_grouped_by_service_and_label() {
         let stream = |labels: &[(&str, &str)], lines: &[&str]| Stream {
             labels: Labels::from_iter(labels.iter().copied()),
             entries: lines

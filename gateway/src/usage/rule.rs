@@ -1,23 +1,23 @@
-//! The rule that would cut a part of the telemetry, as it stands in a configuration.
+//! Generates configuration rules that drop a usage group.
 
 use syntax::pattern::quote;
 
 use super::{Form, Key, Kind};
 use crate::batch::Signal;
 
-/// What stands in a rule that takes a label away from series.
-const MERGES: &str = "// Only if no two series differ in this label alone: they would become one.";
+/// The warning included in a rule that drops a label from series.
+const MERGES: &str = "// Safe only if series stay unique without this label.";
 
-/// A block, and the component that it belongs into.
+/// A suggested block and the component it belongs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// The component's name.
+    /// The component type.
     pub component: &'static str,
-    /// The block.
+    /// The block's source text.
     pub text: String,
 }
 
-/// What would cut it. None for what has no name, and for whole tenants.
+/// Returns a rule that drops the group. There is none for unnamed groups and whole tenants.
 pub fn rule(key: &Key) -> Option<Rule> {
     let name = &*key.name;
     if name.is_empty() {
@@ -98,7 +98,7 @@ pub fn rule(key: &Key) -> Option<Rule> {
     }
 }
 
-/// A text in quotes, as all these languages read it.
+/// Quotes a string in a way that is valid in both Alloy syntax and OTTL.
 fn text(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

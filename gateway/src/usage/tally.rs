@@ -1,4 +1,4 @@
-//! Sums over the last hour.
+//! Totals over a sliding one-hour window.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -7,46 +7,46 @@ use tokio::time::Instant;
 
 use super::Key;
 
-/// How long a part of the hour is.
+/// Length of a bucket.
 const PART: Duration = Duration::from_secs(300);
 
-/// Parts of an hour.
+/// Number of buckets in the window.
 const PARTS: usize = 12;
 
-/// Names that are counted in a part of the hour. With more of them, those that bring little are forgotten.
+/// Maximum number of groups per bucket. Beyond it, the smallest groups are evicted.
 const KEYS_MAX: usize = 4000;
 
-/// Values of a label that are told apart in a part of the hour.
+/// Maximum number of distinct values tracked per label and bucket.
 const VALUES_MAX: usize = 1000;
 
-/// How much there was of something.
+/// The totals of one group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sum {
-    /// Log records, data points, profiles or spans.
+    /// Number of log records, data points, profiles or spans.
     pub items: f64,
-    /// Bytes of these without compression.
+    /// Uncompressed size in bytes.
     pub bytes: f64,
-    /// What a label had for values, as hashes.
+    /// Hashes of a label's distinct values.
     pub values: HashSet<u64>,
 }
 
-/// What there was in the last hour.
+/// The totals for the last hour.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
-    /// How long was looked, an hour at most.
+    /// The time covered, at most one hour.
     pub lasted: Duration,
-    /// By what it was of.
+    /// The totals per group.
     pub sums: HashMap<Key, Sum>,
 }
 
-/// The last hour in parts, the newest last.
+/// The buckets of the last hour, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Hour {
     parts: VecDeque<(Instant, HashMap<Key, Sum>)>,
 }
 
 impl Sum {
-    /// So many items and bytes.
+    /// Creates a total with these counts.
     pub fn new(items: u64, bytes: u64) -> Self {
         Self {
             items: items as f64,
@@ -55,7 +55,7 @@ impl Sum {
         }
     }
 
-    /// Adds another one as often as it stands for others.
+    /// Adds another total, scaled by `weight`.
     pub(super) fn add(&mut self, other: &Self, weight: f64) {
         self.items += other.items * weight;
         self.bytes += other.bytes * weight;
@@ -65,7 +65,7 @@ impl Sum {
 }
 
 impl Hour {
-    /// Begins a new part when it is time, and forgets what is older than an hour.
+    /// Starts a new bucket when due and drops those older than an hour.
     pub(super) fn turn(&mut self) {
         let now = Instant::now();
         if self
@@ -118,7 +118,7 @@ mod tests {
     use crate::batch::Signal;
 
     #[tokio::test(start_paused = true)]
-    async fn what_brings_most_is_kept_when_names_have_no_end() {
+    async fn largest_groups_survive_eviction() {
         let mut hour = Hour::default();
         let key = |number: usize| Key {
             signal: Signal::Metrics,

@@ -1,4 +1,4 @@
-//! The backend that samples are replayed to, and what it makes of them.
+//! The remote write client for `corten replay`.
 
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
@@ -24,34 +24,35 @@ use crate::{
     },
 };
 
-/// How long a request may take.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of an answer.
+/// Maximum response size.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The first and the longest pause before a request is sent again.
+/// Initial and maximum retry backoff.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
-/// Requests under way at once while it is found out which series are refused.
+/// Maximum concurrent requests while bisecting a rejected request.
 const CONCURRENCY: usize = 16;
 
-/// What became of samples.
+/// Counts of accepted and rejected samples.
 #[derive(Debug, Default)]
 pub(super) struct Account {
     pub(super) taken: u64,
-    /// By the reasons.
+    /// Rejections by reason.
     pub(super) refused: BTreeMap<&'static str, Refusal>,
 }
 
-/// What was refused for a reason.
+/// The samples that were rejected for one reason.
 #[derive(Debug, Default)]
 pub(super) struct Refusal {
-    /// Samples that were.
+    /// Number of samples known to be rejected.
     pub(super) samples: u64,
-    /// Samples of which some were: the backend has kept the others, and does not say which.
+    /// Number of samples in partially accepted requests, where the backend did not identify the
+    /// rejected ones.
     pub(super) among: u64,
-    /// What the backend said first.
+    /// The backend's first error message.
     pub(super) words: String,
 }
 
@@ -69,7 +70,7 @@ impl Account {
     }
 }
 
-/// Where samples go.
+/// A remote write endpoint.
 pub(super) struct Endpoint {
     client: HttpClient,
     url: Uri,
@@ -77,7 +78,7 @@ pub(super) struct Endpoint {
     free: Semaphore,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 enum Outcome {
     Taken,
     TooLarge(String),
@@ -101,7 +102,7 @@ impl Endpoint {
         }
         if let Some(tenant) = &options.tenant {
             let tenant = HeaderValue::from_str(tenant);
-            let tenant = tenant.map_err(|_| "the tenant has letters that no header may have")?;
+            let tenant = tenant.map_err(|_| "the tenant is not a valid HTTP header value")?;
             headers.insert("x-scope-orgid", tenant);
         }
         Ok(Self {
@@ -112,8 +113,8 @@ impl Endpoint {
         })
     }
 
-    /// Writes series, no two with the same labels. What is refused as a whole is written in parts, until it is known
-    /// which samples are at fault: Prometheus takes nothing of a request in which one is too old.
+    /// Writes series with distinct labels. A rejected request is bisected to isolate the offending
+    /// samples, because Prometheus rejects a whole request if one sample is too old.
     pub(super) fn write(
         &self,
         mut series: Vec<TimeSeries>,
@@ -133,7 +134,7 @@ impl Endpoint {
                 Outcome::Refused(it) => (it.reason, it.message, it.rest == Rest::Stored),
             };
             if !is_kept && series.len() > 1 {
-                // Others do not have to wait for them: only samples of one series have an order.
+                // The halves can be sent concurrently, because order only matters within a series.
                 let rest = series.split_off(series.len() / 2);
                 let (one, other) = tokio::try_join!(self.write(series), self.write(rest))?;
                 account.add(one);
@@ -154,7 +155,7 @@ impl Endpoint {
                 among,
                 words,
             };
-            // An exemplar alone is none.
+            // A request with only exemplars has no samples to count.
             if refusal.samples + refusal.among > 0 {
                 account.refused.insert(reason, refusal);
             }
@@ -162,7 +163,7 @@ impl Endpoint {
         })
     }
 
-    /// Sends a request, again and again until it is answered.
+    /// Sends a request and retries until the response is final.
     async fn send(&self, series: &[TimeSeries], items: u64) -> Result<Outcome, String> {
         let request = WriteRequest {
             timeseries: series.to_vec(),
@@ -185,7 +186,7 @@ impl Endpoint {
                 Ok(answer) => {
                     let (head, body) = answer.into_parts();
                     if head.status == StatusCode::NOT_FOUND {
-                        return Err(self.said("nothing takes remote write at this path"));
+                        return Err(self.said("404 Not Found; check the remote write path"));
                     }
                     let answer = Answer {
                         sent: Version::V1,
@@ -215,26 +216,23 @@ impl Endpoint {
                 }
             };
             let wait = after.unwrap_or(pause);
-            say(&format!(
-                "{}: {why}; it is tried again in {wait:?}",
-                self.url
-            ));
+            say(&format!("{}: {why}; retrying in {wait:?}", self.url));
             tokio::time::sleep(wait).await;
             pause = (pause * 2).min(longest);
         }
     }
 
     fn said(&self, words: &str) -> String {
-        format!("{} does not take it: {words}", self.url)
+        format!("{} rejected the request: {words}", self.url)
     }
 }
 
-/// Samples of a series, of both kinds.
+/// Counts the float and histogram samples of a series.
 fn samples(series: &TimeSeries) -> u64 {
     (series.samples.len() + series.histograms.len()) as u64
 }
 
-/// Takes the later half out of a series, if it has samples of more than one time.
+/// Splits off the later half of a series, if it has more than one timestamp.
 fn later(series: &mut TimeSeries) -> Option<TimeSeries> {
     let numbers = series.samples.iter().map(|sample| sample.timestamp);
     let histograms = series.histograms.iter().map(|sample| sample.timestamp);

@@ -1,32 +1,32 @@
-//! What stands in a record of Prometheus's write-ahead log.
+//! Decodes Prometheus WAL records.
 
 use protos::prometheus::messages::{
     BucketSpan, Count, Histogram, ZeroCount,
     v1::{Exemplar, Label, Sample},
 };
 
-/// A schema whose buckets have bounds of their own.
+/// The schema number of native histograms with custom buckets.
 const CUSTOM_BUCKETS: i32 = -53;
 
-/// What stands in place of the time at which counting began: there is none, or that of the value before.
+/// Start timestamp markers: no start timestamp, or the same as in the previous sample.
 const NO_START: u8 = 0;
 const SAME_START: u8 = 1;
 
-/// What a record says.
+/// A decoded record.
 #[derive(Debug)]
 pub(super) enum Record {
-    /// Series, by the numbers that samples have.
+    /// Series labels by series reference.
     Series(Vec<(u64, Vec<Label>)>),
     Samples(Vec<(u64, Sample)>),
     Histograms(Vec<(u64, Histogram)>),
     Exemplars(Vec<(u64, Exemplar)>),
-    /// Something that is not sent: what was deleted, descriptions.
+    /// A record that is not replayed, such as tombstones or metadata.
     Other,
-    /// A kind that only newer versions write.
+    /// A record type from a newer Prometheus version.
     Unknown(u8),
 }
 
-/// Reads a record; nothing if it is not whole.
+/// Decodes a record. Returns `None` if it is truncated.
 pub(super) fn read(record: &[u8]) -> Option<Record> {
     let (kind, rest) = record.split_first()?;
     let mut from = Reader(rest);
@@ -76,7 +76,7 @@ pub(super) fn read(record: &[u8]) -> Option<Record> {
     })
 }
 
-/// Reads numbers as Go's `encoding/binary` writes them.
+/// Reads numbers in the format of Go's `encoding/binary`.
 struct Reader<'r>(&'r [u8]);
 
 impl Reader<'_> {
@@ -120,7 +120,7 @@ impl Reader<'_> {
         Some(String::from_utf8_lossy(text).into_owned())
     }
 
-    /// As many as there are.
+    /// Reads elements until the end of the record.
     fn all<T>(&mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let mut all = Vec::new();
         while !self.0.is_empty() {
@@ -129,10 +129,10 @@ impl Reader<'_> {
         Some(all)
     }
 
-    /// As many as a number before them says.
+    /// Reads a length-prefixed list.
     fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let count = self.unsigned()?;
-        // Each has a byte at least.
+        // Each element takes at least one byte.
         let is_possible = count <= self.0.len() as u64;
         is_possible.then(|| (0..count).map(|_| read(self)).collect())?
     }
@@ -144,8 +144,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Values with the numbers of their series, their times, and when counting began. Numbers are told by what they
-    /// are more than the one before, times by what they are more than the first.
+    /// Reads values with their series reference, timestamp and start timestamp. References are
+    /// deltas from the previous value; timestamps are deltas from the first.
     fn started<T>(
         &mut self,
         mut read: impl FnMut(&mut Self, i64, i64) -> Option<T>,
@@ -172,7 +172,8 @@ impl Reader<'_> {
         Some(values)
     }
 
-    /// Values with the numbers of their series and their times, which are told by what they are more than the first.
+    /// Reads values with their series reference and timestamp, both encoded as deltas from the
+    /// first value.
     fn timed<T>(
         &mut self,
         mut read: impl FnMut(&mut Self, i64) -> Option<T>,

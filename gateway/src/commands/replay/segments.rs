@@ -1,4 +1,4 @@
-//! The files of Prometheus's write-ahead log: records, in parts that end with their page, each with a checksum.
+//! Reads Prometheus WAL segments. Records are split into checksummed fragments at page boundaries.
 
 use std::{
     fs, io,
@@ -7,27 +7,27 @@ use std::{
 
 const PAGE_BYTES: usize = 32 << 10;
 
-/// Bytes before each part: its kind, length and checksum.
+/// Size of a fragment header: type, length and checksum.
 const HEADER_BYTES: usize = 7;
 
-/// The bits of a header that say which part of a record follows.
+/// Header bits for the fragment type.
 const KIND: u8 = 0b111;
 const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
-/// Bits beside the kind: how a record is packed.
+/// Header bits for the record's compression.
 const SNAPPY: u8 = 1 << 3;
 const ZSTD: u8 = 1 << 4;
 
-/// Bytes that a record may have when it is unpacked.
+/// Maximum size of a decompressed record.
 const RECORD_BYTES_MAX: usize = 256 << 20;
 
-/// The files of a log in their order: those of the last checkpoint, and what came after it. The folder may also be
-/// the one in which the log is.
+/// Returns the segments of the latest checkpoint and all later segments, in order. Accepts the WAL
+/// directory or its parent.
 ///
 /// # Errors
-/// If the folder cannot be read, or is none of a log.
+/// Fails if the directory is unreadable or contains no segments.
 pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let inside = folder.join("wal");
     let folder = if inside.is_dir() { &inside } else { folder };
@@ -44,15 +44,12 @@ pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
             .filter(|(number, _)| *number >= next),
     );
     match files.is_empty() {
-        true => Err(format!(
-            "{} has no files of a write-ahead log",
-            folder.display()
-        )),
+        true => Err(format!("no WAL segments found in {}", folder.display())),
         false => Ok(files.into_iter().map(|(_, path)| path).collect()),
     }
 }
 
-/// What stands in a folder with a number behind this, in the order of these.
+/// Lists the directory entries named `prefix` plus a number, in numeric order.
 fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, String> {
     let failed = |error: io::Error| format!("cannot read {}: {error}", folder.display());
     let mut found = Vec::new();
@@ -66,12 +63,12 @@ fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, String> 
     Ok(found)
 }
 
-/// The records of a file, and the places where it is damaged: what stands behind such a place in its page is lost. A
-/// part at the end that was never written whole is no damage.
+/// Iterates over a segment's records, yielding the offset of any corruption as an error. The rest
+/// of a corrupt page is skipped. A torn final fragment does not count as corruption.
 pub(super) struct Records<'f> {
     file: &'f [u8],
     at: usize,
-    /// The parts of a record, if its first one was read.
+    /// The fragments of the current record, once its first fragment has been read.
     record: Option<Vec<u8>>,
 }
 
@@ -81,13 +78,13 @@ impl<'f> Records<'f> {
         Self { file, at, record }
     }
 
-    /// Takes a part. Gives the record if that is whole now.
+    /// Adds a fragment and returns the record if it is now complete.
     fn add(&mut self, header: u8, part: &[u8]) -> Result<Option<Vec<u8>>, ()> {
         let kind = header & KIND;
         if matches!(kind, FULL | FIRST) {
             self.record = Some(Vec::new());
         }
-        // Without a beginning it belongs to what was lost.
+        // The record's first fragment was lost to corruption.
         let Some(record) = &mut self.record else {
             return Ok(None);
         };

@@ -1,5 +1,5 @@
-//! A log that Prometheus's own code has written: 6,000 samples of one series in records that go over pages, and a
-//! histogram of each kind.
+//! Tests with a segment written by Prometheus's own code. It has 6,000 samples of one series in
+//! records that span pages, and one histogram of each type.
 
 use std::{
     io::Read,
@@ -39,11 +39,11 @@ fn options(folder: &Path, more: &[&str]) -> ReplayOptions {
     }
 }
 
-/// What a backend has taken.
+/// The requests that a backend accepted.
 type Taken = Arc<Mutex<Vec<WriteRequest>>>;
 
-/// A backend that is away at first, and then does as Prometheus: it takes nothing of a request in which a sample is
-/// not newer than this or what it has of any series.
+/// Starts a mock backend that fails the first request. Like Prometheus, it then rejects any request
+/// with a sample that is not newer than `newest` and all previously accepted samples.
 async fn backend(mut newest: i64) -> (String, Taken) {
     let taken = Taken::default();
     let (kept, mut is_away) = (taken.clone(), true);
@@ -76,7 +76,7 @@ async fn backend(mut newest: i64) -> (String, Taken) {
 const BEGAN: i64 = 1_767_312_000_000;
 
 #[tokio::test]
-async fn a_log_of_prometheus_is_sent_but_for_what_the_backend_has() {
+async fn replays_only_samples_missing_from_backend() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("wal");
     std::fs::create_dir(&log).unwrap();
@@ -111,7 +111,7 @@ async fn a_log_of_prometheus_is_sent_but_for_what_the_backend_has() {
 }
 
 #[tokio::test]
-async fn a_series_that_came_back_is_one() {
+async fn series_with_equal_labels_are_merged() {
     let series = |job: &str, time: i64| TimeSeries {
         labels: vec![Label {
             name: "job".to_owned(),
@@ -131,12 +131,12 @@ async fn a_series_that_came_back_is_one() {
     assert_eq!(times.collect::<Vec<_>>(), [vec![2], vec![1, 3]]);
 }
 
-/// As `--enable-feature=st-storage` of Prometheus writes them.
+/// Prometheus writes these records with `--enable-feature=st-storage`.
 #[test]
-fn samples_with_the_time_at_which_counting_began_are_read() {
+fn decodes_samples_with_start_timestamps() {
     let value = 1.5_f64.to_be_bytes();
     let record = [
-        // Numbers are doubled, for the lowest bit is the sign.
+        // Zigzag encoding doubles the numbers.
         &[11, 10, 100, 80][..],
         &value,
         &[2, 20, 1],
@@ -148,7 +148,7 @@ fn samples_with_the_time_at_which_counting_began_are_read() {
     ]
     .concat();
     let Some(Record::Samples(samples)) = record::read(&record) else {
-        panic!("it cannot be read");
+        panic!("failed to decode the record");
     };
     let samples = samples
         .iter()
@@ -158,7 +158,7 @@ fn samples_with_the_time_at_which_counting_began_are_read() {
 }
 
 #[tokio::test]
-async fn histograms_are_what_they_were() {
+async fn decodes_histograms() {
     let segment = segment();
     let records = Records::of(&segment).map(|record| record::read(&record.unwrap()).unwrap());
     let histograms = records.filter_map(|record| match record {
@@ -191,14 +191,14 @@ async fn histograms_are_what_they_were() {
 }
 
 #[test]
-fn damage_costs_what_stands_behind_it_in_its_page() {
+fn corruption_skips_rest_of_page() {
     let whole = segment();
     let read = |bytes: &[u8]| {
         let (records, damage): (Vec<_>, Vec<_>) = Records::of(bytes).partition(Result::is_ok);
         (records.len(), damage)
     };
     assert_eq!(read(&whole), (15, Vec::new()));
-    // The last record was never written whole.
+    // The last record is torn.
     assert!(read(&whole[..20_000]).1.is_empty());
     let mut damaged = whole;
     damaged[10_000] ^= 1;
@@ -209,10 +209,14 @@ fn damage_costs_what_stands_behind_it_in_its_page() {
 }
 
 #[test]
-fn files_are_read_in_their_order_behind_the_last_checkpoint() {
+fn segments_are_read_in_order_from_last_checkpoint() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    assert!(segments::files(path).unwrap_err().contains("has no files"));
+    assert!(
+        segments::files(path)
+            .unwrap_err()
+            .contains("no WAL segments")
+    );
     for name in ["00000002", "00000003", "00000010", "00000004", "other"] {
         std::fs::write(path.join(name), "").unwrap();
     }

@@ -1,4 +1,4 @@
-//! What came out of a component, beside what must.
+//! Compares a component's actual output with the expected output.
 
 use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
@@ -24,25 +24,25 @@ use crate::{
     },
 };
 
-/// How often it is waited once more before something counts as missing: a machine may be busy.
+/// Number of rechecks before output counts as missing, to tolerate a busy host.
 const PATIENCE: usize = 10;
 
-/// How long it is waited each time.
+/// Delay between rechecks.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Items that are shown where there are others than expected.
+/// Maximum number of items listed in a failure.
 const ITEMS_MAX: usize = 20;
 
-/// Columns of an item that are shown where it is only mentioned.
+/// Maximum width of a listed item.
 const COLUMNS_MAX: usize = 300;
 
-/// What labels begin with that targets lose before they are scraped.
+/// Prefix of the labels that are removed from targets before scraping.
 const META: &str = "__meta_";
 
-/// What is not as the test wants it.
+/// Checks one expectation and returns a failure message if it is not met.
 ///
 /// # Errors
-/// If it cannot be looked at.
+/// Fails if the output cannot be read.
 pub(super) async fn look(
     stage: &mut Stage,
     output: &Output,
@@ -79,12 +79,12 @@ pub(super) async fn look(
     Ok(wrong.map(|wrong| format!("{from}{at}: {wrong}")))
 }
 
-/// Where the data have come to, if nothing came out.
+/// Lists the components that received data, to help locate missing output.
 fn trace(taken: &[(Arc<str>, u64)]) -> String {
     let taken = taken.iter().map(|(id, items)| format!("{id} {items}"));
     match taken.collect::<Vec<_>>().join(", ") {
-        taken if taken.is_empty() => "\nno component has taken anything".to_owned(),
-        taken => format!("\nnothing came out; what components have taken: {taken}"),
+        taken if taken.is_empty() => "\nno component received any data".to_owned(),
+        taken => format!("\nno output; items received per component: {taken}"),
     }
 }
 
@@ -118,18 +118,18 @@ fn batches(
     let count = came.iter().map(count).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
         wrong.push(format!(
-            "expected {expected}, and {count} came{}",
+            "expected {expected} items, got {count}{}",
             list(&all)
         ));
     }
     for part in &output.contains {
         if !all.iter().any(|item| item.contains(&**part)) {
-            wrong.push(format!("nothing contains {part:?}{}", list(&all)));
+            wrong.push(format!("no item contains {part:?}{}", list(&all)));
         }
     }
     for part in &output.lacks {
         if let Some(item) = all.iter().find(|item| item.contains(&**part)) {
-            wrong.push(format!("this contains {part:?}\n  {}", short(item)));
+            wrong.push(format!("an item contains {part:?}\n  {}", short(item)));
         }
     }
     for condition in &output.conditions {
@@ -140,17 +140,20 @@ fn batches(
 
 fn count(payload: &Payload) -> u64 {
     match payload {
-        // What was read from the log is not counted.
+        // Payloads read from the WAL carry no item count.
         Payload::Prometheus(_) => text::items(payload, Shown::ALL).len() as u64,
         other => other.items(),
     }
 }
 
-/// An item that does not meet a condition, if there is one.
+/// Returns a failure message if an item does not meet the condition.
 fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
     for payload in came {
         let Ok(otlp) = payload.otlp() else {
-            return Err("conditions are about OTLP; use contains and lacks here".to_owned());
+            return Err(
+                "conditions apply only to OTLP; use contains and lacks for this component"
+                    .to_owned(),
+            );
         };
         let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
         let read = Conditions::infer(signal, &[condition], pattern);
@@ -170,14 +173,14 @@ fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
             let why = failure.map_or(String::new(), |why| format!(" ({why})"));
             let shown = print(signal, &rest)?.replace('\n', "\n  ");
             return Ok(Some(format!(
-                "this does not meet {condition}{why}\n  {shown}"
+                "an item does not meet {condition}{why}\n  {shown}"
             )));
         }
     }
     Ok(None)
 }
 
-/// The first items, where others were expected.
+/// Lists the first items for a failure message.
 fn list(items: &[String]) -> String {
     let mut text = String::new();
     for item in items.iter().take(ITEMS_MAX) {
@@ -200,7 +203,7 @@ fn short(item: &str) -> String {
 
 // === Differences ===
 
-const LEGEND: &str = "- is missing, + came instead";
+const LEGEND: &str = "- expected, + actual";
 
 fn requests(signal: Signal, expected: &[u8], came: &[u8]) -> Result<Option<String>, String> {
     let (expected, came) = (print(signal, expected)?, print(signal, came)?);
@@ -212,7 +215,8 @@ fn requests(signal: Signal, expected: &[u8], came: &[u8]) -> Result<Option<Strin
     Ok(Some(text.trim_end().to_owned()))
 }
 
-/// Items that are on one side only, each beside the one that is most like it, with a mark under what differs.
+/// Lists the items that appear on only one side, pairs each with its closest match, and underlines
+/// the differences.
 fn items(expected: &[String], came: &[String]) -> Option<String> {
     let mut rest: Vec<&String> = came.iter().collect();
     let mut missing = Vec::new();
@@ -250,19 +254,19 @@ fn items(expected: &[String], came: &[String]) -> Option<String> {
     Some(text)
 }
 
-/// The parts of an item that differ each by itself, such as labels, with what ends them.
+/// Splits an item into tokens, such as labels, that include their delimiter.
 fn words(item: &str) -> impl Iterator<Item = &str> {
     item.split_inclusive([' ', ',', '{'])
 }
 
-/// How many letters of an item another one has, too.
+/// Returns the number of characters that two items have in common.
 fn likeness(item: &str, words: &HashSet<&str>, other: &str) -> usize {
     let (front, back) = shared(item, other);
     let same = self::words(other).filter(|word| words.contains(word));
     (front + back).max(same.map(|word| word.chars().count()).sum())
 }
 
-/// Marks below what an item has other than the one that was expected.
+/// Returns a line of carets under the parts of `item` that differ from `expected`.
 fn marks(expected: &str, item: &str) -> String {
     let lines = |text: &str| {
         let text = text.replace('\n', " ");
@@ -287,7 +291,7 @@ fn marks(expected: &str, item: &str) -> String {
                     (front, back) if (front + back) * 2 >= old.chars().count() => (front, back),
                     _ => (0, 0),
                 };
-                // Where something is missing the mark takes the place of the next letter.
+                // For a deletion, the caret goes under the next character.
                 let differs = (all - front - back).max(1);
                 let back = all.saturating_sub(front + differs);
                 marks.extend([" ".repeat(front), "^".repeat(differs), " ".repeat(back)]);
@@ -301,7 +305,7 @@ fn marks(expected: &str, item: &str) -> String {
     marks.trim_end().to_owned()
 }
 
-/// How many letters two texts share at their beginnings and behind that at their ends.
+/// Returns the lengths of the common prefix and the non-overlapping common suffix.
 fn shared(one: &str, other: &str) -> (usize, usize) {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let same = one
@@ -347,21 +351,21 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_marked() {
+    fn differences_are_underlined() {
         assert_eq!(difference(&["b", "a"], &["a", "b"]), None);
         assert_eq!(
             difference(&["{a=\"1\"} x", "y"], &["y", "{a=\"23\"} x"]).unwrap(),
-            "- is missing, + came instead\n  - {a=\"1\"} x\n  + {a=\"23\"} x\n        ^^\n  \
+            "- expected, + actual\n  - {a=\"1\"} x\n  + {a=\"23\"} x\n        ^^\n  \
              (1 as expected)"
         );
         assert_eq!(
             difference(&["a long line"], &["something else"]).unwrap(),
-            "- is missing, + came instead\n  - a long line\n  + something else"
+            "- expected, + actual\n  - a long line\n  + something else"
         );
     }
 
     #[test]
-    fn each_label_that_differs_is_marked() {
+    fn each_differing_label_is_underlined() {
         for (expected, came, marks) in [
             (
                 r#"up{code="200",job="a",path="/x"} 5"#,
@@ -378,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_are_shared_once() {
+    fn common_prefix_and_suffix_do_not_overlap() {
         assert_eq!(shared("aaa", "aa"), (2, 0));
         assert_eq!(shared("abc", "axc"), (1, 1));
         assert_eq!(shared("", "x"), (0, 0));

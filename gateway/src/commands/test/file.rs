@@ -1,4 +1,4 @@
-//! Files with tests: blocks named `test`, and beside them components as in any configuration.
+//! Parses test files, which contain `test` blocks and, optionally, ordinary components.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -13,106 +13,106 @@ use crate::graph::standard_library;
 /// A test.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Test {
-    /// What it is about.
+    /// The test's name.
     #[label]
     pub(super) name: String,
-    /// The configuration: a file, or a folder whose *.alloy files are one.
+    /// The configuration to test: a file or a directory of *.alloy files.
     #[attr]
     pub(super) config: Option<String>,
-    /// Environment variables, before those of the machine.
+    /// Environment variables, which override those of the process.
     #[attr(default)]
     pub(super) environment: BTreeMap<String, String>,
-    /// Files and folders that imports import in place of what they would, by their ids.
+    /// Files or directories to load instead of an import's real source, by import ID.
     #[attr(default)]
     pub(super) modules: BTreeMap<String, String>,
-    /// When it begins.
+    /// The simulated start time.
     #[attr(default = "2026-01-01T00:00:00Z")]
     pub(super) time: String,
-    /// What components get at the beginning, by their ids.
+    /// Data to send at the start, by component ID.
     #[attr(name = "inputs", default)]
     pub(super) first: BTreeMap<String, Vec<Value>>,
-    /// What must have come out of components at the end, by their ids.
+    /// Expected output at the end, by component ID.
     #[attr(name = "outputs", default)]
     pub(super) last: BTreeMap<String, Vec<Value>>,
-    /// What a component gets.
+    /// Data to send to a component.
     #[block(name = "input")]
     pub(super) inputs: Vec<Input>,
-    /// What must come out of a component.
+    /// Expected output of a component.
     #[block(name = "output")]
     pub(super) outputs: Vec<Output>,
 }
 
-/// What a component gets.
+/// Data to send to a component.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub(super) struct Input {
-    /// The component's id.
+    /// The component ID.
     #[attr]
     pub(super) to: String,
-    /// Lines, samples or requests of OTLP; or targets that it finds.
+    /// Log lines, samples or OTLP requests to send, or targets for a discovery component to export.
     #[attr(default)]
     pub(super) data: Vec<Value>,
-    /// A file with such data: a request, or an item in each line.
+    /// A file with the data: one request, or one item per line.
     #[attr]
     pub(super) file: Option<String>,
-    /// Whose data it is.
+    /// The tenant of the data.
     #[attr(default)]
     pub(super) tenant: String,
-    /// How long after the beginning it comes.
+    /// When to send the data, relative to the start.
     #[attr(default = "0s")]
     pub(super) at: Duration,
-    /// What the component exports, instead of what it would find out.
+    /// Mock exports, which replace the component's real exports.
     #[attr(default)]
     pub(super) exports: Object,
 }
 
-/// What must come out of a component.
+/// Expected output of a component.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub(super) struct Output {
-    /// The component's id.
+    /// The component ID.
     #[attr]
     pub(super) from: String,
-    /// Exactly this, in any order.
+    /// The exact expected items, in any order.
     #[attr]
     pub(super) data: Option<Vec<Value>>,
-    /// Exactly what is in a file.
+    /// A file with the exact expected items.
     #[attr]
     pub(super) file: Option<String>,
-    /// Whose data is looked at; without it everybody's.
+    /// Checks only this tenant's data. By default, all tenants are checked.
     #[attr]
     pub(super) tenant: Option<String>,
-    /// How long after the beginning; without it at the end.
+    /// When to check, relative to the start. By default, at the end of the test.
     #[attr]
     pub(super) at: Option<Duration>,
-    /// How many lines, samples, data points or spans.
+    /// The expected number of lines, samples, data points or spans.
     #[attr]
     pub(super) count: Option<u64>,
-    /// Texts that must be in some item each.
+    /// Strings that must each appear in at least one item.
     #[attr(default)]
     pub(super) contains: Vec<String>,
-    /// Texts that must be in none.
+    /// Strings that must not appear in any item.
     #[attr(default)]
     pub(super) lacks: Vec<String>,
-    /// Conditions in OTTL that each item must meet.
+    /// OTTL conditions that every item must meet.
     #[attr(default)]
     pub(super) conditions: Vec<String>,
 }
 
-/// A file that was read.
+/// A parsed test file.
 pub(super) struct TestFile {
     pub(super) source: SourceFile,
-    /// The configuration of tests that name none.
+    /// The default configuration for the file's tests.
     pub(super) config: Option<String>,
-    /// The file without its tests, if there are components in it.
+    /// The file with its tests blanked out, if it defines components.
     pub(super) components: Option<SourceFile>,
-    /// Each with its line.
+    /// The tests with their line numbers.
     pub(super) tests: Vec<(u32, Test)>,
 }
 
 impl TestFile {
-    /// Reads a file.
+    /// Reads and parses a test file.
     ///
     /// # Errors
-    /// All that is wrong with it.
+    /// Returns all diagnostics, rendered as text.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         Self::parse(read_file(path)?)
     }
@@ -142,7 +142,7 @@ impl TestFile {
                     }
                 }
                 Statement::Attribute(attribute) => {
-                    let message = "outside of blocks there are only config and environment, for all tests of a file";
+                    let message = "only config and environment are allowed as top-level attributes";
                     found.push(Diagnostic::error(&source, attribute.name.span, message));
                 }
                 Statement::Block(block) if block.name.dotted() == "test" => {
@@ -164,7 +164,7 @@ impl TestFile {
         }
         name_twice(&source, &tests, &mut found);
         if tests.is_empty() && !found.has_errors() {
-            let message = "there is no test in this file";
+            let message = "this file contains no test block";
             found.push(Diagnostic::error(&source, Span::default(), message));
         }
         if found.has_errors() {
@@ -181,7 +181,7 @@ impl TestFile {
     }
 }
 
-/// What an attribute is.
+/// Evaluates an attribute.
 fn value<T: FromValue>(
     source: &SourceFile,
     evaluator: &Evaluator<'_>,
@@ -195,7 +195,7 @@ fn value<T: FromValue>(
     T::from_value(&value).map_err(wrong)
 }
 
-/// Takes a statement out of a text; everything else stays at its place, so that messages about it are right.
+/// Replaces a statement with spaces, which keeps the positions in later diagnostics correct.
 fn blank(text: &mut [u8], span: Span) {
     let range = span.start as usize..span.end as usize;
     let letters = text.get_mut(range).into_iter().flatten();
@@ -207,7 +207,7 @@ fn name_twice(source: &SourceFile, tests: &[(u32, Test)], found: &mut Diagnostic
         let same = |(_, other): &&(u32, Test)| other.name == test.name;
         if let Some((first, _)) = tests[..at].iter().find(same) {
             let message = format!(
-                "test {} in line {line} has the name of the one in line {first}",
+                "duplicate test {} on line {line}, first defined on line {first}",
                 test.name
             );
             found.push(Diagnostic::error(source, Span::default(), message));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn components_stay_where_they_are() {
+    fn components_keep_their_positions() {
         let text =
             "config = \"ä\"\ntest \"a\" {\n\tinputs = {\"x\" = [\"ü\"]}\n}\nloki.echo \"e\" { }\n";
         let file = parse(text).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_a_file_are_those_of_its_tests() {
+    fn tests_inherit_file_environment() {
         let text = "environment = {A = \"1\", B = \"2\"}\ntest \"a\" { }\n\
                     test \"b\" {\n\tenvironment = {B = \"3\"}\n}";
         let file = parse(text).unwrap();
@@ -253,15 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn reports_invalid_files() {
         for (text, words) in [
-            ("", "there is no test"),
-            ("loki.echo \"e\" { }", "there is no test"),
-            ("x = 1\ntest \"a\" { }", "there are only config"),
-            (
-                "test \"a\" { }\ntest \"a\" { }",
-                "has the name of the one in line 1",
-            ),
+            ("", "no test block"),
+            ("loki.echo \"e\" { }", "no test block"),
+            ("x = 1\ntest \"a\" { }", "only config and environment"),
+            ("test \"a\" { }\ntest \"a\" { }", "first defined on line 1"),
             ("test \"a\" {\n\toutput { form = \"b\" }\n}", "from"),
             ("config = 1 + \"a\"\ntest \"a\" { }", "config"),
         ] {

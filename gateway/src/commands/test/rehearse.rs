@@ -1,6 +1,7 @@
-//! `corten rehearse`: runs a component alone on data that passed it, for the web interface.
+//! `corten rehearse`: runs one component on captured data for the web UI's "Try a change" page.
 //!
-//! It is a process of its own: its clock goes as in a test, and what it takes of time and memory has an end.
+//! It runs as a separate process so that it can use a simulated clock and have its time and memory
+//! limited.
 
 use std::{
     collections::HashMap,
@@ -23,13 +24,13 @@ use crate::{
     graph::{Stability, TestMode, standard_library},
 };
 
-/// Bytes that it may write to.
+/// The process's data segment limit.
 const MEMORY_BYTES: u64 = 1 << 30;
 
-/// How long it is waited for what a component holds back, such as whole traces, or sums of a minute.
+/// Simulated time to wait for buffered output, such as complete traces or one-minute aggregates.
 const HELD_BACK: Duration = Duration::from_secs(61);
 
-/// Items that are shown, and letters of each.
+/// Maximum number of items returned, and of characters per item.
 const ITEMS_MAX: usize = 500;
 const LETTERS_MAX: usize = 8000;
 
@@ -72,7 +73,7 @@ fn answer(task: &Task) -> Answer {
     }
 }
 
-/// What a block makes of the input.
+/// Runs a block on the input and returns its output.
 fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
     let test_mode = TestMode {
         part: test_mode::part,

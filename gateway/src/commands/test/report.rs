@@ -1,4 +1,4 @@
-//! How tests went, for people and for programs.
+//! Formats test results as text, JSON or JUnit XML.
 
 use std::{fmt::Write, time::Duration};
 
@@ -6,18 +6,18 @@ use serde_json::json;
 
 use crate::cli::TestFormat;
 
-/// What became of a test.
+/// The result of one test.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) file: String,
     pub(super) line: u32,
     pub(super) name: String,
     pub(super) took: Duration,
-    /// What was not as it must be.
+    /// One message for each unmet expectation.
     pub(super) failures: Vec<String>,
 }
 
-/// All outcomes in this form.
+/// Formats the results.
 pub(super) fn write(outcomes: &[Outcome], format: TestFormat) -> String {
     match format {
         TestFormat::Text => text(outcomes),
@@ -103,7 +103,7 @@ fn junit(outcomes: &[Outcome]) -> String {
     text
 }
 
-/// A text for XML, which has no place for most control characters.
+/// Escapes text for XML, which cannot represent most control characters.
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_in_every_form() {
+    fn every_format_includes_failures() {
         let outcome = |name: &str, failures: &[&str]| Outcome {
             file: "a.test".to_owned(),
             line: 3,

@@ -1,7 +1,8 @@
-//! A graph apart from the world, with a clock that stands still unless it is told to go on.
+//! Runs a component graph in isolation, with a simulated clock.
 //!
-//! Components run on tokio's clock, which is paused. The log does not: its thread works while the clock stands. So
-//! time passes in steps, and after each in which something was written it is waited until nothing happens any more.
+//! Components use tokio's paused clock, but the WAL's writer thread runs in real time. The clock
+//! therefore advances in steps, and after each step that wrote data the harness waits until the
+//! graph is idle.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -31,47 +32,47 @@ use crate::{
     telemetry::{Level, LogSettings, Logs},
 };
 
-/// Bytes that what is under way may hold.
+/// Memory budget for in-flight data.
 const MEMORY_BYTES: u64 = 256 << 20;
 
-/// How much time passes at once: what happens every second happens that often.
+/// Clock step. It is small enough that a one-second timer fires on every tick.
 const STEP: Duration = Duration::from_secs(1);
 
-/// Steps in which any time passes.
+/// Maximum number of steps per advance.
 const STEPS_MAX: u32 = 3600;
 
-/// The beginning of a step, in which what the last one has set going ends.
+/// The first part of each step, which lets work started by the previous step finish.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// How long to wait before it is looked whether something has happened.
+/// Real-time interval between idle checks.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// After so many looks at which nothing has happened, nothing will.
+/// Number of consecutive idle checks after which the graph counts as settled.
 const CALM: usize = 12;
 
-/// Looks after which it goes on in any case.
+/// Maximum number of idle checks.
 const LOOKS_MAX: usize = 5000;
 
-/// What came out of a component.
+/// The captured output of a component.
 type Came = Arc<Mutex<Vec<Batch>>>;
 
 pub(super) struct Stage {
     engine: Engine,
     services: Services,
-    /// The kind of each component and what it does here, by its id.
+    /// Each component's type and test role, by ID.
     parts: BTreeMap<Arc<str>, (String, Part)>,
     came: HashMap<String, Came>,
-    /// What was read of the log, by the names of queues.
+    /// WAL readers and the number of records each has read, by queue name.
     readers: HashMap<String, (wal::Reader, u64)>,
-    /// Batches that nobody has taken yet.
+    /// Number of input batches that have not been accepted yet.
     waiting: Arc<AtomicU64>,
-    /// Why batches were not taken.
+    /// Errors for input batches that were refused.
     refusals: Arc<Mutex<Vec<String>>>,
-    /// There is one except while time passes.
+    /// Held except while the clock advances.
     standstill: Option<Standstill>,
 }
 
-/// Keeps the clock from going on: tokio lets time pass when no task has anything to do, so one has.
+/// Stops tokio from auto-advancing its paused clock, by keeping a blocking task alive.
 pub(super) struct Standstill {
     _end: mpsc::Sender<()>,
 }
@@ -85,10 +86,10 @@ impl Standstill {
 }
 
 impl Stage {
-    /// Runs a configuration.
+    /// Builds and starts a configuration.
     ///
     /// # Errors
-    /// All that is wrong with it.
+    /// Returns all diagnostics, rendered as text.
     pub(super) async fn build(
         files: &[SourceFile],
         stability: Stability,
@@ -115,7 +116,8 @@ impl Stage {
         let mut parts = BTreeMap::new();
         for view in &views {
             let mut part = test_mode::part(&view.name);
-            // One that could not be made, for want of a file, does not serve.
+            // An exporter that could not be built, for example because a file is missing, is
+            // mocked.
             if part == Part::Serves && !view.can_be_watched {
                 part = Part::Stands;
             }
@@ -142,38 +144,38 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Whether a component exports all of these.
+    /// Checks that the component has all of these exports.
     fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
         let definition = components::VOCABULARY.definition(self.part(id)?.0);
         let schema = definition.map(|definition| (definition.exports)());
         let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
         match exports.keys().find(|name| !has(name)) {
-            Some(name) => Err(format!("{id} has no {name} that others could refer to")),
+            Some(name) => Err(format!("{id} has no export named {name}")),
             None => Ok(()),
         }
     }
 
-    /// The kind of a component, and what it does.
+    /// Returns a component's type and test role.
     ///
     /// # Errors
-    /// If there is none of that id.
+    /// Fails if no component has this ID.
     fn part(&self, id: &str) -> Result<(&str, Part), String> {
-        // An endpoint of a component stands behind a #.
+        // An ID may end in `#endpoint`.
         let component = id.split('#').next().unwrap_or(id);
         if let Some((kind, part)) = self.parts.get(component) {
             return Ok((kind, *part));
         }
         let known = self.parts.keys().map(|id| &**id);
         let note = did_you_mean(component, known).map_or(String::new(), |it| format!("; {it}"));
-        Err(format!("there is no component {component}{note}"))
+        Err(format!("unknown component {component}{note}"))
     }
 
-    // === What goes in ===
+    // === Input ===
 
-    /// Gives a component what these texts say.
+    /// Parses the strings and sends them to a component.
     ///
     /// # Errors
-    /// If there is no such component, or it takes nothing like that.
+    /// Fails if the component does not exist or does not accept such data.
     pub(super) async fn give(
         &self,
         id: &str,
@@ -184,7 +186,9 @@ impl Stage {
         let family = definition.and_then(Family::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
-            return Err(format!("{id} takes no lines, samples or requests"));
+            return Err(format!(
+                "{id} does not accept log lines, samples or requests"
+            ));
         };
         let payloads = text::payloads(family, texts).map_err(|why| format!("{id}: {why}"))?;
         let tenant = Tenant::new(tenant).map_err(|error| format!("{id}: {error}"))?;
@@ -200,7 +204,7 @@ impl Stage {
             let (port, id) = (port.clone(), id.to_owned());
             waiting.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(async move {
-                // As a source does it: what cannot be taken now comes again.
+                // Retry on backpressure, as a real source does.
                 let refused = loop {
                     match intake.submit(&*port, batch.clone()).await {
                         Ok(accepted) if accepted.rejected > 0 => {
@@ -215,7 +219,7 @@ impl Stage {
                         },
                     }
                 };
-                let refused = refused.map(|why| format!("{id} refuses what it is given: {why}"));
+                let refused = refused.map(|why| format!("{id} refused the input: {why}"));
                 lock(&refusals).extend(refused);
                 waiting.fetch_sub(1, Ordering::Relaxed);
             });
@@ -224,21 +228,22 @@ impl Stage {
         Ok(())
     }
 
-    /// Why components did not take what they were given.
+    /// Returns the errors for refused and still pending input.
     pub(super) fn refusals(&self) -> Vec<String> {
         let mut refusals = lock(&self.refusals).clone();
         if self.waiting.load(Ordering::Relaxed) > 0 {
-            refusals.push("something that was given to a component is not taken yet".to_owned());
+            refusals
+                .push("a component has not accepted its input by the end of the test".to_owned());
         }
         refusals
     }
 
-    // === What comes out ===
+    // === Output ===
 
-    /// Keeps what comes out of a component from now on.
+    /// Starts capturing a component's output.
     ///
     /// # Errors
-    /// If there is no such component, or nothing comes out of it.
+    /// Fails if the component does not exist or has no output.
     pub(super) async fn watch(&mut self, id: &str) -> Result<(), String> {
         let (_, part) = self.part(id)?;
         if self.came.contains_key(id) {
@@ -247,7 +252,7 @@ impl Stage {
         let came = Came::default();
         if part != Part::Serves {
             let port = self.engine.port(id).await;
-            let port = port.ok_or_else(|| format!("no data come out of {id}"))?;
+            let port = port.ok_or_else(|| format!("{id} has no data output"))?;
             let tap = match part {
                 Part::Runs => port.handed_on(),
                 _ => port.tap(),
@@ -258,10 +263,10 @@ impl Stage {
         Ok(())
     }
 
-    /// What came out of a component that is watched, since it was last forgotten.
+    /// Returns the output captured since it was last cleared.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the WAL cannot be read.
     pub(super) async fn came(&mut self, id: &str) -> Result<Vec<Batch>, String> {
         let came = self.came.get(id).cloned().unwrap_or_default();
         if self.part(id)?.1 == Part::Serves {
@@ -272,15 +277,15 @@ impl Stage {
         Ok(batches)
     }
 
-    /// Counts from now on as what came.
+    /// Clears a component's captured output.
     pub(super) fn forget(&self, id: &str) {
         if let Some(came) = self.came.get(id) {
             lock(came).clear();
         }
     }
 
-    /// What an exporter would send and was not read yet. Of several endpoints it is the first, or the one that the
-    /// id names.
+    /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
+    /// ID, or else the first.
     async fn owed(&mut self, id: &str) -> Result<Vec<Batch>, String> {
         let log = self.services.log().clone();
         let queues = log.queues().into_iter();
@@ -300,7 +305,7 @@ impl Stage {
             .filter(|it| Some(&it.0) == first.as_ref())
         {
             if !self.readers.contains_key(&name) {
-                let queue = log.find_queue(&name).ok_or("a queue is gone")?;
+                let queue = log.find_queue(&name).ok_or("the queue no longer exists")?;
                 let reader = queue.reader().map_err(|error| error.to_string())?;
                 self.readers.insert(name.clone(), (reader, 0));
             }
@@ -321,17 +326,17 @@ impl Stage {
         Ok(batches)
     }
 
-    /// Whether such data of a component are targets.
+    /// Whether this data should be compared as targets.
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
         let definition = kind.and_then(|it| components::VOCABULARY.definition(it));
         are_targets(data) || definition.is_some_and(|it| Family::of(it).is_none())
     }
 
-    /// The targets that a component has: those that it exports, or else those that it is given.
+    /// Returns the targets that a component exports or, failing that, its `targets` argument.
     ///
     /// # Errors
-    /// If there is no such component, or it has none.
+    /// Fails if the component does not exist or has no targets.
     pub(super) async fn targets(&self, id: &str) -> Result<Vec<Object>, String> {
         self.part(id)?;
         let exports = self.engine.exports(id).await.and_then(|it| it.as_object());
@@ -348,16 +353,17 @@ impl Stage {
         }
     }
 
-    /// How many items each component has taken, for who wonders where they are.
+    /// Returns the number of items that each component received.
     pub(super) async fn taken(&self) -> Vec<(Arc<str>, u64)> {
         let views = self.engine.view().await.into_iter();
         let taken = views.map(|view| (view.id, view.taken.iter().sum::<u64>()));
         taken.filter(|(_, items)| *items > 0).collect()
     }
 
-    // === The clock ===
+    // === Clock ===
 
-    /// Lets time pass. Tokio does so only while no task works, and stops wherever one waits for a time.
+    /// Advances the clock. Tokio advances it only while all tasks are idle, and stops at each
+    /// timer.
     pub(super) async fn pass(&mut self, time: Duration) {
         let step = STEP.max(time / STEPS_MAX);
         let mut left = time;
@@ -376,11 +382,11 @@ impl Stage {
         self.settle().await;
     }
 
-    /// Waits until nothing happens any more, while the clock stands.
+    /// Waits until the graph is idle, without advancing the clock.
     pub(super) async fn settle(&self) {
         let (mut calm, mut before) = (0, self.pulse());
         for _ in 0..LOOKS_MAX {
-            // The clock stands as long as such a task works.
+            // The clock does not advance while a blocking task runs.
             let _ = spawn_blocking(|| std::thread::sleep(LOOK)).await;
             let pulse = self.pulse();
             let is_calm = pulse == before && !self.is_busy();
@@ -392,14 +398,14 @@ impl Stage {
         }
     }
 
-    /// Figures that change when something happens.
+    /// Returns counters that change whenever the graph makes progress.
     fn pulse(&self) -> (u64, u64, usize) {
         let written = self.services.log().written_bytes();
         let came = self.came.values().map(|came| lock(came).len()).sum();
         (written, self.waiting.load(Ordering::Relaxed), came)
     }
 
-    /// Whether something is being written, or waits for a component that has yet to begin with it.
+    /// Whether a WAL write is in progress, or a component has not started reading its queue.
     fn is_busy(&self) -> bool {
         let log = self.services.log();
         let is_unread = |queue: wal::QueueStats| {
@@ -415,7 +421,7 @@ impl Stage {
     }
 }
 
-/// Whether this is a list of targets.
+/// Whether the data is a list of targets.
 pub(super) fn are_targets(data: &[Value]) -> bool {
     matches!(data.first(), Some(Value::Object(_)))
 }
@@ -425,7 +431,10 @@ async fn listen(mut tap: Tap, came: Came) {
         match tap.recv().await {
             Ok(batch) => lock(&came).push(batch),
             Err(RecvError::Lagged(missed)) => {
-                tracing::error!(missed, "more batches came at once than a test can watch");
+                tracing::error!(
+                    missed,
+                    "test output overflowed the capture buffer; batches were missed"
+                );
             }
             Err(RecvError::Closed) => return,
         }
@@ -433,6 +442,6 @@ async fn listen(mut tap: Tap, came: Came) {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere cannot leave a list half changed.
+    // A panic cannot leave these lists in an inconsistent state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
-//! One test: its configuration runs, gets what the test gives it at the time at which it gives it, and what comes out
-//! is looked at.
+//! Runs one test: starts its configuration, sends the inputs at their scheduled times, and checks
+//! the outputs.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -31,32 +31,32 @@ use crate::{
     graph::{Module, Stability, TestMode},
 };
 
-/// How long tasks may take to end behind a test.
+/// How long to wait for tasks to finish after a test.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Memory of the log of a test, which holds what somebody has written by hand.
+/// Memory budget for the test's WAL, which holds only small amounts of data.
 const LOG_BYTES: u64 = 32 << 20;
 
-/// Something that happens in a test.
+/// A step of a test.
 enum Event {
-    /// A component gets something.
+    /// Sends input to a component.
     Give(Input, Vec<String>),
-    /// What came is looked at.
+    /// Checks a component's output.
     Look(Output, Option<Vec<Value>>),
 }
 
-/// All that a test says.
+/// The schedule of a test.
 struct Plan {
-    /// In their order, each with the time since the beginning.
+    /// The steps in order, each with its time relative to the start.
     events: Vec<(Duration, Event)>,
-    /// What components export, by their ids.
+    /// Mock exports by component ID.
     exports: HashMap<String, Object>,
 }
 
-/// Runs a test, and says what was not as it must be.
+/// Runs a test and returns its failure messages.
 ///
 /// # Errors
-/// If it cannot be run.
+/// Fails if the test cannot be set up.
 pub(super) fn run(
     file: &TestFile,
     test: &Test,
@@ -64,7 +64,12 @@ pub(super) fn run(
 ) -> Result<Vec<String>, String> {
     let files = configuration(file, test, options)?;
     let begin = test.time.parse::<jiff::Timestamp>();
-    let begin = begin.map_err(|_| format!("{:?} is no time like 2026-01-01T00:00:00Z", test.time));
+    let begin = begin.map_err(|_| {
+        format!(
+            "invalid time {:?}: expected a value such as 2026-01-01T00:00:00Z",
+            test.time
+        )
+    });
     let begin = SystemTime::from(begin?);
     let Plan { events, exports } = plan(file, test)?;
     let test_mode = TestMode {
@@ -80,10 +85,10 @@ pub(super) fn run(
     })
 }
 
-/// Lets something happen to a configuration that runs apart from the world, and begins at this time.
+/// Starts a configuration in isolation at the simulated time `begin`, and runs `play` against it.
 ///
 /// # Errors
-/// What is wrong with the configuration, or went wrong with the rest.
+/// Returns configuration errors, setup errors and the error of `play`.
 pub(super) fn on_stage<T>(
     files: &[SourceFile],
     stability: Stability,
@@ -96,7 +101,7 @@ pub(super) fn on_stage<T>(
     storage.disk_reserve_bytes = 0;
     let log = wal::Log::open(storage).map_err(|error| error.to_string())?;
     let runtime = runtime::Builder::new_current_thread()
-        // Without the other drivers nobody could open a socket.
+        // Without the I/O driver, components cannot open sockets.
         .enable_time()
         .start_paused(true)
         .build()
@@ -113,7 +118,7 @@ pub(super) fn on_stage<T>(
     played
 }
 
-/// Lets everything happen in its order.
+/// Runs the steps in order.
 async fn play(mut stage: Stage, events: Vec<(Duration, Event)>) -> Result<Vec<String>, String> {
     for (_, event) in &events {
         if let Event::Look(output, data) = event
@@ -139,7 +144,8 @@ async fn play(mut stage: Stage, events: Vec<(Duration, Event)>) -> Result<Vec<St
     Ok(failures)
 }
 
-/// The configuration of a test: what it names, or its file does, and the components in the file.
+/// Loads the configuration named by the test or its file, plus the components defined in the test
+/// file.
 fn configuration(
     file: &TestFile,
     test: &Test,
@@ -152,12 +158,12 @@ fn configuration(
     }
     files.extend(file.components.clone());
     match files.is_empty() {
-        true => Err("it has no configuration: name one with config = \"config.alloy\"".to_owned()),
+        true => Err("the test has no configuration; add config = \"config.alloy\"".to_owned()),
         false => Ok(files),
     }
 }
 
-/// What imports import in a test, by their ids.
+/// Loads the test's replacement modules, by import ID.
 fn modules(
     file: &TestFile,
     test: &Test,
@@ -171,11 +177,11 @@ fn modules(
     });
     let imports: Vec<String> = imports.collect();
     let given = test.modules.iter().map(|(id, path)| {
-        // Those in modules are known when these are read.
+        // Imports nested in modules are not known until those modules are loaded.
         if !id.contains('/') && !imports.contains(id) {
             let known = imports.iter().map(|id| &**id);
             let note = did_you_mean(id, known).map_or(String::new(), |it| format!("; {it}"));
-            return Err(format!("there is no import {id}{note}"));
+            return Err(format!("unknown import {id}{note}"));
         }
         let module = import::file::module(&folder(file.source.name()).join(path))?;
         Ok((id.clone(), module))
@@ -183,7 +189,7 @@ fn modules(
     given.collect()
 }
 
-/// What is to happen in a test.
+/// Builds the schedule of a test.
 fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
     let folder = folder(file.source.name());
     let first = test.first.iter().map(|(to, data)| Input {
@@ -204,7 +210,7 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
         }
         if !input.exports.is_empty() {
             if !input.at.is_zero() {
-                let why = "what a component exports is there from the beginning, and has no `at`";
+                let why = "mock exports apply from the start of the test and cannot have `at`";
                 return Err(format!("input to {}: {why}", input.to));
             }
             exports.insert(input.to.clone(), input.exports.clone());
@@ -220,7 +226,7 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
     });
     let outputs: Vec<Output> = test.outputs.iter().cloned().chain(last).collect();
     if outputs.is_empty() {
-        return Err("it says nothing that must come out: add outputs".to_owned());
+        return Err("the test has no expectations; add outputs".to_owned());
     }
     let times = events.iter().map(|(at, _)| *at);
     let times = times.chain(outputs.iter().filter_map(|output| output.at));
@@ -234,24 +240,24 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
         }
         events.push((output.at.unwrap_or(end), Event::Look(output, data)));
     }
-    // What comes at the same time stays in this order.
+    // The sort is stable, so inputs precede checks at the same time.
     events.sort_by_key(|(at, _)| *at);
     Ok(Plan { events, exports })
 }
 
-/// Values as texts.
+/// Converts values to strings.
 ///
 /// # Errors
-/// If one is something else.
+/// Fails if a value is not a string.
 pub(super) fn texts(data: &[Value]) -> Result<Vec<String>, String> {
     let text = |value: &Value| match value {
         Value::String(text) => Ok(text.to_string()),
-        other => Err(format!("expected texts, got {}", other.describe())),
+        other => Err(format!("expected strings, got {}", other.describe())),
     };
     data.iter().map(text).collect()
 }
 
-/// What is in a file: one request in JSON, or an item in each line.
+/// Reads a data file: one JSON request, or one item per line.
 fn read(path: &Path) -> Result<Vec<String>, String> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -261,7 +267,7 @@ fn read(path: &Path) -> Result<Vec<String>, String> {
     Ok(text.lines().map(ToOwned::to_owned).collect())
 }
 
-/// This machine, with some variables of a test.
+/// The process environment, overridden by a test's variables.
 struct Given(BTreeMap<String, String>);
 
 impl Environment for Given {

@@ -3,9 +3,9 @@ use syntax::SourceFile;
 use super::*;
 use crate::{app::check, graph::Stability};
 
-/// Each rule is put where it belongs, and the configuration is right.
+/// Inserts each rule into its component and validates the result.
 #[test]
-fn rules_can_be_copied_into_a_configuration() {
+fn suggested_rules_are_valid_configuration() {
     let forms = [
         (Form::Otlp, Signal::Logs, Kind::Service("service.name")),
         (Form::Otlp, Signal::Traces, Kind::Service("service.name")),
