@@ -16,7 +16,7 @@ A test names a configuration, sends input to one component, and states the expec
     \toutputs = {\"loki.write.default\" = [`{level=\"error\"} level=error msg=full`]}
     }
 
-See docs/testing.md for details. Tests open no sockets: they check the data that exporters would send. The \
+See docs/process/test-a-configuration.md for details. Tests open no sockets: they check the data that exporters would send. The \
 clock is simulated and advances only as the test specifies.
 
 Exits 1 if a test fails, 2 if a file or configuration cannot be loaded or no test is found, and 0 otherwise.";

@@ -20,7 +20,7 @@ pub(super) fn page() -> String {
     }
     out.push_str(
         "\nThe `argument`, `declare`, `export` and `foreach` blocks are part of the language; \
-         see [modules](../modules.md).\n\n## Unsupported Alloy components\n\nA configuration \
+         see [modules](../process/modules.md).\n\n## Unsupported Alloy components\n\nA configuration \
          that uses one of these components fails to load. `corten validate` reports the line \
          and checks the rest of the file.\n\n",
     );
