@@ -203,7 +203,7 @@ async fn what_is_refused_for_good_is_kept_looked_at_and_sent_once_more() {
     let (good, text) = command(&["replay", "--all"], &data);
     assert!(good && text.starts_with("1 dead letters"), "{text}");
     let (good, text) = command(&["list"], &folder.path().join("nowhere"));
-    assert!(!good && text.contains("no log"), "{text}");
+    assert!(!good && text.contains("no WAL"), "{text}");
 
     backend.lenient.store(true, Ordering::Relaxed);
     let gateway = Gateway::start(folder.path(), &address).await;

@@ -142,7 +142,7 @@ fn a_file_of_several_is_told_from_a_whole_configuration() {
     assert!(!alone.status.success() && alone.stderr.is_empty());
     write("b.alloy", "loki.echo \"e\" { }\n");
     let said = text(&corten(&["validate", &one], "").stderr);
-    assert!(said.contains("name the folder"), "{said}");
+    assert!(said.contains("validate the directory"), "{said}");
     // As it is given to `run`.
     let all = folder.path().to_str().unwrap();
     let checked = corten(&["validate", "--storage.path", all, all], "");
@@ -670,7 +670,7 @@ async fn a_second_signal_does_not_wait_for_a_request_under_way() {
         .await
         .unwrap();
     assert_eq!(ended.code(), Some(1));
-    assert!(gateway.log().contains("level=error msg=\"a second signal"));
+    assert!(gateway.log().contains("level=error msg=\"received a second signal"));
 }
 
 /// The head and the body of an answer to a request of these lines.
@@ -1052,5 +1052,5 @@ async fn what_runs_is_shown_on_the_command_line() {
     gateway.end().await.unwrap();
     let refused = corten(&["status", &server], "");
     assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("cannot ask 127.0.0.1"));
+    assert!(text(&refused.stderr).contains("request to 127.0.0.1"));
 }

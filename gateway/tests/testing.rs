@@ -136,7 +136,7 @@ fn what_cannot_be_run_is_another_matter() {
             "import.http \"m\" { url = \"http://127.0.0.1:9\" }\ntest \"a\" {\n\toutputs = {\"x\" = []}\n}",
             "nobody is asked in a test",
         ),
-        (LEVELS, "no test of that name"),
+        (LEVELS, "no test matches"),
     ] {
         let (code, said) = test_text(text, &["--run=^a$"]);
         assert_eq!(code, Some(2), "{text}\n{said}");
@@ -214,7 +214,7 @@ fn what_is_wrong_with_all_tests_is_said_once() {
     let (code, said) = test_text(text, &[]);
     assert_eq!(code, Some(2), "{said}");
     assert_eq!(said.matches("forward_to").count(), 1, "{said}");
-    assert!(said.contains("the same as in test a"), "{said}");
+    assert!(said.contains("same error as in test a"), "{said}");
 }
 
 #[test]

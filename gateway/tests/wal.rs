@@ -102,7 +102,7 @@ async fn long_work_shows_its_progress_on_a_terminal_and_nowhere_else() {
     for (command, shown) in [
         ("export --storage.path=data >lines", "exporting"),
         ("repair --storage.path=data", "repairing"),
-        ("adopt --storage.path=other --from=data", "taking over"),
+        ("adopt --storage.path=other --from=data", "adopting"),
     ] {
         // script(1) gives it a terminal.
         let output = Command::new("script")
@@ -192,7 +192,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     let (code, text) = wal("check", &data, &[]);
     assert_eq!(code, Some(0), "{text}");
     assert!(
-        text.contains("everything that was acknowledged is there"),
+        text.contains("all acknowledged data is intact"),
         "{text}"
     );
     let (code, text) = wal("export", &data, &["--queue", QUEUE]);

@@ -53,12 +53,12 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
             let _shown = super::progress::spinner("replaying");
             let moved = letters.replay(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("requeued {letters} dead letters with {items} items\n")
+            format!("{letters} dead letters with {items} items were requeued\n")
         }
         DeadLettersCommand::Remove(_) => {
             let moved = letters.remove(&selection).await?;
             let (letters, items) = (moved.letters, moved.items);
-            format!("removed {letters} dead letters with {items} items\n")
+            format!("{letters} dead letters with {items} items were removed\n")
         }
     };
     log.close();

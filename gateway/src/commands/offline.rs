@@ -227,7 +227,7 @@ fn check_text(check: &Check) -> String {
         );
     }
     text.push_str(&damage_text("corrupt", &check.damage));
-    let _ = writeln!(text, "whole: {}", counts(&check.whole));
+    let _ = writeln!(text, "intact: {}", counts(&check.whole));
     if check.is_sound() {
         text.push_str("all acknowledged data is intact\n");
         return text;

@@ -131,7 +131,7 @@ fn missing(out: &mut String, definition: &Definition) {
     let Some(missing) = alloy::missing(definition) else {
         return;
     };
-    out.push_str("\n## Beside Alloy\n\n");
+    out.push_str("\n## Differences from Alloy\n\n");
     if missing.is_empty() {
         return out.push_str(
             "Corten accepts all arguments of the Alloy block. An argument that is ignored or \
