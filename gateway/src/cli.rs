@@ -4,10 +4,10 @@
 mod cluster;
 mod compare;
 mod convert;
+mod ignored;
 mod ottl;
 mod replay;
 mod test;
-mod unused;
 mod wal;
 mod watch;
 
@@ -21,17 +21,17 @@ use clap::{
     ArgAction, Args, CommandFactory, Parser, Subcommand, ValueEnum, builder::BoolishValueParser,
 };
 
-pub use self::compare::{CompareOptions, Compared};
+pub use self::compare::{CompareOptions, ComparedSignal};
 pub use self::convert::{ConvertOptions, SourceFormat};
 pub use self::ottl::OttlOptions;
 pub use self::replay::ReplayOptions;
 pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions};
 pub use wal::{
-    AdoptOptions, DeadLettersCommand, DeadLettersOptions, ExportOptions, LetterOptions, LogOptions,
-    WalCommand, WalOptions,
+    AdoptOptions, DeadLetterFilter, DeadLettersCommand, DeadLettersOptions, ExportOptions,
+    WalCommand, WalLocation, WalOptions,
 };
-pub use watch::{ChosenQueue, QueueCommand, QueueOptions, StatusOptions, TapOptions, TopOptions};
+pub use watch::{QueueCommand, QueueOptions, QueueSelector, StatusOptions, TapOptions, TopOptions};
 
 use crate::{graph::Stability, net::Address};
 
@@ -60,8 +60,8 @@ impl Cli {
     /// # Errors
     /// Returns a usage error, or the help text if it was requested.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let (arguments, warnings) = unused::sift(arguments.into_iter().collect());
-        let mut arguments = unused::sift_for_validate(arguments, &command());
+        let (arguments, warnings) = ignored::remove_ignored(arguments.into_iter().collect());
+        let mut arguments = ignored::remove_run_flags(arguments, &command());
         let is = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
         if is(1, "run") && arguments.first().is_some_and(is_alloy) {
             // Insert the default before the user's flags, so that they override it.
@@ -89,7 +89,7 @@ pub(crate) fn command() -> clap::Command {
     Cli::command()
 }
 
-pub(crate) use unused::flags as unused_flags;
+pub(crate) use ignored::flags as ignored_flags;
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]

@@ -13,7 +13,7 @@ static ALLOCATOR: PprofAlloc = PprofAlloc::new()
     .with_pprof_sample_rate_from_env(0);
 
 fn main() -> ExitCode {
-    corten::commands::take_small_pages();
+    corten::commands::disable_huge_pages();
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match cli.command {
         Command::Run(options) => corten::commands::run(*options, &cli.warnings),

@@ -670,7 +670,11 @@ async fn a_second_signal_does_not_wait_for_a_request_under_way() {
         .await
         .unwrap();
     assert_eq!(ended.code(), Some(1));
-    assert!(gateway.log().contains("level=error msg=\"received a second signal"));
+    assert!(
+        gateway
+            .log()
+            .contains("level=error msg=\"received a second signal")
+    );
 }
 
 /// The head and the body of an answer to a request of these lines.

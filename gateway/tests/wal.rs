@@ -191,10 +191,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     assert!(code == Some(0) && text.contains(QUEUE), "{code:?} {text}");
     let (code, text) = wal("check", &data, &[]);
     assert_eq!(code, Some(0), "{text}");
-    assert!(
-        text.contains("all acknowledged data is intact"),
-        "{text}"
-    );
+    assert!(text.contains("all acknowledged data is intact"), "{text}");
     let (code, text) = wal("export", &data, &["--queue", QUEUE]);
     assert_eq!((code, text.lines().count()), (Some(0), 40), "{text}");
     let first = json_of(text.lines().next().unwrap());

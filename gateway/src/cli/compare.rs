@@ -20,7 +20,7 @@ Exits 0 if both sides match, and 1 if they differ, are both empty, or cannot be 
 #[command(after_long_help = HELP)]
 pub struct CompareOptions {
     /// Signal to compare
-    pub signal: Compared,
+    pub signal: ComparedSignal,
 
     /// Base URL of the backend: the part before /api/v1/query (Prometheus, Mimir), /loki (Loki) or
     /// /api (Tempo). It may include a username and password
@@ -68,7 +68,7 @@ fn tenants(text: &str) -> Result<[String; 2], String> {
 
 /// Signals that can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Compared {
+pub enum ComparedSignal {
     /// Number of series per metric and minute in a Prometheus-compatible backend
     Metrics,
     /// Number of lines and bytes in Loki

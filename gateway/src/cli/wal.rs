@@ -24,17 +24,17 @@ inspected because it does not exist, is open in a gateway, or was written by a n
 #[derive(Debug, Subcommand)]
 pub enum WalCommand {
     /// List the queues in the WAL with the amount and age of their pending data
-    List(LogOptions),
+    List(WalLocation),
     /// Read the whole WAL and report corruption and lost data, without modifying it
     #[command(after_long_help = EXIT_HELP)]
-    Check(LogOptions),
+    Check(WalLocation),
     /// Print the queued records as JSON lines, oldest first, without removing them
     #[command(after_long_help = EXIT_HELP)]
     Export(ExportOptions),
     /// Repair a corrupt WAL and recover the intact records after the corruption. Corrupt files are
     /// moved to the quarantine directory
     #[command(after_long_help = EXIT_HELP)]
-    Repair(LogOptions),
+    Repair(WalLocation),
     /// Move the queued data of a permanently lost node's WAL into this WAL. It is safe to interrupt
     /// and rerun: no record is adopted twice
     #[command(after_long_help = EXIT_HELP)]
@@ -45,7 +45,7 @@ pub enum WalCommand {
 
 /// Selects a WAL and an output format.
 #[derive(Debug, Args)]
-pub struct LogOptions {
+pub struct WalLocation {
     /// Directory of the write-ahead log (WAL). The gateway must be stopped
     #[arg(
         long = "storage.path",
@@ -63,7 +63,7 @@ pub struct LogOptions {
 #[derive(Debug, Args)]
 pub struct AdoptOptions {
     #[command(flatten)]
-    pub log: LogOptions,
+    pub log: WalLocation,
 
     /// Storage path of the lost node. No gateway may be using it
     #[arg(long = "from", value_name = "FOLDER")]
@@ -98,18 +98,18 @@ pub struct DeadLettersOptions {
 #[derive(Debug, Subcommand)]
 pub enum DeadLettersCommand {
     /// List dead letters, one per line
-    List(LetterOptions),
+    List(DeadLetterFilter),
     /// Print dead letters with their payloads as JSON lines
-    Export(LetterOptions),
+    Export(DeadLetterFilter),
     /// Requeue dead letters for their destinations
-    Replay(LetterOptions),
+    Replay(DeadLetterFilter),
     /// Delete dead letters permanently
-    Remove(LetterOptions),
+    Remove(DeadLetterFilter),
 }
 
 /// Selects dead letters.
 #[derive(Debug, Args)]
-pub struct LetterOptions {
+pub struct DeadLetterFilter {
     /// Directory of the write-ahead log (WAL). The gateway must be stopped. For a running gateway,
     /// use /api/v0/dead-letters on the admin server
     #[arg(

@@ -74,14 +74,14 @@ pub struct QueueOptions {
 pub enum QueueCommand {
     /// Pause delivery to a destination. Its data is queued in the WAL until delivery is resumed,
     /// even across restarts
-    Pause(ChosenQueue),
+    Pause(QueueSelector),
     /// Resume delivery to a paused destination
-    Resume(ChosenQueue),
+    Resume(QueueSelector),
 }
 
 /// Selects a destination.
 #[derive(Debug, Args)]
-pub struct ChosenQueue {
+pub struct QueueSelector {
     /// Component ID, such as loki.write.default, which selects all its endpoints, or a single
     /// endpoint as printed by `corten status`
     pub component: String,

@@ -16,7 +16,7 @@ use crate::net::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of bytes of an error response to print.
-const REFUSAL_BYTES_MAX: usize = 4096;
+const ERROR_BYTES_MAX: usize = 4096;
 
 /// A client for one node's admin server.
 pub(super) struct Admin<'s> {
@@ -43,7 +43,7 @@ impl<'s> Admin<'s> {
     /// # Errors
     /// Fails if the server is unreachable, or the response is not 200 with a JSON body.
     pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
-        self.ask(Method::GET, path).await
+        self.send_json(Method::GET, path).await
     }
 
     /// Sends a POST request and parses the JSON response.
@@ -51,16 +51,17 @@ impl<'s> Admin<'s> {
     /// # Errors
     /// See [`Admin::get`].
     pub(super) async fn post(&self, path: &str) -> Result<Value, String> {
-        self.ask(Method::POST, path).await
+        self.send_json(Method::POST, path).await
     }
 
-    async fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
-        let answer = self.client.send(self.request(method, path)?, TIMEOUT).await;
-        let answer = answer.map_err(|error| self.failed(&error.to_string()))?;
-        match answer.status {
-            StatusCode::OK => serde_json::from_slice(&answer.body)
-                .map_err(|error| self.failed(&format!("the response is not valid JSON: {error}"))),
-            status => Err(self.refused(status, &answer.body)),
+    async fn send_json(&self, method: Method, path: &str) -> Result<Value, String> {
+        let response = self.client.send(self.request(method, path)?, TIMEOUT).await;
+        let response = response.map_err(|error| self.request_error(&error.to_string()))?;
+        match response.status {
+            StatusCode::OK => serde_json::from_slice(&response.body).map_err(|error| {
+                self.request_error(&format!("the response is not valid JSON: {error}"))
+            }),
+            status => Err(self.status_error(status, &response.body)),
         }
     }
 
@@ -72,15 +73,15 @@ impl<'s> Admin<'s> {
         let request = self.request(Method::GET, path)?;
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response
-            .map_err(|_| self.failed(&format!("no response within {TIMEOUT:?}")))?
-            .map_err(|error| self.failed(&error.to_string()))?;
+            .map_err(|_| self.request_error(&format!("no response within {TIMEOUT:?}")))?
+            .map_err(|error| self.request_error(&error.to_string()))?;
         let (head, body) = response.into_parts();
         if head.status == StatusCode::OK {
             return Ok(body);
         }
-        let words = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
-        let words = words.map_or_else(|_| Bytes::new(), |words| words.to_bytes());
-        Err(self.refused(head.status, &words))
+        let body_text = Limited::new(body, ERROR_BYTES_MAX).collect().await;
+        let body_text = body_text.map_or_else(|_| Bytes::new(), |body_text| body_text.to_bytes());
+        Err(self.status_error(head.status, &body_text))
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request<Full<Bytes>>, String> {
@@ -91,27 +92,27 @@ impl<'s> Admin<'s> {
         let uri = format!("{scheme}{}{path}", self.server.trim_end_matches('/'));
         let uri: Uri = uri
             .parse()
-            .map_err(|error| self.failed(&format!("{error}")))?;
+            .map_err(|error| self.request_error(&format!("{error}")))?;
         let request = Request::builder().method(method).uri(uri);
         let request = request.body(Full::new(Bytes::new()));
-        request.map_err(|error| self.failed(&error.to_string()))
+        request.map_err(|error| self.request_error(&error.to_string()))
     }
 
-    fn refused(&self, status: StatusCode, words: &[u8]) -> String {
-        let words = plain(String::from_utf8_lossy(words).trim());
+    fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
+        let body_text = plain(String::from_utf8_lossy(body_text).trim());
         let hint = match status {
             StatusCode::UNAUTHORIZED => {
                 "a username and password are required: --server=http://NAME:PASSWORD@HOST"
             }
-            StatusCode::NOT_FOUND if words.is_empty() => {
+            StatusCode::NOT_FOUND if body_text.is_empty() => {
                 "if --server.http.ui-path-prefix is set, append it to --server"
             }
-            _ => &words,
+            _ => &body_text,
         };
-        self.failed(&format!("{status}: {hint}"))
+        self.request_error(&format!("{status}: {hint}"))
     }
 
-    fn failed(&self, why: &str) -> String {
+    fn request_error(&self, why: &str) -> String {
         format!("request to {} failed: {why}", without_password(self.server))
     }
 }
@@ -140,11 +141,11 @@ fn without_password(server: &str) -> String {
 /// Escapes control characters in untrusted text, which a terminal would otherwise interpret.
 pub(super) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '\n' | '\t' => plain.push(letter),
-            letter if letter.is_control() => plain.extend(letter.escape_default()),
-            letter => plain.push(letter),
+    for character in text.chars() {
+        match character {
+            '\n' | '\t' => plain.push(character),
+            character if character.is_control() => plain.extend(character.escape_default()),
+            character => plain.push(character),
         }
     }
     plain

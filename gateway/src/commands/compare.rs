@@ -16,20 +16,21 @@ use super::{
     admin::{plain, wait},
     fail, write_out,
 };
-use crate::cli::{CompareOptions, Compared};
+use crate::cli::{CompareOptions, ComparedSignal};
 
 /// Query timeout.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum response size.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of groups to print per query.
-const SHOWN_MAX: usize = 50;
+const GROUPS_MAX: usize = 50;
 
 /// Runs the comparison and prints the differences.
 pub fn compare(options: &CompareOptions) -> ExitCode {
-    match wait(ask(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same)) {
+    match wait(run_queries(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same))
+    {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => fail(reason),
@@ -37,7 +38,7 @@ pub fn compare(options: &CompareOptions) -> ExitCode {
 }
 
 /// A backend query and the name of what it counts.
-struct Question {
+struct CountQuery {
     what: &'static str,
     query: String,
 }
@@ -53,7 +54,7 @@ struct Side {
     headers: HeaderMap,
 }
 
-async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
+async fn run_queries(options: &CompareOptions) -> Result<(String, bool), String> {
     let is_one =
         options.other.is_none() && options.tenants.is_none() && options.other_selector.is_none();
     if is_one {
@@ -71,16 +72,22 @@ async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
     let (mut text, mut is_same, mut found) = (String::new(), true, 0);
     let selector = options.selector.as_deref();
     let other_selector = options.other_selector.as_deref().or(selector);
-    let asked = questions(options, selector)
+    let asked = count_queries(options, selector)
         .into_iter()
-        .zip(questions(options, other_selector));
-    for (question, same) in asked {
+        .zip(count_queries(options, other_selector));
+    for (count_query, same) in asked {
         let [one, other] = &sides;
-        let paths = [question.query, same.query].map(|query| path(options, &query, until));
+        let paths = [count_query.query, same.query].map(|query| path(options, &query, until));
         let counts = (one.count(&paths[0]).await?, other.count(&paths[1]).await?);
         found += counts.0.len() + counts.1.len();
         let names = [&*one.name, &*other.name];
-        is_same &= describe(question.what, names, &counts, options.tolerance, &mut text);
+        is_same &= describe(
+            count_query.what,
+            names,
+            &counts,
+            options.tolerance,
+            &mut text,
+        );
     }
     if found == 0 {
         return Err(
@@ -126,33 +133,33 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
     ])
 }
 
-fn questions(options: &CompareOptions, selector: Option<&str>) -> Vec<Question> {
+fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQuery> {
     let range = format!("{}s", options.range.as_secs().max(1));
     let selector = |usual: &str| selector.unwrap_or(usual).to_owned();
     let by = |usual: &str| options.by.clone().unwrap_or_else(|| usual.to_owned());
-    let question = |what, query| Question { what, query };
+    let count_query = |what, query| CountQuery { what, query };
     match options.signal {
-        Compared::Metrics => {
+        ComparedSignal::Metrics => {
             let (selector, by) = (selector("{__name__=~\".+\"}"), by("job"));
             let there = format!("count by (__name__, {by}) ({selector})");
             // Range functions drop the metric name, and fail if two series differ only by name.
             let named =
                 format!("label_replace({there}, \"metric\", \"$1\", \"__name__\", \"(.+)\")");
             let counted = format!("sum by (metric, {by}) (sum_over_time({named}[{range}:1m]))");
-            vec![question("series per minute", counted)]
+            vec![count_query("series per minute", counted)]
         }
-        Compared::Logs => {
+        ComparedSignal::Logs => {
             let (selector, by) = (selector("{job=~\".+\"}"), by("job"));
             let count = |function: &str| format!("sum by ({by}) ({function}({selector}[{range}]))");
             vec![
-                question("lines", count("count_over_time")),
-                question("bytes", count("bytes_over_time")),
+                count_query("lines", count("count_over_time")),
+                count_query("bytes", count("bytes_over_time")),
             ]
         }
-        Compared::Traces => {
+        ComparedSignal::Traces => {
             let (selector, by) = (selector("{ }"), by("resource.service.name"));
             let spans = format!("{selector} | count_over_time() by ({by})");
-            vec![question("spans", spans)]
+            vec![count_query("spans", spans)]
         }
     }
 }
@@ -160,9 +167,9 @@ fn questions(options: &CompareOptions, selector: Option<&str>) -> Vec<Question> 
 /// Returns the request path and query string for a query.
 fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
     let (path, name) = match options.signal {
-        Compared::Metrics => ("/api/v1/query", "query"),
-        Compared::Logs => ("/loki/api/v1/query", "query"),
-        Compared::Traces => ("/api/metrics/query", "q"),
+        ComparedSignal::Metrics => ("/api/v1/query", "query"),
+        ComparedSignal::Logs => ("/loki/api/v1/query", "query"),
+        ComparedSignal::Traces => ("/api/metrics/query", "q"),
     };
     let since = until.saturating_sub(options.range);
     let query = url::form_urlencoded::Serializer::new(String::new())
@@ -179,27 +186,27 @@ impl Side {
         let failed = |why: &str| format!("query to {} failed: {}", self.url, plain(why));
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
         let url = url.parse().map_err(|_| failed("invalid URL"))?;
-        let answer = self
+        let response = self
             .client
-            .get_whole(&url, &self.headers, TIMEOUT, ANSWER_BYTES_MAX);
-        let answer = answer.await.map_err(|why| failed(&why))?;
-        if answer.status() != StatusCode::OK {
-            let words = String::from_utf8_lossy(answer.body());
+            .get_whole(&url, &self.headers, TIMEOUT, RESPONSE_BYTES_MAX);
+        let response = response.await.map_err(|why| failed(&why))?;
+        if response.status() != StatusCode::OK {
+            let words = String::from_utf8_lossy(response.body());
             return Err(failed(&format!(
                 "the backend responded {}: {}",
-                answer.status(),
+                response.status(),
                 words.trim()
             )));
         }
-        let answer: Value = serde_json::from_slice(answer.body())
+        let response: Value = serde_json::from_slice(response.body())
             .map_err(|_| failed("the response is not valid JSON; check the backend URL"))?;
-        counts(&answer).ok_or_else(|| failed("the response contains no counts"))
+        counts(&response).ok_or_else(|| failed("the response contains no counts"))
     }
 }
 
 /// Extracts the counts from a Prometheus, Loki or Tempo response.
-fn counts(answer: &Value) -> Option<Counts> {
-    if let Some(result) = answer["data"]["result"].as_array() {
+fn counts(response: &Value) -> Option<Counts> {
+    if let Some(result) = response["data"]["result"].as_array() {
         let counts = result.iter().map(|row| {
             let labels = row["metric"].as_object()?.iter();
             let labels = labels.map(|(name, value)| (&**name, value));
@@ -208,9 +215,9 @@ fn counts(answer: &Value) -> Option<Counts> {
         return counts.collect();
     }
     // Tempo omits empty fields.
-    let series = match answer.get("series") {
+    let series = match response.get("series") {
         Some(series) => series.as_array()?,
-        None => return answer.get("metrics").map(|_| Counts::new()),
+        None => return response.get("metrics").map(|_| Counts::new()),
     };
     let counts = series.iter().map(|row| {
         let labels = row["labels"].as_array().into_iter().flatten();
@@ -263,12 +270,12 @@ fn describe(
     if !different.is_empty() {
         let _ = writeln!(text, "  {:>14} {:>14}", plain(names[0]), plain(names[1]));
     }
-    for (group, one, other) in different.iter().take(SHOWN_MAX) {
+    for (group, one, other) in different.iter().take(GROUPS_MAX) {
         let _ = writeln!(text, "  {one:>14} {other:>14}  {}", plain(group));
     }
     if let Some(more) = different
         .len()
-        .checked_sub(SHOWN_MAX)
+        .checked_sub(GROUPS_MAX)
         .filter(|more| *more > 0)
     {
         let _ = writeln!(text, "  and {more} more");
@@ -294,14 +301,14 @@ mod tests {
 
     #[test]
     fn reports_differences_above_tolerance() {
-        let answer = |rows: &[(&str, &str)]| {
+        let response = |rows: &[(&str, &str)]| {
             let rows = rows
                 .iter()
                 .map(|(job, count)| json!({"metric": {"job": job}, "value": [1, count]}));
             counts(&json!({"data": {"result": rows.collect::<Vec<_>>()}})).unwrap()
         };
-        let one = answer(&[("a", "1000"), ("b", "50"), ("c\u{1b}", "7")]);
-        let other = answer(&[("a", "1009"), ("b", "60")]);
+        let one = response(&[("a", "1000"), ("b", "50"), ("c\u{1b}", "7")]);
+        let other = response(&[("a", "1009"), ("b", "60")]);
         let mut text = String::new();
         let counted = (one, other);
         assert!(!describe("lines", ["old", "new"], &counted, 1.0, &mut text));
@@ -325,11 +332,11 @@ mod tests {
 
     #[test]
     fn parses_tempo_responses() {
-        let answer = json!({"series": [
+        let response = json!({"series": [
             {"labels": [{"key": "resource.service.name", "value": {"stringValue": "shop"}}], "value": 3.0},
             {"labels": []},
         ]});
-        let found = counts(&answer).unwrap();
+        let found = counts(&response).unwrap();
         let expected = [("{resource.service.name=\"shop\"}", 3.0), ("{}", 0.0)];
         assert_eq!(
             found,
@@ -349,9 +356,9 @@ mod tests {
             "--tenants=a,b",
             "--by=job, app",
         ]);
-        let queries: Vec<String> = questions(&options, None)
+        let queries: Vec<String> = count_queries(&options, None)
             .into_iter()
-            .map(|question| question.query)
+            .map(|count_query| count_query.query)
             .collect();
         let expected = "sum by (metric, job, app) (sum_over_time(label_replace(\
                         count by (__name__, job, app) ({__name__=~\".+\"}), \
@@ -369,13 +376,13 @@ mod tests {
 
     #[tokio::test]
     async fn sides_can_be_selected_by_label() {
-        let answer = async |query: axum::extract::RawQuery| {
+        let response = async |query: axum::extract::RawQuery| {
             let query = query.0.unwrap_or_default();
             let count = if query.contains("corten") { "4" } else { "5" };
             let row = json!({"metric": {"job": "a"}, "value": [1, count]});
             axum::Json(json!({"data": {"result": [row]}}))
         };
-        let router = axum::Router::new().route("/api/v1/query", axum::routing::get(answer));
+        let router = axum::Router::new().route("/api/v1/query", axum::routing::get(response));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move { axum::serve(listener, router).await });
@@ -384,9 +391,9 @@ mod tests {
             r#"--other-selector={via="corten"}"#,
         ];
         let mut arguments = vec!["metrics", &*url];
-        assert!(ask(&options(&arguments)).await.is_err());
+        assert!(run_queries(&options(&arguments)).await.is_err());
         arguments.extend(selectors);
-        let (text, is_same) = ask(&options(&arguments)).await.unwrap();
+        let (text, is_same) = run_queries(&options(&arguments)).await.unwrap();
         assert!(!is_same && text.contains("5 and 4 in total"), "{text}");
         assert!(text.contains(r#"{via="corten"}"#), "{text}");
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use super::{fail, write_out};
 use crate::{
-    cli::{DeadLettersCommand, LetterOptions},
+    cli::{DeadLetterFilter, DeadLettersCommand},
     delivery::{DeadLetters, Kept, Letter, Selection},
 };
 
@@ -66,7 +66,7 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
 }
 
 /// Opens an existing WAL.
-fn open(options: &LetterOptions) -> Result<wal::Log, String> {
+fn open(options: &DeadLetterFilter) -> Result<wal::Log, String> {
     let path = &options.storage;
     if !path.join("store").is_dir() {
         let path = path.display();

@@ -7,13 +7,13 @@ mod completion;
 mod convert;
 mod dead_letters;
 mod demo;
-mod difference;
+mod diff;
 mod docs;
 mod fmt;
+mod huge_pages;
 mod lsp;
 mod offline;
 mod ottl;
-mod pages;
 mod progress;
 mod queue;
 mod replay;
@@ -34,8 +34,8 @@ pub use completion::completion;
 pub use demo::demo;
 pub use docs::docs;
 pub use fmt::fmt;
+pub use huge_pages::disable_huge_pages;
 pub use lsp::lsp;
-pub use pages::take_small_pages;
 pub use queue::queue;
 pub use replay::replay;
 pub use run::run;
@@ -52,11 +52,11 @@ use std::{
 
 /// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {
-    write_on(text).map(drop)
+    write_streaming(text).map(drop)
 }
 
 /// Writes streaming output. Returns `false` if the reader closed the pipe.
-fn write_on(text: &str) -> Result<bool, String> {
+fn write_streaming(text: &str) -> Result<bool, String> {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),

@@ -17,7 +17,7 @@ use wal::{
 use super::{fail, progress, write_out};
 use crate::{
     batch::QueueKey,
-    cli::{AdoptOptions, ExportOptions, LogOptions, Output},
+    cli::{AdoptOptions, ExportOptions, Output, WalLocation},
     delivery,
 };
 
@@ -26,10 +26,10 @@ use crate::{
 const DAMAGED: u8 = 3;
 
 /// Prints the contents of a WAL.
-pub(super) fn list(options: &LogOptions) -> ExitCode {
+pub(super) fn list(options: &WalLocation) -> ExitCode {
     let contents = match offline::list(&options.storage) {
         Ok(contents) => contents,
-        Err(error) => return refuse(&options.storage, error),
+        Err(error) => return report_open_error(&options.storage, error),
     };
     print(
         options.output,
@@ -40,7 +40,7 @@ pub(super) fn list(options: &LogOptions) -> ExitCode {
 }
 
 /// Checks a WAL for corruption.
-pub(super) fn check(options: &LogOptions) -> ExitCode {
+pub(super) fn check(options: &WalLocation) -> ExitCode {
     let check = match progress::during("checking", || offline::check(&options.storage)) {
         Ok(check) => check,
         Err(error) => return fail(error),
@@ -58,7 +58,7 @@ pub(super) fn check(options: &LogOptions) -> ExitCode {
 pub(super) fn export(options: &ExportOptions) -> ExitCode {
     let present = match offline::list(&options.storage) {
         Ok(contents) => contents.queues.into_iter().map(|queue| queue.stats),
-        Err(error) => return refuse(&options.storage, error),
+        Err(error) => return report_open_error(&options.storage, error),
     };
     let is_wanted = |name: &String| options.queues.is_empty() || options.queues.contains(name);
     let wanted: Vec<_> = present.filter(|queue| is_wanted(&queue.name)).collect();
@@ -80,7 +80,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
             Ok(exported) => damage.extend(exported.damage),
             Err(error) => {
                 drop(bar);
-                return refuse(&options.storage, error);
+                return report_open_error(&options.storage, error);
             }
         }
     }
@@ -96,7 +96,7 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
 }
 
 /// Repairs a WAL.
-pub(super) fn repair(options: &LogOptions) -> ExitCode {
+pub(super) fn repair(options: &WalLocation) -> ExitCode {
     let repaired = match progress::during("repairing", || offline::repair(&options.storage)) {
         Ok(repaired) => repaired,
         Err(error) => return fail(error),
@@ -149,7 +149,7 @@ fn print(
 }
 
 /// Reports that the WAL could not be opened, with a repair hint if it is corrupt.
-fn refuse(storage: &Path, error: OfflineError) -> ExitCode {
+fn report_open_error(storage: &Path, error: OfflineError) -> ExitCode {
     let damaged = matches!(error, OfflineError::Damaged { .. });
     let code = fail(&error);
     if damaged {

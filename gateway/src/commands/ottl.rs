@@ -12,7 +12,7 @@ use protos::{Budget, Signal, json};
 use serde_json::Value;
 
 use super::{
-    difference::{Line, lines},
+    diff::{Line, lines},
     fail, write_out,
 };
 use crate::{
@@ -46,7 +46,7 @@ fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
         };
         if let Some(after) = apply(options, level, signal, &body, &mut note)? {
             let (before, after) = (print(signal, &body)?, print(signal, &after)?);
-            show(&lines(&before, &after), &mut shown);
+            write_hunks(&lines(&before, &after), &mut shown);
         }
     }
     let failures = reason.map(|reason| match failed {
@@ -215,15 +215,15 @@ fn print_value(value: &Value, indent: usize, out: &mut String) {
 }
 
 /// Number of context lines around a change.
-const AROUND: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 /// Appends the changed lines and their context.
-pub(super) fn show(lines: &[Line<'_>], out: &mut String) {
+pub(super) fn write_hunks(lines: &[Line<'_>], out: &mut String) {
     let mut is_near = vec![false; lines.len()];
     for (place, line) in lines.iter().enumerate() {
         if !matches!(line, Line::Both(_)) {
-            let last = lines.len().min(place + AROUND + 1);
-            is_near[place.saturating_sub(AROUND)..last].fill(true);
+            let last = lines.len().min(place + CONTEXT_LINES + 1);
+            is_near[place.saturating_sub(CONTEXT_LINES)..last].fill(true);
         }
     }
     let mut is_apart = true;

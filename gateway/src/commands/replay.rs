@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use protos::prometheus::messages::v1::{Label, TimeSeries};
 
 use self::{
-    endpoint::{Account, Endpoint},
+    endpoint::{Endpoint, SampleCounts},
     record::Record,
     segments::Records,
 };
@@ -43,8 +43,8 @@ pub fn replay(options: &ReplayOptions) -> ExitCode {
 
 /// The result of a replay.
 #[derive(Debug, Default)]
-struct Sent {
-    account: Account,
+struct ReplaySummary {
+    account: SampleCounts,
     /// Number of samples whose series record is missing from the WAL.
     unknown: u64,
     /// Timestamp of the newest sample in the WAL.
@@ -60,11 +60,11 @@ struct Replay {
     names: HashMap<u64, Vec<Label>>,
     waiting: BTreeMap<u64, TimeSeries>,
     count: usize,
-    sent: Sent,
+    sent: ReplaySummary,
     bar: indicatif::ProgressBar,
 }
 
-async fn send(options: &ReplayOptions) -> Result<Sent, String> {
+async fn send(options: &ReplayOptions) -> Result<ReplaySummary, String> {
     let files = segments::files(&options.folder)?;
     let mut replay = Replay {
         endpoint: Endpoint::new(options)?,
@@ -73,17 +73,17 @@ async fn send(options: &ReplayOptions) -> Result<Sent, String> {
         names: HashMap::new(),
         waiting: BTreeMap::new(),
         count: 0,
-        sent: Sent::default(),
+        sent: ReplaySummary::default(),
         bar: super::progress::bar("sending", files.len() as u64),
     };
     for path in replay.bar.clone().wrap_iter(files.into_iter()) {
         if let Err(reason) = replay.file(&path).await {
-            return Err(replay.sent.broken_off(&reason));
+            return Err(replay.sent.with_progress(&reason));
         }
     }
     match replay.flush().await {
         Ok(()) => Ok(replay.sent),
-        Err(reason) => Err(replay.sent.broken_off(&reason)),
+        Err(reason) => Err(replay.sent.with_progress(&reason)),
     }
 }
 
@@ -95,7 +95,7 @@ fn external((name, value): &(String, String)) -> Label {
 }
 
 /// Merges external labels into a series' sorted labels.
-fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
+fn merge_labels(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
     for label in external {
         match labels.binary_search_by(|own| own.name.cmp(&label.name)) {
             Ok(_) => {}
@@ -107,8 +107,8 @@ fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
 
 impl Replay {
     /// Prints a message above the progress bar.
-    fn say(&self, text: &str) {
-        self.bar.suspend(|| say(text));
+    fn print_notice(&self, text: &str) {
+        self.bar.suspend(|| print_notice(text));
     }
 
     async fn file(&mut self, path: &Path) -> Result<(), String> {
@@ -118,14 +118,14 @@ impl Replay {
         for record in Records::of(&file) {
             match record {
                 Ok(record) => match record::read(&record) {
-                    Some(record) => self.take(record).await?,
-                    None => self.say(&format!("{shown}: skipping an unreadable record")),
+                    Some(record) => self.handle_record(record).await?,
+                    None => self.print_notice(&format!("{shown}: skipping an unreadable record")),
                 },
                 Err(at) => damaged.push(at),
             }
         }
         if let Some(first) = damaged.first() {
-            self.say(&format!(
+            self.print_notice(&format!(
                 "{shown} is corrupt from byte {first}, in {} pages; skipping the affected \
                  records",
                 damaged.len()
@@ -134,11 +134,12 @@ impl Replay {
         Ok(())
     }
 
-    async fn take(&mut self, record: Record) -> Result<(), String> {
+    async fn handle_record(&mut self, record: Record) -> Result<(), String> {
         match record {
             Record::Series(series) => {
                 let series = series.into_iter();
-                let whole = series.map(|(number, labels)| (number, with(labels, &self.external)));
+                let whole =
+                    series.map(|(number, labels)| (number, merge_labels(labels, &self.external)));
                 self.names.extend(whole);
             }
             Record::Samples(samples) => {
@@ -203,11 +204,11 @@ impl Replay {
     async fn flush(&mut self) -> Result<(), String> {
         self.count = 0;
         let series = std::mem::take(&mut self.waiting).into_values().collect();
-        let account = self.endpoint.write(united(series)).await?;
+        let account = self.endpoint.write(merge_duplicates(series)).await?;
         for (reason, refusal) in &account.refused {
             // Print each reason only once, because every sample may be rejected.
             if !self.sent.account.refused.contains_key(reason) {
-                self.say(&format!("the backend rejected samples: {}", refusal.words));
+                self.print_notice(&format!("the backend rejected samples: {}", refusal.words));
             }
         }
         self.sent.account.add(account);
@@ -216,7 +217,7 @@ impl Replay {
 }
 
 /// Merges series with identical labels. A series that disappears and returns gets a new reference.
-fn united(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
+fn merge_duplicates(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     fn labels(series: &TimeSeries) -> impl Iterator<Item = (&str, &str)> {
         let labels = series.labels.iter();
         labels.map(|label| (&*label.name, &*label.value))
@@ -234,7 +235,7 @@ fn united(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     series
 }
 
-impl Sent {
+impl ReplaySummary {
     fn describe(&self) -> String {
         let mut text = format!("{} samples were sent", self.account.taken);
         if let Ok(newest) = Timestamp::from_millisecond(self.newest)
@@ -260,7 +261,7 @@ impl Sent {
     }
 
     /// Adds the progress so far to an error message.
-    fn broken_off(&self, reason: &str) -> String {
+    fn with_progress(&self, reason: &str) -> String {
         match self.account.taken {
             0 => reason.to_owned(),
             taken => format!(
@@ -272,7 +273,7 @@ impl Sent {
 }
 
 /// Prints a message to standard error.
-fn say(text: &str) {
+fn print_notice(text: &str) {
     let _ = writeln!(io::stderr(), "{}", plain(text));
 }
 

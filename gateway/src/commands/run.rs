@@ -18,7 +18,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::{cluster::membership, fail, pages, sources::Sources};
+use super::{cluster::membership, fail, huge_pages, sources::Sources};
 use crate::{
     admin,
     app::App,
@@ -47,7 +47,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    allow_open_files();
+    raise_open_file_limit();
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -70,7 +70,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
 
 /// Raises the open file limit to the hard limit. Each tailed file needs a descriptor, and shells
 /// default to 1024.
-fn allow_open_files() {
+fn raise_open_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
@@ -82,10 +82,10 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = Signals::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
-    tokio::spawn(pages::grow_with_load(memory.clone()));
+    tokio::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
     let log = tokio::select! {
-        log = open_log(&options) => log?,
+        log = open_wal(&options) => log?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
         // crash.
         () = signals.stop() => {
@@ -118,8 +118,8 @@ async fn serve(
     signals: &mut Signals,
 ) -> Result<(), String> {
     let sources = Sources::new(options.path)
-        .in_language(&options.config)
-        .awaited();
+        .with_format(&options.config)
+        .may_start_empty();
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
     let app = Arc::new(app.stopping_within(options.shutdown_deadline, options.drain_timeout));
@@ -151,7 +151,7 @@ async fn serve(
     tokio::select! {
         loaded = app.load() => {
             loaded.map_err(|error| error.to_string())?;
-            begin(&app, address, &options.storage, &options.prefix).await;
+            start_background_tasks(&app, address, &options.storage, &options.prefix).await;
             signals.serve(&app).await;
         }
         () = signals.stop() => {}
@@ -186,7 +186,7 @@ async fn serve(
 }
 
 /// Starts the background tasks after the first load and reports readiness.
-async fn begin(
+async fn start_background_tasks(
     app: &Arc<App>,
     address: std::net::SocketAddr,
     storage: &std::path::Path,
@@ -215,14 +215,14 @@ async fn begin(
         }
         Err(missing) => tracing::error!(admin = %address, "corten is not ready: {missing}"),
     }
-    if let Err(error) = tell_systemd("READY=1") {
+    if let Err(error) = notify_systemd("READY=1") {
         tracing::warn!("failed to notify systemd of readiness: {error}");
     }
 }
 
 /// Sends a state notification to systemd if `NOTIFY_SOCKET` is set, so that it knows whether
 /// startup succeeded.
-fn tell_systemd(state: &str) -> io::Result<()> {
+fn notify_systemd(state: &str) -> io::Result<()> {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else {
         return Ok(());
     };
@@ -243,7 +243,7 @@ async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
     Ok(())
 }
 
-async fn open_log(options: &RunOptions) -> Result<wal::Log, String> {
+async fn open_wal(options: &RunOptions) -> Result<wal::Log, String> {
     let mut storage = wal::Options::new(&options.storage)
         .within(options.memory_budget)
         .on_its_disk();

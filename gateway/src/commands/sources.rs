@@ -31,7 +31,7 @@ pub(super) struct Sources {
     /// The format and conversion flags, if any.
     options: Option<ConfigOptions>,
     /// Whether the directory may still be empty.
-    awaited: AtomicBool,
+    may_start_empty: AtomicBool,
 }
 
 impl Sources {
@@ -41,20 +41,23 @@ impl Sources {
             path,
             input: Mutex::default(),
             options: None,
-            awaited: AtomicBool::new(false),
+            may_start_empty: AtomicBool::new(false),
         }
     }
 
     /// Allows the directory to be empty at startup, because another process may populate it and
     /// trigger a reload. A directory that becomes empty later is still an error, since it is
     /// probably being rewritten.
-    pub(super) fn awaited(self) -> Self {
-        let awaited = AtomicBool::new(true);
-        Self { awaited, ..self }
+    pub(super) fn may_start_empty(self) -> Self {
+        let may_start_empty = AtomicBool::new(true);
+        Self {
+            may_start_empty,
+            ..self
+        }
     }
 
     /// Applies `--config.format` and the conversion flags.
-    pub(super) fn in_language(self, options: &ConfigOptions) -> Self {
+    pub(super) fn with_format(self, options: &ConfigOptions) -> Self {
         let options = Some(options.clone());
         Self { options, ..self }
     }
@@ -63,7 +66,7 @@ impl Sources {
     pub(super) fn read(&self) -> Result<Vec<SourceFile>, String> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());
         let (Some(options), Some(format), Some(path)) = (&self.options, format, &self.path) else {
-            return self.read_as_it_is();
+            return self.read_unconverted();
         };
         if path.is_dir() {
             let folder = path.display();
@@ -71,7 +74,7 @@ impl Sources {
                 "{folder} is a directory; this --config.format requires a file"
             ));
         }
-        let files = self.read_as_it_is()?;
+        let files = self.read_unconverted()?;
         let convert = |file: &SourceFile| {
             let flags: Vec<_> = options.extra_args.split_whitespace().collect();
             let conversion =
@@ -98,7 +101,7 @@ impl Sources {
         files.iter().map(convert).collect()
     }
 
-    fn read_as_it_is(&self) -> Result<Vec<SourceFile>, String> {
+    fn read_unconverted(&self) -> Result<Vec<SourceFile>, String> {
         let Some(path) = &self.path else {
             return Ok(vec![SourceFile::new("default.alloy", DEFAULT)]);
         };
@@ -122,13 +125,13 @@ impl Sources {
         }
         if files.is_empty() {
             let nothing = format!("no *.alloy files in directory {}", path.display());
-            if !self.awaited.load(Ordering::Relaxed) {
+            if !self.may_start_empty.load(Ordering::Relaxed) {
                 return Err(nothing);
             }
             tracing::warn!("{nothing}; add files and reload to start components");
             return Ok(vec![SourceFile::new(path.display().to_string(), "")]);
         }
-        self.awaited.store(false, Ordering::Relaxed);
+        self.may_start_empty.store(false, Ordering::Relaxed);
         if files.len() > FILES_MAX {
             let folder = path.display();
             return Err(format!(
@@ -188,7 +191,7 @@ mod tests {
             bypass_conversion_errors: false,
             extra_args: String::new(),
         };
-        let sources = |path: &Path| Sources::new(Some(path.to_owned())).in_language(&options);
+        let sources = |path: &Path| Sources::new(Some(path.to_owned())).with_format(&options);
         let files = sources(&path).read().unwrap();
         assert!(
             files[0].text().contains("loki.write"),
@@ -222,12 +225,12 @@ mod tests {
         let sources = || Sources::new(Some(empty.path().to_owned()));
         assert!(sources().read().is_err());
         // The directory may be empty at startup, but not after it has had files.
-        let awaited = sources().awaited();
-        assert_eq!(awaited.read().unwrap()[0].text(), "");
+        let may_start_empty = sources().may_start_empty();
+        assert_eq!(may_start_empty.read().unwrap()[0].text(), "");
         let file = empty.path().join("a.alloy");
         fs::write(&file, "logging { }").unwrap();
-        assert_eq!(awaited.read().unwrap()[0].text(), "logging { }");
+        assert_eq!(may_start_empty.read().unwrap()[0].text(), "logging { }");
         fs::remove_file(&file).unwrap();
-        assert!(awaited.read().is_err());
+        assert!(may_start_empty.read().is_err());
     }
 }

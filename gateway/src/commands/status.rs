@@ -12,7 +12,7 @@ use ui::units;
 
 use super::{
     admin::{Admin, plain, wait},
-    fail, write_on, write_out,
+    fail, write_out, write_streaming,
 };
 use crate::cli::{StatusOptions, TopOptions};
 
@@ -57,7 +57,7 @@ pub fn top(options: &TopOptions) -> ExitCode {
                 true => format!("{CLEAR}{}", on_screen(&text)),
                 false => format!("{text}\n"),
             };
-            if !write_on(&text)? {
+            if !write_streaming(&text)? {
                 return Ok(());
             }
             tokio::time::sleep(options.interval).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     admin::{Admin, plain, wait},
-    fail, write_on,
+    fail, write_streaming,
 };
 use crate::{admin::MARK, cli::TapOptions};
 
@@ -24,14 +24,17 @@ const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Prints batches until interrupted or until `--count` is reached.
 pub fn tap(options: &TapOptions) -> ExitCode {
-    wait(show(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
+    wait(stream_batches(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn show(options: &TapOptions) -> Result<(), String> {
+async fn stream_batches(options: &TapOptions) -> Result<(), String> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
     let mut body = Admin::at(&options.node.server).open(&path).await?;
-    let (mut texts, mut left) = (Texts::default(), options.count.unwrap_or(u64::MAX));
+    let (mut texts, mut left) = (
+        MessageSplitter::default(),
+        options.count.unwrap_or(u64::MAX),
+    );
     while let Some(frame) = body.frame().await {
         let frame =
             frame.map_err(|error| format!("lost the connection to the gateway: {error}"))?;
@@ -47,7 +50,7 @@ async fn show(options: &TapOptions) -> Result<(), String> {
                 false => format!("{}\n", plain(text.trim_end())),
             };
             left -= 1;
-            if !write_on(&text)? || left == 0 {
+            if !write_streaming(&text)? || left == 0 {
                 return Ok(());
             }
         }
@@ -60,28 +63,28 @@ async fn show(options: &TapOptions) -> Result<(), String> {
 
 /// Splits a byte stream into delimited messages.
 #[derive(Default)]
-struct Texts {
-    begun: Vec<u8>,
+struct MessageSplitter {
+    buffer: Vec<u8>,
 }
 
-impl Texts {
+impl MessageSplitter {
     /// Appends bytes and returns the messages that they complete.
     fn add(&mut self, bytes: &[u8]) -> Result<Vec<String>, String> {
         let mark = MARK.as_bytes();
         // The delimiter may span two chunks.
-        let mut from = self.begun.len().saturating_sub(mark.len() - 1);
-        self.begun.extend_from_slice(bytes);
+        let mut from = self.buffer.len().saturating_sub(mark.len() - 1);
+        self.buffer.extend_from_slice(bytes);
         let mut texts = Vec::new();
-        let find = |begun: &[u8], from: usize| {
-            let found = begun[from..].windows(mark.len());
+        let find = |buffer: &[u8], from: usize| {
+            let found = buffer[from..].windows(mark.len());
             found.into_iter().position(|found| found == mark)
         };
-        while let Some(at) = find(&self.begun, from) {
-            let text: Vec<u8> = self.begun.drain(..from + at + mark.len()).collect();
+        while let Some(at) = find(&self.buffer, from) {
+            let text: Vec<u8> = self.buffer.drain(..from + at + mark.len()).collect();
             texts.push(String::from_utf8_lossy(&text[..text.len() - mark.len()]).into_owned());
             from = 0;
         }
-        match self.begun.len() > TEXT_BYTES_MAX {
+        match self.buffer.len() > TEXT_BYTES_MAX {
             true => Err(
                 "the response has no message delimiter; check that --server is a Corten admin \
                  server"
@@ -100,7 +103,7 @@ mod tests {
     fn messages_are_reassembled_for_any_chunk_size() {
         let whole = "one|;|t|;wo|;|\u{fc}|;|rest".as_bytes();
         for size in 1..=whole.len() {
-            let mut texts = Texts::default();
+            let mut texts = MessageSplitter::default();
             let found: Vec<String> = whole
                 .chunks(size)
                 .flat_map(|chunk| texts.add(chunk).unwrap())

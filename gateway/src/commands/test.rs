@@ -2,10 +2,10 @@
 
 mod check;
 mod file;
+mod harness;
 mod rehearse;
 mod report;
-mod stage;
-mod trial;
+mod runner;
 
 use std::{
     collections::HashMap,
@@ -18,12 +18,12 @@ use std::{
 use tokio::time::Instant;
 
 pub use self::rehearse::rehearse;
-use self::{file::TestFile, report::Outcome};
+use self::{file::TestFile, report::TestResult};
 use super::write_out;
 use crate::{cli::TestOptions, components::otelcol::statements::pattern};
 
 /// File extension of test files.
-const ENDING: &str = "test";
+const EXTENSION: &str = "test";
 
 /// Exit code for a file or configuration that cannot be loaded.
 const UNREADABLE: u8 = 2;
@@ -41,20 +41,20 @@ pub fn test(options: &TestOptions) -> ExitCode {
         )
     });
     tested.unwrap_or_else(|reason| {
-        complain(&reason);
+        print_error(&reason);
         ExitCode::from(UNREADABLE)
     })
 }
 
 /// Returns the outcome of each test, and whether any file failed to load.
-fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
+fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
     let wanted = options.run.as_deref().map(pattern).transpose()?;
     let (mut outcomes, mut has_errors) = (Vec::new(), false);
     for path in paths(&options.files)? {
         let file = match TestFile::read(&path) {
             Ok(file) => file,
             Err(reason) => {
-                complain(&reason);
+                print_error(&reason);
                 has_errors = true;
                 continue;
             }
@@ -66,7 +66,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
                 continue;
             }
             let begun = Instant::now();
-            let failures = trial::run(&file, test, &options.config).unwrap_or_else(|reason| {
+            let failures = runner::run(&file, test, &options.config).unwrap_or_else(|reason| {
                 has_errors = true;
                 let same = known
                     .get(&reason)
@@ -76,7 +76,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
                     reason
                 })]
             });
-            outcomes.push(Outcome {
+            outcomes.push(TestResult {
                 file: file.source.name().to_owned(),
                 line: *line,
                 name: test.name.clone(),
@@ -91,7 +91,7 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
     }
 }
 
-fn complain(reason: &str) {
+fn print_error(reason: &str) {
     let _ = writeln!(io::stderr(), "{}", reason.trim_end());
 }
 
@@ -107,13 +107,13 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
         let mut inside = Vec::new();
         for entry in fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
-            if file.extension().is_some_and(|ending| ending == ENDING) && file.is_file() {
+            if file.extension().is_some_and(|ending| ending == EXTENSION) && file.is_file() {
                 inside.push(file);
             }
         }
         if inside.is_empty() {
             let folder = path.display();
-            return Err(format!("no *.{ENDING} files in directory {folder}"));
+            return Err(format!("no *.{EXTENSION} files in directory {folder}"));
         }
         inside.sort();
         paths.extend(inside);

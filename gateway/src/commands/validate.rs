@@ -26,7 +26,7 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
-    let sources = Sources::new(Some(options.path.clone())).in_language(&options.config);
+    let sources = Sources::new(Some(options.path.clone())).with_format(&options.config);
     let files = match sources.read() {
         Ok(files) => files,
         Err(reason) => return fail(reason),

@@ -3,8 +3,8 @@
 use syntax::SourceFile;
 
 use super::{
-    completion::{Choice, choices},
-    documents::{File, Unit},
+    completion::{Suggestion, suggestions},
+    documents::{Configuration, File},
 };
 
 /// Maximum number of completions. Typing another character narrows the list.
@@ -45,10 +45,10 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
             source: SourceFile::new(name, text),
         })
     });
-    let unit = Unit {
+    let unit = Configuration {
         files: files.collect(),
     };
-    let Some((context, choices)) = choices(&unit, before.len() as u32) else {
+    let Some((context, suggestions)) = suggestions(&unit, before.len() as u32) else {
         return Candidates::default();
     };
     // The editor holds exactly one block, so there are no top-level completions.
@@ -62,16 +62,16 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
     let typed = before[before.len() - replaces.0..].to_lowercase();
     let line = before.rsplit('\n').next().unwrap_or_default();
     let indent = &line[..line.len() - line.trim_start().len()];
-    let rank = |choice: &Choice| {
+    let rank = |choice: &Suggestion| {
         let label = choice.label.to_lowercase();
         let at = label.find(&typed)?;
         // Skip a word that is already complete.
         (label != typed).then_some(at > 0)
     };
-    let ranked = choices
+    let ranked = suggestions
         .into_iter()
         .filter_map(|choice| Some((rank(&choice)?, choice)));
-    let mut ranked: Vec<(bool, Choice)> = ranked.collect();
+    let mut ranked: Vec<(bool, Suggestion)> = ranked.collect();
     ranked.sort_by_key(|(is_inside, _)| *is_inside);
     let all = ranked.into_iter().take(CANDIDATES_MAX);
     Candidates {
@@ -81,7 +81,7 @@ pub fn candidates(before: &str, behind: &str, beside: Vec<String>) -> Candidates
     }
 }
 
-fn candidate(choice: Choice, indent: &str) -> Candidate {
+fn candidate(choice: Suggestion, indent: &str) -> Candidate {
     // Replace each snippet placeholder with its default text.
     let mut text = String::new();
     let mut rest = choice.text.as_str();

@@ -8,9 +8,9 @@ use syntax::{Field, FieldKind, Schema, Value, ast::Block, stdlib::Library};
 
 use super::{
     context::{Context, TEMPLATE},
-    documents::Unit,
+    documents::Configuration,
     hover, position,
-    scope::{self, Names},
+    scope::{self, ScopeNames},
 };
 use crate::{
     components::{TABLE, VOCABULARY},
@@ -19,22 +19,23 @@ use crate::{
 };
 
 /// Returns the LSP completion items at an offset.
-pub(super) fn at(unit: &Unit, offset: u32, snippets: bool) -> Vec<CompletionItem> {
-    let (Some(document), Some((context, choices))) = (unit.document(), choices(unit, offset))
+pub(super) fn at(unit: &Configuration, offset: u32, snippets: bool) -> Vec<CompletionItem> {
+    let (Some(document), Some((context, suggestions))) =
+        (unit.document(), suggestions(unit, offset))
     else {
         return Vec::new();
     };
     let range = position::range(document, context.word);
-    choices
+    suggestions
         .into_iter()
         .map(|choice| choice.item(range, snippets))
         .collect()
 }
 
 /// Returns the completions at an offset, with its context.
-pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)> {
+pub(super) fn suggestions(unit: &Configuration, offset: u32) -> Option<(Context, Vec<Suggestion>)> {
     let context = Context::at(unit.document()?, offset);
-    let choices = match &context.attribute {
+    let suggestions = match &context.attribute {
         _ if context.in_comment => Vec::new(),
         None if context.in_string => Vec::new(),
         None if context.owner().is_none() => blocks(unit, &context),
@@ -46,11 +47,11 @@ pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)
                 .unwrap_or_default()
         }
     };
-    Some((context, choices))
+    Some((context, suggestions))
 }
 
 /// One completion.
-pub(super) struct Choice {
+pub(super) struct Suggestion {
     pub(super) label: String,
     kind: CompletionItemKind,
     pub(super) detail: String,
@@ -59,7 +60,7 @@ pub(super) struct Choice {
     pub(super) text: String,
 }
 
-impl Choice {
+impl Suggestion {
     fn item(self, range: lsp_types::Range, snippets: bool) -> CompletionItem {
         let (new_text, format) = match snippets {
             true => (self.text, InsertTextFormat::SNIPPET),
@@ -86,7 +87,7 @@ impl Choice {
 }
 
 /// Returns the blocks allowed at the top level, in a `declare` or in a template.
-fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
+fn blocks(unit: &Configuration, context: &Context) -> Vec<Suggestion> {
     let (spaces, _) = context.split();
     let innermost = spaces.last().map(|space| space.name.as_str());
     let fits = |definition: &&Definition| {
@@ -96,7 +97,7 @@ fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
         |name: &&&str| innermost == Some("declare") || !matches!(**name, "argument" | "export");
     let structural = STRUCTURAL.iter().filter(is_allowed);
     let structural = structural.map(|name| labelled(name, "part of the language"));
-    let names = Names::at(unit, context);
+    let names = ScopeNames::at(unit, context);
     let around: Vec<&str> = spaces.iter().map(|space| space.id.as_str()).collect();
     // A custom component cannot instantiate itself.
     let usable = |block: &&Block| !around.contains(&block.id().as_str());
@@ -106,8 +107,8 @@ fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
     components.chain(structural).chain(custom).collect()
 }
 
-fn labelled(name: &str, detail: &str) -> Choice {
-    Choice {
+fn labelled(name: &str, detail: &str) -> Suggestion {
+    Suggestion {
         label: name.to_owned(),
         kind: CompletionItemKind::MODULE,
         detail: detail.to_owned(),
@@ -117,12 +118,12 @@ fn labelled(name: &str, detail: &str) -> Choice {
 }
 
 /// Returns the attributes and blocks allowed in the innermost block.
-fn statements(context: &Context) -> Vec<Choice> {
-    let mut choices = context.schema().map(fields).unwrap_or_default();
+fn statements(context: &Context) -> Vec<Suggestion> {
+    let mut suggestions = context.schema().map(fields).unwrap_or_default();
     if let [.., last] = context.blocks.as_slice()
         && last.name == "foreach"
     {
-        choices.push(Choice {
+        suggestions.push(Suggestion {
             label: TEMPLATE.to_owned(),
             kind: CompletionItemKind::STRUCT,
             detail: "block, required".to_owned(),
@@ -130,16 +131,16 @@ fn statements(context: &Context) -> Vec<Choice> {
             text: format!("{TEMPLATE} {{\n\t$0\n}}"),
         });
     }
-    choices
+    suggestions
 }
 
-fn component(definition: &Definition) -> Choice {
+fn component(definition: &Definition) -> Suggestion {
     let name = definition.name;
     let text = match definition.label {
         Label::Required => format!("{name} \"${{1:default}}\" {{\n\t$0\n}}"),
         Label::None => format!("{name} {{\n\t$0\n}}"),
     };
-    Choice {
+    Suggestion {
         label: name.to_owned(),
         kind: CompletionItemKind::CLASS,
         detail: definition.stability.as_str().to_owned(),
@@ -148,12 +149,12 @@ fn component(definition: &Definition) -> Choice {
     }
 }
 
-fn fields(schema: &'static Schema) -> Vec<Choice> {
+fn fields(schema: &'static Schema) -> Vec<Suggestion> {
     let named = |field: &&Field| !matches!(field.kind, FieldKind::Label);
     schema.fields.iter().filter(named).map(field).collect()
 }
 
-fn field(field: &Field) -> Choice {
+fn field(field: &Field) -> Suggestion {
     let name = &field.name;
     let (kind, text) = match &field.kind {
         FieldKind::Block { schema, .. } if schema().has_label() => (
@@ -163,7 +164,7 @@ fn field(field: &Field) -> Choice {
         FieldKind::Block { .. } => (CompletionItemKind::STRUCT, format!("{name} {{\n\t$0\n}}")),
         _ => (CompletionItemKind::PROPERTY, format!("{name} = $0")),
     };
-    Choice {
+    Suggestion {
         label: name.clone(),
         kind,
         detail: reference::field_summary(field),
@@ -173,30 +174,30 @@ fn field(field: &Field) -> Choice {
 }
 
 /// Returns the possible values of an attribute.
-fn values(unit: &Unit, context: &Context, field: &Field) -> Vec<Choice> {
+fn values(unit: &Configuration, context: &Context, field: &Field) -> Vec<Suggestion> {
     let quote = if context.in_string { "" } else { "\"" };
-    let mut choices: Vec<Choice> = field
+    let mut suggestions: Vec<Suggestion> = field
         .keywords
         .iter()
         .map(|word| word_choice(word, &format!("{quote}{word}{quote}"), field))
         .collect();
     if context.in_string {
-        return choices;
+        return suggestions;
     }
     let wanted = element(&field.type_name);
     if wanted == "bool" {
-        choices.extend(["true", "false"].map(|word| word_choice(word, word, field)));
+        suggestions.extend(["true", "false"].map(|word| word_choice(word, word, field)));
     }
-    choices.extend(references(unit, context, wanted));
+    suggestions.extend(references(unit, context, wanted));
     if !wanted.starts_with("capsule(") {
         let typed = unit.document().map(|document| document.slice(context.word));
-        choices.extend(library_names(typed.unwrap_or_default()));
+        suggestions.extend(library_names(typed.unwrap_or_default()));
     }
-    choices
+    suggestions
 }
 
-fn word_choice(word: &str, text: &str, field: &Field) -> Choice {
-    Choice {
+fn word_choice(word: &str, text: &str, field: &Field) -> Suggestion {
+    Suggestion {
         label: word.to_owned(),
         kind: CompletionItemKind::ENUM_MEMBER,
         detail: field.name.clone(),
@@ -214,42 +215,43 @@ fn element(type_name: &str) -> &str {
 }
 
 /// Returns the exports of other components that have a compatible type.
-fn references(unit: &Unit, context: &Context, wanted: &str) -> Vec<Choice> {
+fn references(unit: &Configuration, context: &Context, wanted: &str) -> Vec<Suggestion> {
     let own = context.owner().map(|block| block.id.as_str());
-    let names = Names::at(unit, context);
-    let mut choices = Vec::new();
+    let names = ScopeNames::at(unit, context);
+    let mut suggestions = Vec::new();
     for (_, block) in &names.blocks {
         let (id, name) = (block.id(), block.name.dotted());
         if own == Some(&id) {
             continue;
         }
         if name == "argument" {
-            choices.push(reference(format!("{id}.value"), "argument", String::new()));
+            suggestions.push(reference(format!("{id}.value"), "argument", String::new()));
         } else if let Some(declare) = names.declare(&name) {
             // The type of a custom component's export is not known until evaluation.
             let exports = declare.body.blocks();
             let exports = exports.filter(|block| block.name.dotted() == "export");
             let export = |block: &Block| format!("{id}.{}", scope::label(block));
-            choices.extend(exports.map(|block| reference(export(block), "export", String::new())));
+            suggestions
+                .extend(exports.map(|block| reference(export(block), "export", String::new())));
         } else if let Some(definition) = VOCABULARY.definition(&name) {
             let fits = |field: &&Field| match wanted.starts_with("capsule(") {
                 true => field.type_name == wanted,
                 false => !field.type_name.starts_with("capsule("),
             };
             let exports = (definition.exports)().fields.iter().filter(fits);
-            choices.extend(exports.map(|export| {
+            suggestions.extend(exports.map(|export| {
                 let label = format!("{id}.{}", export.name);
                 reference(label, &export.type_name, hover::field(export))
             }));
         }
     }
     let variables = names.variables.into_iter();
-    choices.extend(variables.map(|name| reference(name, "item", String::new())));
-    choices
+    suggestions.extend(variables.map(|name| reference(name, "item", String::new())));
+    suggestions
 }
 
-fn reference(label: String, detail: &str, documentation: String) -> Choice {
-    Choice {
+fn reference(label: String, detail: &str, documentation: String) -> Suggestion {
+    Suggestion {
         kind: CompletionItemKind::REFERENCE,
         detail: detail.to_owned(),
         documentation,
@@ -260,7 +262,7 @@ fn reference(label: String, detail: &str, documentation: String) -> Choice {
 
 /// Returns the standard library's non-deprecated names, or the members of a namespace once its dot
 /// is typed.
-fn library_names(typed: &str) -> Vec<Choice> {
+fn library_names(typed: &str) -> Vec<Suggestion> {
     let library = standard_library();
     let current = library
         .names()
@@ -276,7 +278,7 @@ fn library_names(typed: &str) -> Vec<Choice> {
         }
     });
     names
-        .map(|name| Choice {
+        .map(|name| Suggestion {
             kind: CompletionItemKind::MODULE,
             detail: "standard library".to_owned(),
             documentation: String::new(),

@@ -12,7 +12,7 @@ pub(super) const TEMPLATE: &str = "template";
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The enclosing blocks, outermost first.
-    pub(super) blocks: Vec<Around>,
+    pub(super) blocks: Vec<EnclosingBlock>,
     /// The attribute whose value contains the cursor.
     pub(super) attribute: Option<String>,
     /// The dotted name that contains the cursor or ends at it.
@@ -25,7 +25,7 @@ pub(super) struct Context {
 
 /// An enclosing block.
 #[derive(Debug)]
-pub(super) struct Around {
+pub(super) struct EnclosingBlock {
     /// The block name, such as `otelcol.exporter.otlp`.
     pub(super) name: String,
     /// The name with its label, such as `otelcol.exporter.otlp.default`.
@@ -33,7 +33,7 @@ pub(super) struct Around {
 }
 
 /// The construct that an open bracket belongs to.
-enum Open {
+enum OpenBracket {
     Block,
     Value,
 }
@@ -72,30 +72,30 @@ impl Context {
             if token.span.start >= context.word.start {
                 break;
             }
-            context.take(source, token, &mut open, &mut statement);
+            context.push_token(source, token, &mut open, &mut statement);
         }
         context
     }
 
-    fn take(
+    fn push_token(
         &mut self,
         source: &SourceFile,
         token: Token,
-        open: &mut Vec<Open>,
+        open: &mut Vec<OpenBracket>,
         statement: &mut Vec<Token>,
     ) {
-        let in_value = matches!(open.last(), Some(Open::Value));
+        let in_value = matches!(open.last(), Some(OpenBracket::Value));
         match token.kind {
             TokenKind::LeftCurly if self.attribute.is_none() && !in_value => {
                 self.blocks.push(around(source, statement));
-                open.push(Open::Block);
+                open.push(OpenBracket::Block);
                 statement.clear();
             }
             TokenKind::LeftCurly | TokenKind::LeftBracket | TokenKind::LeftParen => {
-                open.push(Open::Value);
+                open.push(OpenBracket::Value);
             }
             TokenKind::RightCurly | TokenKind::RightBracket | TokenKind::RightParen => {
-                if let Some(Open::Block) = open.pop() {
+                if let Some(OpenBracket::Block) = open.pop() {
                     self.blocks.pop();
                     self.attribute = None;
                     statement.clear();
@@ -118,7 +118,7 @@ impl Context {
 
     /// Splits the enclosing blocks into scopes (`declare`, and `foreach` with its template) and the
     /// blocks inside them.
-    pub(super) fn split(&self) -> (&[Around], &[Around]) {
+    pub(super) fn split(&self) -> (&[EnclosingBlock], &[EnclosingBlock]) {
         let mut spaces = 0;
         loop {
             let name = |at: usize| self.blocks.get(at).map(|block| block.name.as_str());
@@ -131,7 +131,7 @@ impl Context {
     }
 
     /// Returns the enclosing component or other top-level block.
-    pub(super) fn owner(&self) -> Option<&Around> {
+    pub(super) fn owner(&self) -> Option<&EnclosingBlock> {
         self.split().1.first()
     }
 
@@ -153,7 +153,7 @@ impl Context {
     }
 }
 
-fn around(source: &SourceFile, statement: &[Token]) -> Around {
+fn around(source: &SourceFile, statement: &[Token]) -> EnclosingBlock {
     let (mut name, mut id) = (String::new(), String::new());
     for token in statement {
         let text = source.slice(token.span);
@@ -166,7 +166,7 @@ fn around(source: &SourceFile, statement: &[Token]) -> Around {
     if id.is_empty() {
         id.clone_from(&name);
     }
-    Around { name, id }
+    EnclosingBlock { name, id }
 }
 
 /// Returns the dotted name at an offset.

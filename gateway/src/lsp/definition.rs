@@ -5,17 +5,17 @@ use syntax::ast::Block;
 
 use super::{
     context::Context,
-    documents::{File, Unit},
+    documents::{Configuration, File},
     position,
-    scope::Names,
+    scope::ScopeNames,
 };
 
 /// Returns the header of the block that the name at an offset refers to.
-pub(super) fn at(unit: &Unit, offset: u32) -> Option<Location> {
+pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Location> {
     let document = unit.document()?;
     let context = Context::at(document, offset);
     context.attribute.as_ref()?;
-    let (file, block, _) = referred(unit, &context, document.slice(context.word))?;
+    let (file, block, _) = resolve(unit, &context, document.slice(context.word))?;
     Some(Location {
         uri: file.uri.clone(),
         range: position::range(&file.source, block.header()),
@@ -23,12 +23,12 @@ pub(super) fn at(unit: &Unit, offset: u32) -> Option<Location> {
 }
 
 /// Resolves a path to a block. Returns its file, the block and the rest of the path.
-pub(super) fn referred<'a>(
-    unit: &'a Unit,
+pub(super) fn resolve<'a>(
+    unit: &'a Configuration,
     context: &Context,
     path: &'a str,
 ) -> Option<(&'a File, Block, &'a str)> {
-    let blocks = Names::at(unit, context).blocks.into_iter();
+    let blocks = ScopeNames::at(unit, context).blocks.into_iter();
     // Inner scopes shadow outer ones.
     let mut inner_first = blocks.rev();
     inner_first.find_map(|(file, block)| {

@@ -12,7 +12,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
 /// Characters to percent-encode in a file URI.
-const KEPT: &AsciiSet = &NON_ALPHANUMERIC
+const URI_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
     .remove(b'_')
@@ -37,7 +37,7 @@ pub(super) struct File {
 
 /// The files of one configuration. The requested document comes first.
 #[derive(Clone, Debug)]
-pub(super) struct Unit {
+pub(super) struct Configuration {
     pub(super) files: Vec<File>,
 }
 
@@ -61,7 +61,7 @@ impl Documents {
     }
 
     /// The configuration that an open document belongs to.
-    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> Unit {
+    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> Configuration {
         let mut files: Vec<File> = Vec::new();
         if let Some(source) = self.open.get(uri) {
             let (uri, source) = (uri.clone(), source.clone());
@@ -71,7 +71,7 @@ impl Documents {
             let beside = siblings(&asked).into_iter().filter(|path| *path != asked);
             files.extend(beside.filter_map(|path| self.file(&path)));
         }
-        Unit { files }
+        Configuration { files }
     }
 
     /// Returns the editor's version of a file if it is open, or else reads it from disk.
@@ -91,7 +91,7 @@ impl Documents {
             .read_to_end(&mut bytes)
             .ok()?;
         let source = SourceFile::from_bytes(at.display().to_string(), &bytes);
-        let uri = format!("file://{}", utf8_percent_encode(at.to_str()?, KEPT));
+        let uri = format!("file://{}", utf8_percent_encode(at.to_str()?, URI_ESCAPED));
         Some(File {
             uri: uri.parse().ok()?,
             source,
@@ -120,7 +120,7 @@ fn siblings(file: &Path) -> Vec<PathBuf> {
     found
 }
 
-impl Unit {
+impl Configuration {
     /// Returns the requested document.
     pub(super) fn document(&self) -> Option<&SourceFile> {
         self.files.first().map(|file| &file.source)

@@ -3,11 +3,11 @@
 use lsp_types::{Hover, HoverContents, MarkupContent, MarkupKind};
 use syntax::Field;
 
-use super::{context::Context, definition::referred, documents::Unit, position};
+use super::{context::Context, definition::resolve, documents::Configuration, position};
 use crate::{components::VOCABULARY, graph::Definition, reference};
 
 /// Returns the hover text at an offset.
-pub(super) fn at(unit: &Unit, offset: u32) -> Option<Hover> {
+pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Hover> {
     let document = unit.document()?;
     let context = Context::at(document, offset);
     let word = document.slice(context.word);
@@ -49,8 +49,8 @@ pub(super) fn field(field: &Field) -> String {
 }
 
 /// Describes the component and export that a path refers to.
-fn reference_to(unit: &Unit, context: &Context, path: &str) -> Option<String> {
-    let (_, block, rest) = referred(unit, context, path)?;
+fn reference_to(unit: &Configuration, context: &Context, path: &str) -> Option<String> {
+    let (_, block, rest) = resolve(unit, context, path)?;
     let definition = VOCABULARY.definition(&block.name.dotted())?;
     let export = rest
         .split('.')

@@ -34,7 +34,7 @@ use documents::Documents;
 
 /// Debounce delay for validation: longer than the gap between keystrokes, shorter than a pause in
 /// typing.
-const QUIET: Duration = Duration::from_millis(150);
+const DEBOUNCE: Duration = Duration::from_millis(150);
 
 /// Options of the language server.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +96,7 @@ impl Server<'_> {
             let message = if self.stale.is_empty() {
                 receiver.recv().ok()
             } else {
-                match receiver.recv_timeout(QUIET) {
+                match receiver.recv_timeout(DEBOUNCE) {
                     Ok(message) => Some(message),
                     Err(error) if error.is_timeout() => {
                         self.check()?;
@@ -112,10 +112,12 @@ impl Server<'_> {
                     if ends.map_err(|error| error.to_string())? {
                         return Ok(());
                     }
-                    let response = self.answer(request);
+                    let response = self.respond(request);
                     self.send(Message::Response(response))?;
                 }
-                Some(Message::Notification(notification)) => self.notice(notification)?,
+                Some(Message::Notification(notification)) => {
+                    self.handle_notification(notification)?
+                }
                 Some(Message::Response(_)) => {}
             }
         }
@@ -126,7 +128,7 @@ impl Server<'_> {
         sent.map_err(|_| "the editor disconnected".to_owned())
     }
 
-    fn answer(&self, request: Request) -> Response {
+    fn respond(&self, request: Request) -> Response {
         let Request { id, method, params } = request;
         let result = match method.as_str() {
             HoverRequest::METHOD => self.at(&params, |source, offset| {
@@ -158,13 +160,13 @@ impl Server<'_> {
     }
 
     /// Handles a request for a position in a document.
-    fn at(&self, params: &Value, answer: impl Fn(&Uri, u32) -> Value) -> Result<Value, String> {
+    fn at(&self, params: &Value, respond: impl Fn(&Uri, u32) -> Value) -> Result<Value, String> {
         let TextDocumentPositionParams {
             text_document,
             position,
         } = serde_json::from_value(params.clone()).map_err(|error| error.to_string())?;
         let source = self.documents.get(&text_document.uri)?;
-        Ok(answer(
+        Ok(respond(
             &text_document.uri,
             position::offset(source, position),
         ))
@@ -190,7 +192,7 @@ impl Server<'_> {
         Ok(json!([TextEdit { range, new_text }]))
     }
 
-    fn notice(&mut self, notification: Notification) -> Result<(), String> {
+    fn handle_notification(&mut self, notification: Notification) -> Result<(), String> {
         let Notification { method, params } = notification;
         // Malformed notifications are ignored, because notifications have no response.
         match method.as_str() {

@@ -8,11 +8,11 @@ use syntax::{
 
 use super::{
     context::{Context, TEMPLATE},
-    documents::{File, Unit},
+    documents::{Configuration, File},
 };
 
 /// The names in scope at a position.
-pub(super) struct Names<'a> {
+pub(super) struct ScopeNames<'a> {
     /// The blocks with their files.
     pub(super) blocks: Vec<(&'a File, Block)>,
     /// The usable `declare` blocks, including those of enclosing scopes.
@@ -21,9 +21,9 @@ pub(super) struct Names<'a> {
     pub(super) variables: Vec<String>,
 }
 
-impl<'a> Names<'a> {
+impl<'a> ScopeNames<'a> {
     /// Collects the names in scope at a context in the requested document.
-    pub(super) fn at(unit: &'a Unit, context: &Context) -> Self {
+    pub(super) fn at(unit: &'a Configuration, context: &Context) -> Self {
         let mut names = Self {
             blocks: Vec::new(),
             declares: Vec::new(),

@@ -45,19 +45,19 @@ impl Editor {
         let item = json!({ "completionItem": { "snippetSupport": true } });
         let capabilities = json!({ "textDocument": { "completion": item } });
         let params = json!({ "capabilities": capabilities });
-        let offered = editor.ask("initialize", params).unwrap();
+        let offered = editor.request("initialize", params).unwrap();
         assert_eq!(offered["capabilities"]["hoverProvider"], true);
-        editor.tell("initialized", json!({}));
+        editor.notify("initialized", json!({}));
         editor
     }
 
-    fn tell(&self, method: &str, params: Value) {
+    fn notify(&self, method: &str, params: Value) {
         let notification = Notification::new(method.to_owned(), params);
         let message = Message::Notification(notification);
         self.connection.sender.send(message).unwrap();
     }
 
-    fn ask(&mut self, method: &str, params: Value) -> Result<Value, String> {
+    fn request(&mut self, method: &str, params: Value) -> Result<Value, String> {
         self.last += 1;
         let id = RequestId::from(self.last);
         let request = Request::new(id.clone(), method.to_owned(), params);
@@ -80,14 +80,14 @@ impl Editor {
         let document = json!({
             "uri": uri, "languageId": "alloy", "version": 1, "text": text,
         });
-        self.tell("textDocument/didOpen", json!({ "textDocument": document }));
+        self.notify("textDocument/didOpen", json!({ "textDocument": document }));
     }
 
     fn change(&self, text: &str) {
         let document = json!({ "uri": URI, "version": 2 });
         let changes = json!([{ "text": text }]);
         let params = json!({ "textDocument": document, "contentChanges": changes });
-        self.tell("textDocument/didChange", params);
+        self.notify("textDocument/didChange", params);
     }
 
     /// Waits for the next diagnostics and returns them with their document URI.
@@ -109,12 +109,12 @@ impl Editor {
         let position = position::position(&source, offset as u32);
         let document = json!({ "uri": URI });
         let params = json!({ "textDocument": document, "position": position });
-        self.ask(method, params).unwrap()
+        self.request(method, params).unwrap()
     }
 
     fn stop(mut self) {
-        self.ask("shutdown", Value::Null).unwrap();
-        self.tell("exit", Value::Null);
+        self.request("shutdown", Value::Null).unwrap();
+        self.notify("exit", Value::Null);
         let served = self.server.take().unwrap().join().unwrap();
         served.unwrap();
     }
@@ -151,7 +151,7 @@ fn diagnostics_have_positions_and_clear_when_fixed() {
         editor.change(text);
     }
     assert_eq!(editor.diagnostics().1, Vec::<Value>::new());
-    editor.tell(
+    editor.notify(
         "textDocument/didClose",
         json!({ "textDocument": { "uri": URI } }),
     );
@@ -321,7 +321,7 @@ fn formatting_matches_fmt_and_skips_invalid_documents() {
         ("logging {", Value::Null),
     ] {
         editor.open(URI, text);
-        let edits = editor.ask(Formatting::METHOD, params.clone()).unwrap();
+        let edits = editor.request(Formatting::METHOD, params.clone()).unwrap();
         let found = edits.pointer("/0/newText").unwrap_or(&edits);
         assert_eq!(*found, expected, "{text}");
     }
@@ -344,7 +344,7 @@ fn definition_resolves_across_files() {
             "textDocument": { "uri": uri("a.alloy") },
             "position": { "line": 4, "character": 20 },
         });
-        let place = editor.ask(GotoDefinition::METHOD, params).unwrap();
+        let place = editor.request(GotoDefinition::METHOD, params).unwrap();
         match in_folder {
             true => {
                 assert_eq!(place["uri"], uri("b.alloy"));
@@ -362,14 +362,14 @@ fn definition_resolves_across_files() {
 #[test]
 fn unsupported_and_invalid_requests_return_errors() {
     let mut editor = Editor::start(false);
-    let refused = editor.ask("textDocument/rename", json!({}));
+    let refused = editor.request("textDocument/rename", json!({}));
     assert!(refused.unwrap_err().contains("not supported"));
     let place =
         json!({ "textDocument": { "uri": URI }, "position": { "line": 0, "character": 0 } });
-    let unknown = editor.ask(HoverRequest::METHOD, place);
+    let unknown = editor.request(HoverRequest::METHOD, place);
     assert!(unknown.unwrap_err().contains("is not open"));
-    assert!(editor.ask(HoverRequest::METHOD, json!(3)).is_err());
-    editor.tell("textDocument/didOpen", json!({ "nonsense": true }));
-    editor.tell("$/unknown", Value::Null);
+    assert!(editor.request(HoverRequest::METHOD, json!(3)).is_err());
+    editor.notify("textDocument/didOpen", json!({ "nonsense": true }));
+    editor.notify("$/unknown", Value::Null);
     editor.stop();
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::{Arg, ArgAction, Command};
 
-use super::{MARK, prose};
+use super::{MARK, markdown};
 use crate::cli;
 
 /// Renders the page.
@@ -97,7 +97,7 @@ fn written(argument: &Arg) -> String {
 /// Returns an argument's description with its possible values.
 fn help(argument: &Arg) -> String {
     let text = argument.get_long_help().or_else(|| argument.get_help());
-    let mut text = prose::cell(&text.map(ToString::to_string).unwrap_or_default());
+    let mut text = markdown::cell(&text.map(ToString::to_string).unwrap_or_default());
     if !text.ends_with('.') {
         text.push('.');
     }
@@ -136,7 +136,7 @@ fn unused(out: &mut String) {
          flags and log a warning, unless the value matches what Corten does anyway.\n\n| Flag | \
          Reason | Value without a warning |\n|---|---|---|\n",
     );
-    for flag in cli::unused_flags() {
+    for flag in cli::ignored_flags() {
         let name = match flag.name.strip_suffix('.') {
             Some(prefix) => format!("--{prefix}.*"),
             None => format!("--{}", flag.name),

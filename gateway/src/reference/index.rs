@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{MARK, file_name, prose};
+use super::{MARK, file_name, markdown};
 use crate::components::{TABLE, VOCABULARY};
 
 /// Renders the index page.
@@ -14,7 +14,7 @@ pub(super) fn page() -> String {
     );
     for definition in TABLE.iter() {
         let (name, file) = (definition.name, file_name(definition));
-        let (summary, stability) = (prose::summary(definition), definition.stability.as_str());
+        let (summary, stability) = (markdown::summary(definition), definition.stability.as_str());
         // Writing to a `String` cannot fail.
         let _ = writeln!(out, "| [{name}]({file}) | {summary} | {stability} |");
     }

@@ -3,12 +3,12 @@
 
 mod command_line;
 mod index;
+mod markdown;
 mod page;
-mod prose;
 mod usage;
 
+pub use markdown::summary;
 pub use page::{component, describe, field_summary};
-pub use prose::summary;
 
 use crate::{components::TABLE, graph::Definition};
 

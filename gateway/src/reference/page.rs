@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt::Write};
 
 use syntax::{Field, FieldKind, Schema};
 
-use super::{MARK, prose, usage};
+use super::{MARK, markdown, usage};
 use crate::{
     components::{VOCABULARY, alloy},
     graph::{Definition, Known, Label},
@@ -15,10 +15,10 @@ pub fn component(definition: &Definition) -> String {
     let mut out = format!(
         "# {}\n\n{}\n",
         definition.name,
-        prose::markdown(prose::comment(definition))
+        markdown::markdown(markdown::comment(definition))
     );
     // Writing to a `String` cannot fail.
-    let _ = writeln!(out, "\n{}", standing(definition));
+    let _ = writeln!(out, "\n{}", stability_note(definition));
     let skeleton = usage::skeleton(definition);
     let _ = writeln!(out, "\n## Usage\n\n```alloy\n{}```", skeleton);
     let schema = (definition.arguments)();
@@ -34,7 +34,7 @@ pub fn component(definition: &Definition) -> String {
 }
 
 /// Describes the stability level in Corten and Alloy, and whether the block takes a label.
-fn standing(definition: &Definition) -> String {
+fn stability_note(definition: &Definition) -> String {
     let mut text = format!("Stability: {}.", definition.stability.as_str());
     match VOCABULARY.known(definition.name).map(Known::stability) {
         None => text.push_str(" This block does not exist in Alloy."),
@@ -83,7 +83,7 @@ fn attributes(out: &mut String, schema: &Schema, none: &str) {
 
 /// Returns a field's description with its allowed values.
 pub fn describe(field: &Field) -> String {
-    let mut text = prose::cell(field.doc);
+    let mut text = markdown::cell(field.doc);
     let written = |word: &&str| match *word {
         "" => "`\"\"`".to_owned(),
         word => format!("`{word}`"),
@@ -93,7 +93,7 @@ pub fn describe(field: &Field) -> String {
         let _ = write!(text, " One of {}.", words.join(", "));
     }
     if let Some(why) = field.unused {
-        let _ = write!(text, " Has no effect: {}.", prose::cell(why));
+        let _ = write!(text, " Has no effect: {}.", markdown::cell(why));
     }
     text
 }
@@ -148,10 +148,10 @@ fn missing(out: &mut String, definition: &Definition) {
 
 /// The nested blocks of a component, each documented once.
 struct Blocks {
-    found: Vec<Found>,
+    found: Vec<NestedBlock>,
 }
 
-struct Found {
+struct NestedBlock {
     /// The block's path, such as `client > tls`.
     path: String,
     field: &'static Field,
@@ -184,7 +184,7 @@ impl Blocks {
             };
             let same_as = seen.get(&std::ptr::from_ref(schema)).cloned();
             let is_new = same_as.is_none();
-            self.found.push(Found {
+            self.found.push(NestedBlock {
                 path: path.clone(),
                 field,
                 schema,
@@ -232,7 +232,7 @@ impl Blocks {
 
     fn sections(&self, out: &mut String) {
         for found in self.found.iter().filter(|found| found.same_as.is_none()) {
-            let doc = prose::markdown(found.schema.doc);
+            let doc = markdown::markdown(found.schema.doc);
             let _ = writeln!(out, "\n### {}\n\n{doc}\n", found.path);
             attributes(out, found.schema, "This block has no arguments.");
         }

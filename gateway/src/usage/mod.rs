@@ -3,9 +3,9 @@
 //! Each round samples a few batches per destination and scales them to the destination's total, so
 //! the overhead is small and independent of throughput.
 
-mod parts;
+mod breakdown;
 mod rule;
-mod tally;
+mod window;
 
 use std::{
     collections::HashMap,
@@ -15,11 +15,11 @@ use std::{
 
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
-pub use parts::{Form, Key, Kind};
+pub use breakdown::{Form, Key, Kind};
 pub use rule::{Rule, rule};
-pub use tally::{Sum, Totals};
+pub use window::{Sum, Totals};
 
-use self::tally::Hour;
+use self::window::UsageWindow;
 use crate::{
     batch::Signal,
     graph::{Port, Tap},
@@ -40,7 +40,7 @@ type Items = [u64; Signal::ALL.len()];
 /// Usage over the last hour.
 #[derive(Debug, Default)]
 pub struct Usage {
-    hour: Mutex<Hour>,
+    hour: Mutex<UsageWindow>,
     /// Each destination's item counters when it was last sampled.
     reckoned: Mutex<HashMap<Arc<str>, Items>>,
 }
@@ -69,7 +69,7 @@ impl Sample {
                 Ok(batch) => {
                     seen += 1;
                     self.items[batch.signal() as usize] += batch.items();
-                    let measured = tokio::task::spawn_blocking(move || parts::measure(&batch));
+                    let measured = tokio::task::spawn_blocking(move || breakdown::measure(&batch));
                     for (key, sum) in measured.await.unwrap_or_default() {
                         // The tenant entry covers the whole batch.
                         if key.kind == Kind::Tenant {
@@ -102,7 +102,7 @@ impl Usage {
         }
         drop(reckoned);
         let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
-        hour.turn();
+        hour.rotate();
         for (key, sum) in &sample.sums {
             let weight = weights[key.signal as usize];
             if weight > 0.0 {
@@ -121,7 +121,7 @@ impl Usage {
     /// Returns the totals for the last hour.
     pub fn totals(&self) -> Totals {
         let mut hour = self.hour.lock().unwrap_or_else(PoisonError::into_inner);
-        hour.turn();
+        hour.rotate();
         hour.totals()
     }
 }

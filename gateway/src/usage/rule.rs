@@ -6,7 +6,7 @@ use super::{Form, Key, Kind};
 use crate::batch::Signal;
 
 /// The warning included in a rule that drops a label from series.
-const MERGES: &str = "// Safe only if series stay unique without this label.";
+const UNIQUENESS_WARNING: &str = "// Safe only if series stay unique without this label.";
 
 /// A suggested block and the component it belongs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub fn rule(key: &Key) -> Option<Rule> {
         let statement = format!("delete_key({item}.attributes, {})", text(name));
         let (signal, merges) = match key.signal {
             Signal::Logs => ("log", None),
-            Signal::Metrics => ("metric", Some(MERGES)),
+            Signal::Metrics => ("metric", Some(UNIQUENESS_WARNING)),
             Signal::Traces => ("trace", None),
             Signal::Profiles => return None,
         };
@@ -72,7 +72,7 @@ pub fn rule(key: &Key) -> Option<Rule> {
         (Form::Prometheus, Kind::Label) => Some(Rule {
             component: "prometheus.relabel",
             text: format!(
-                "rule {{\n\t{MERGES}\n\taction = \"labeldrop\"\n\tregex  = {}\n}}",
+                "rule {{\n\t{UNIQUENESS_WARNING}\n\taction = \"labeldrop\"\n\tregex  = {}\n}}",
                 text(&quote(name))
             ),
         }),

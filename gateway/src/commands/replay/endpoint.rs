@@ -12,7 +12,7 @@ use protos::prometheus::{
 };
 use tokio::sync::Semaphore;
 
-use super::say;
+use super::print_notice;
 use crate::{
     cli::ReplayOptions,
     delivery::{
@@ -28,25 +28,25 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum response size.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Initial and maximum retry backoff.
-const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
+const BACKOFF: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
 /// Maximum concurrent requests while bisecting a rejected request.
 const CONCURRENCY: usize = 16;
 
 /// Counts of accepted and rejected samples.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct SampleCounts {
     pub(super) taken: u64,
     /// Rejections by reason.
-    pub(super) refused: BTreeMap<&'static str, Refusal>,
+    pub(super) refused: BTreeMap<&'static str, RejectedSamples>,
 }
 
 /// The samples that were rejected for one reason.
 #[derive(Debug, Default)]
-pub(super) struct Refusal {
+pub(super) struct RejectedSamples {
     /// Number of samples known to be rejected.
     pub(super) samples: u64,
     /// Number of samples in partially accepted requests, where the backend did not identify the
@@ -56,7 +56,7 @@ pub(super) struct Refusal {
     pub(super) words: String,
 }
 
-impl Account {
+impl SampleCounts {
     pub(super) fn add(&mut self, other: Self) {
         self.taken += other.taken;
         for (reason, refusal) in other.refused {
@@ -118,9 +118,9 @@ impl Endpoint {
     pub(super) fn write(
         &self,
         mut series: Vec<TimeSeries>,
-    ) -> Pin<Box<dyn Future<Output = Result<Account, String>> + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SampleCounts, String>> + '_>> {
         Box::pin(async move {
-            let mut account = Account::default();
+            let mut account = SampleCounts::default();
             if series.is_empty() {
                 return Ok(account);
             }
@@ -141,7 +141,7 @@ impl Endpoint {
                 account.add(other);
                 return Ok(account);
             }
-            if !is_kept && let Some(rest) = series.first_mut().and_then(later) {
+            if !is_kept && let Some(rest) = series.first_mut().and_then(split_off_later) {
                 account.add(self.write(series).await?);
                 account.add(self.write(vec![rest]).await?);
                 return Ok(account);
@@ -150,7 +150,7 @@ impl Endpoint {
                 true => (0, samples),
                 false => (samples, 0),
             };
-            let refusal = Refusal {
+            let refusal = RejectedSamples {
                 samples,
                 among,
                 words,
@@ -172,21 +172,23 @@ impl Endpoint {
         let body = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec());
         let body = Bytes::from(body.map_err(|error| error.to_string())?);
         let _free = self.free.acquire().await;
-        let [mut pause, longest] = PAUSES;
+        let [mut backoff, longest] = BACKOFF;
         loop {
             let answer = self.client.post_whole(
                 &self.url,
                 &self.headers,
                 body.clone(),
                 TIMEOUT,
-                ANSWER_BYTES_MAX,
+                RESPONSE_BYTES_MAX,
             );
             let (after, why) = match answer.await {
                 Err(why) => (None, why),
                 Ok(answer) => {
                     let (head, body) = answer.into_parts();
                     if head.status == StatusCode::NOT_FOUND {
-                        return Err(self.said("404 Not Found; check the remote write path"));
+                        return Err(
+                            self.rejection_error("404 Not Found; check the remote write path")
+                        );
                     }
                     let answer = Answer {
                         sent: Version::V1,
@@ -197,7 +199,9 @@ impl Endpoint {
                         retries_429: true,
                     };
                     match answer.judge() {
-                        Judgement::UnknownMessage { message } => return Err(self.said(&message)),
+                        Judgement::UnknownMessage { message } => {
+                            return Err(self.rejection_error(&message));
+                        }
                         Judgement::Known(verdict) => match verdict {
                             Verdict::Delivered
                             | Verdict::Partial { .. }
@@ -205,7 +209,7 @@ impl Endpoint {
                             Verdict::TooLarge { message } => return Ok(Outcome::TooLarge(message)),
                             Verdict::Refused(refused) => return Ok(Outcome::Refused(refused)),
                             Verdict::Pause { message } | Verdict::Unready { message } => {
-                                return Err(self.said(&message));
+                                return Err(self.rejection_error(&message));
                             }
                             Verdict::Retry { after, message }
                             | Verdict::Throttled { after, message }
@@ -215,14 +219,14 @@ impl Endpoint {
                     }
                 }
             };
-            let wait = after.unwrap_or(pause);
-            say(&format!("{}: {why}; retrying in {wait:?}", self.url));
+            let wait = after.unwrap_or(backoff);
+            print_notice(&format!("{}: {why}; retrying in {wait:?}", self.url));
             tokio::time::sleep(wait).await;
-            pause = (pause * 2).min(longest);
+            backoff = (backoff * 2).min(longest);
         }
     }
 
-    fn said(&self, words: &str) -> String {
+    fn rejection_error(&self, words: &str) -> String {
         format!("{} rejected the request: {words}", self.url)
     }
 }
@@ -233,7 +237,7 @@ fn samples(series: &TimeSeries) -> u64 {
 }
 
 /// Splits off the later half of a series, if it has more than one timestamp.
-fn later(series: &mut TimeSeries) -> Option<TimeSeries> {
+fn split_off_later(series: &mut TimeSeries) -> Option<TimeSeries> {
     let numbers = series.samples.iter().map(|sample| sample.timestamp);
     let histograms = series.histograms.iter().map(|sample| sample.timestamp);
     let mut times: Vec<i64> = numbers.chain(histograms).collect();

@@ -40,12 +40,12 @@ fn options(folder: &Path, more: &[&str]) -> ReplayOptions {
 }
 
 /// The requests that a backend accepted.
-type Taken = Arc<Mutex<Vec<WriteRequest>>>;
+type AcceptedRequests = Arc<Mutex<Vec<WriteRequest>>>;
 
 /// Starts a mock backend that fails the first request. Like Prometheus, it then rejects any request
 /// with a sample that is not newer than `newest` and all previously accepted samples.
-async fn backend(mut newest: i64) -> (String, Taken) {
-    let taken = Taken::default();
+async fn backend(mut newest: i64) -> (String, AcceptedRequests) {
+    let taken = AcceptedRequests::default();
     let (kept, mut is_away) = (taken.clone(), true);
     let answer = move |body: Bytes| {
         if std::mem::take(&mut is_away) {
@@ -73,7 +73,7 @@ async fn backend(mut newest: i64) -> (String, Taken) {
     (url, taken)
 }
 
-const BEGAN: i64 = 1_767_312_000_000;
+const START_MILLIS: i64 = 1_767_312_000_000;
 
 #[tokio::test]
 async fn replays_only_samples_missing_from_backend() {
@@ -81,7 +81,7 @@ async fn replays_only_samples_missing_from_backend() {
     let log = folder.path().join("wal");
     std::fs::create_dir(&log).unwrap();
     std::fs::write(log.join("00000000"), segment()).unwrap();
-    let (url, taken) = backend(BEGAN + 1049).await;
+    let (url, taken) = backend(START_MILLIS + 1049).await;
     let flags = [
         url.as_str(),
         "--since=1767312000.999",
@@ -91,7 +91,7 @@ async fn replays_only_samples_missing_from_backend() {
     let sent = send(&options(folder.path(), &flags)).await.unwrap();
     assert_eq!((sent.account.taken, sent.unknown), (4950, 0));
     assert_eq!(sent.account.refused["out_of_order"].samples, 50);
-    assert_eq!(sent.newest, BEGAN + 5999);
+    assert_eq!(sent.newest, START_MILLIS + 5999);
     let taken = taken.lock().unwrap();
     let samples = taken.iter().flat_map(|request| &request.timeseries);
     let samples: Vec<_> = samples.flat_map(|series| &series.samples).collect();
@@ -99,7 +99,7 @@ async fn replays_only_samples_missing_from_backend() {
     for (sample, number) in samples.iter().zip(1050_i32..) {
         assert_eq!(
             (sample.timestamp, sample.value),
-            (BEGAN + i64::from(number), f64::from(number) / 2.0)
+            (START_MILLIS + i64::from(number), f64::from(number) / 2.0)
         );
     }
     let labels = &taken[0].timeseries[0].labels;
@@ -123,7 +123,7 @@ async fn series_with_equal_labels_are_merged() {
         }],
         ..TimeSeries::default()
     };
-    let found = united(vec![series("b", 1), series("a", 2), series("b", 3)]);
+    let found = merge_duplicates(vec![series("b", 1), series("a", 2), series("b", 3)]);
     let times = found.iter().map(|series| {
         let times = series.samples.iter().map(|sample| sample.timestamp);
         times.collect::<Vec<_>>()

@@ -9,12 +9,12 @@ use syntax::{Object, Value};
 
 use super::{
     super::{
-        difference::{self, Line},
-        ottl::{print, show},
+        diff::{self, Line},
+        ottl::{print, write_hunks},
     },
     file::Output,
-    stage::Stage,
-    trial::texts,
+    harness::TestHarness,
+    runner::texts,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
@@ -25,10 +25,10 @@ use crate::{
 };
 
 /// Number of rechecks before output counts as missing, to tolerate a busy host.
-const PATIENCE: usize = 10;
+const RECHECKS: usize = 10;
 
 /// Delay between rechecks.
-const PAUSE: Duration = Duration::from_millis(20);
+const RECHECK_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum number of items listed in a failure.
 const ITEMS_MAX: usize = 20;
@@ -43,8 +43,8 @@ const META: &str = "__meta_";
 ///
 /// # Errors
 /// Fails if the output cannot be read.
-pub(super) async fn look(
-    stage: &mut Stage,
+pub(super) async fn check_output(
+    harness: &mut TestHarness,
     output: &Output,
     data: Option<Vec<Value>>,
 ) -> Result<Option<String>, String> {
@@ -52,31 +52,31 @@ pub(super) async fn look(
     let at = output.at.map_or(String::new(), |at| {
         format!(" after {}", syntax::format_duration(at))
     });
-    let wrong = match data {
-        Some(expected) if stage.has_targets(from, &expected) => {
-            targets(&expected, &stage.targets(from).await?)
+    let error = match data {
+        Some(expected) if harness.has_targets(from, &expected) => {
+            targets(&expected, &harness.targets(from).await?)
         }
         data => {
             let expected = data.as_deref().map(texts).transpose();
             let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
-            let mut wrong = batches(output, expected.as_deref(), &stage.came(from).await?)?;
-            for _ in 0..PATIENCE {
-                if wrong.is_none() {
+            let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
+            for _ in 0..RECHECKS {
+                if error.is_none() {
                     break;
                 }
-                let _ = tokio::task::spawn_blocking(|| std::thread::sleep(PAUSE)).await;
-                wrong = batches(output, expected.as_deref(), &stage.came(from).await?)?;
+                let _ = tokio::task::spawn_blocking(|| std::thread::sleep(RECHECK_DELAY)).await;
+                error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
             }
-            if let Some(wrong) = &mut wrong
-                && stage.came(from).await?.is_empty()
+            if let Some(error) = &mut error
+                && harness.output(from).await?.is_empty()
             {
-                wrong.push_str(&trace(&stage.taken().await));
+                error.push_str(&trace(&harness.taken().await));
             }
-            stage.forget(from);
-            wrong
+            harness.clear_output(from);
+            error
         }
     };
-    Ok(wrong.map(|wrong| format!("{from}{at}: {wrong}")))
+    Ok(error.map(|error| format!("{from}{at}: {error}")))
 }
 
 /// Lists the components that received data, to help locate missing output.
@@ -93,49 +93,52 @@ fn trace(taken: &[(Arc<str>, u64)]) -> String {
 fn batches(
     output: &Output,
     expected: Option<&[String]>,
-    came: &[Batch],
+    actual: &[Batch],
 ) -> Result<Option<String>, String> {
     let tenant = output.tenant.as_deref().map(Tenant::new).transpose();
     let tenant = tenant.map_err(|error| format!("output from {}: {error}", output.from))?;
     let is_wanted = |batch: &&Batch| tenant.as_ref().is_none_or(|it| *it == batch.context.tenant);
-    let came = came.iter().filter(is_wanted);
-    let came: Vec<Payload> = came.map(|batch| batch.payload.clone()).collect();
-    let mut wrong: Vec<String> = Vec::new();
+    let actual = actual.iter().filter(is_wanted);
+    let actual: Vec<Payload> = actual.map(|batch| batch.payload.clone()).collect();
+    let mut error: Vec<String> = Vec::new();
     if let Some(expected) = expected {
-        wrong.extend(match text::compare(expected, &came)? {
-            Sides::Items { expected, came } => items(&expected, &came),
+        error.extend(match text::compare(expected, &actual)? {
+            Sides::Items {
+                expected,
+                came: actual,
+            } => items(&expected, &actual),
             Sides::Request {
                 signal,
                 expected,
-                came,
-            } => requests(signal, &expected, &came)?,
+                came: actual,
+            } => requests(signal, &expected, &actual)?,
         });
     }
-    let all: Vec<String> = came
+    let all: Vec<String> = actual
         .iter()
         .flat_map(|payload| text::items(payload, Shown::ALL))
         .collect();
-    let count = came.iter().map(count).sum::<u64>();
+    let count = actual.iter().map(count).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
-        wrong.push(format!(
+        error.push(format!(
             "expected {expected} items, got {count}{}",
             list(&all)
         ));
     }
     for part in &output.contains {
         if !all.iter().any(|item| item.contains(&**part)) {
-            wrong.push(format!("no item contains {part:?}{}", list(&all)));
+            error.push(format!("no item contains {part:?}{}", list(&all)));
         }
     }
     for part in &output.lacks {
         if let Some(item) = all.iter().find(|item| item.contains(&**part)) {
-            wrong.push(format!("an item contains {part:?}\n  {}", short(item)));
+            error.push(format!("an item contains {part:?}\n  {}", short(item)));
         }
     }
     for condition in &output.conditions {
-        wrong.extend(unmet(condition, &came)?);
+        error.extend(unmet(condition, &actual)?);
     }
-    Ok(Some(wrong.join("\n")).filter(|wrong| !wrong.is_empty()))
+    Ok(Some(error.join("\n")).filter(|error| !error.is_empty()))
 }
 
 fn count(payload: &Payload) -> u64 {
@@ -147,8 +150,8 @@ fn count(payload: &Payload) -> u64 {
 }
 
 /// Returns a failure message if an item does not meet the condition.
-fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
-    for payload in came {
+fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> {
+    for payload in actual {
         let Ok(otlp) = payload.otlp() else {
             return Err(
                 "conditions apply only to OTLP; use contains and lacks for this component"
@@ -157,9 +160,9 @@ fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
         };
         let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
         let read = Conditions::infer(signal, &[condition], pattern);
-        let read = read.map_err(|wrong| {
-            let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-            wrong.join("\n")
+        let read = read.map_err(|error| {
+            let error: Vec<String> = error.iter().map(ToString::to_string).collect();
+            error.join("\n")
         })?;
         let mut failure = None;
         let mut note = |_: &str, why: &Failure| {
@@ -205,20 +208,20 @@ fn short(item: &str) -> String {
 
 const LEGEND: &str = "- expected, + actual";
 
-fn requests(signal: Signal, expected: &[u8], came: &[u8]) -> Result<Option<String>, String> {
-    let (expected, came) = (print(signal, expected)?, print(signal, came)?);
-    if expected == came {
+fn requests(signal: Signal, expected: &[u8], actual: &[u8]) -> Result<Option<String>, String> {
+    let (expected, actual) = (print(signal, expected)?, print(signal, actual)?);
+    if expected == actual {
         return Ok(None);
     }
     let mut text = format!("{LEGEND}\n");
-    show(&difference::lines(&expected, &came), &mut text);
+    write_hunks(&diff::lines(&expected, &actual), &mut text);
     Ok(Some(text.trim_end().to_owned()))
 }
 
 /// Lists the items that appear on only one side, pairs each with its closest match, and underlines
 /// the differences.
-fn items(expected: &[String], came: &[String]) -> Option<String> {
-    let mut rest: Vec<&String> = came.iter().collect();
+fn items(expected: &[String], actual: &[String]) -> Option<String> {
+    let mut rest: Vec<&String> = actual.iter().collect();
     let mut missing = Vec::new();
     for item in expected {
         match rest.iter().position(|other| *other == item) {
@@ -235,7 +238,7 @@ fn items(expected: &[String], came: &[String]) -> Option<String> {
         let _ = write!(text, "\n  - {item}");
         let words: HashSet<&str> = words(item).collect();
         let alike = rest.iter().enumerate();
-        let alike = alike.map(|(at, other)| (likeness(item, &words, other), at));
+        let alike = alike.map(|(at, other)| (similarity(item, &words, other), at));
         let Some((letters, at)) = alike.max() else {
             continue;
         };
@@ -260,7 +263,7 @@ fn words(item: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the number of characters that two items have in common.
-fn likeness(item: &str, words: &HashSet<&str>, other: &str) -> usize {
+fn similarity(item: &str, words: &HashSet<&str>, other: &str) -> usize {
     let (front, back) = shared(item, other);
     let same = self::words(other).filter(|word| words.contains(word));
     (front + back).max(same.map(|word| word.chars().count()).sum())
@@ -274,7 +277,7 @@ fn marks(expected: &str, item: &str) -> String {
     };
     let (expected, item) = (lines(expected), lines(item));
     let (mut marks, mut missing, mut gap) = (String::new(), None, 0);
-    for line in difference::lines(&expected, &item) {
+    for line in diff::lines(&expected, &item) {
         match line {
             Line::Both(word) => {
                 marks.extend(word.chars().map(|_| ' '));
@@ -319,7 +322,7 @@ fn shared(one: &str, other: &str) -> (usize, usize) {
 
 // === Targets ===
 
-fn targets(expected: &[Value], came: &[Object]) -> Option<String> {
+fn targets(expected: &[Value], actual: &[Object]) -> Option<String> {
     let expected: Vec<Object> = expected.iter().filter_map(Value::as_object).collect();
     let names_meta = expected
         .iter()
@@ -336,18 +339,18 @@ fn targets(expected: &[Value], came: &[Object]) -> Option<String> {
         labels.collect::<Labels>().to_string()
     };
     let expected: Vec<String> = expected.iter().map(write).collect();
-    let came: Vec<String> = came.iter().map(write).collect();
-    items(&expected, &came)
+    let actual: Vec<String> = actual.iter().map(write).collect();
+    items(&expected, &actual)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn difference(expected: &[&str], came: &[&str]) -> Option<String> {
+    fn difference(expected: &[&str], actual: &[&str]) -> Option<String> {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let (expected, came): (Vec<String>, Vec<String>) = (own(expected), own(came));
-        items(&expected, &came)
+        let (expected, actual): (Vec<String>, Vec<String>) = (own(expected), own(actual));
+        items(&expected, &actual)
     }
 
     #[test]
@@ -366,7 +369,7 @@ mod tests {
 
     #[test]
     fn each_differing_label_is_underlined() {
-        for (expected, came, marks) in [
+        for (expected, actual, marks) in [
             (
                 r#"up{code="200",job="a",path="/x"} 5"#,
                 r#"up{by="c",code="200",job="a",path="/y"} 5"#,
@@ -375,8 +378,8 @@ mod tests {
             ("a line that ends", "a line that", "           ^"),
             ("one two three", "one three", "    ^"),
         ] {
-            let found = difference(&[expected], &[came]).unwrap();
-            let marked = format!("\n  + {came}\n    {marks}");
+            let found = difference(&[expected], &[actual]).unwrap();
+            let marked = format!("\n  + {actual}\n    {marks}");
             assert!(found.ends_with(&marked), "{found}");
         }
     }

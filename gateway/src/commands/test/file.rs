@@ -132,13 +132,13 @@ impl TestFile {
                 Statement::Attribute(attribute) if attribute.name.text == "config" => {
                     match value(&source, &evaluator, attribute) {
                         Ok(path) => config = Some(path),
-                        Err(wrong) => found.push(wrong),
+                        Err(error) => found.push(error),
                     }
                 }
                 Statement::Attribute(attribute) if attribute.name.text == "environment" => {
                     match value(&source, &evaluator, attribute) {
                         Ok(variables) => environment = variables,
-                        Err(wrong) => found.push(wrong),
+                        Err(error) => found.push(error),
                     }
                 }
                 Statement::Attribute(attribute) => {
@@ -146,8 +146,8 @@ impl TestFile {
                     found.push(Diagnostic::error(&source, attribute.name.span, message));
                 }
                 Statement::Block(block) if block.name.dotted() == "test" => {
-                    let (test, wrong) = syntax::decode::<Test>(block, &evaluator);
-                    found.extend(wrong);
+                    let (test, error) = syntax::decode::<Test>(block, &evaluator);
+                    found.extend(error);
                     let line = source.line_of(block.span.start);
                     tests.extend(test.map(|test| (line, test)));
                 }
@@ -162,7 +162,7 @@ impl TestFile {
             let own = std::mem::replace(&mut test.environment, environment.clone());
             test.environment.extend(own);
         }
-        name_twice(&source, &tests, &mut found);
+        report_duplicate_names(&source, &tests, &mut found);
         if tests.is_empty() && !found.has_errors() {
             let message = "this file contains no test block";
             found.push(Diagnostic::error(&source, Span::default(), message));
@@ -188,11 +188,11 @@ fn value<T: FromValue>(
     attribute: &syntax::ast::Attribute,
 ) -> Result<T, Diagnostic> {
     let value = evaluator.evaluate(&attribute.value)?;
-    let wrong = |error: syntax::ValueError| {
+    let error = |error: syntax::ValueError| {
         let message = format!("{} {error}", attribute.name.text);
         Diagnostic::error(source, attribute.name.span, message)
     };
-    T::from_value(&value).map_err(wrong)
+    T::from_value(&value).map_err(error)
 }
 
 /// Replaces a statement with spaces, which keeps the positions in later diagnostics correct.
@@ -202,7 +202,7 @@ fn blank(text: &mut [u8], span: Span) {
     letters.filter(|it| **it != b'\n').for_each(|it| *it = b' ');
 }
 
-fn name_twice(source: &SourceFile, tests: &[(u32, Test)], found: &mut Diagnostics) {
+fn report_duplicate_names(source: &SourceFile, tests: &[(u32, Test)], found: &mut Diagnostics) {
     for (at, (line, test)) in tests.iter().enumerate() {
         let same = |(_, other): &&(u32, Test)| other.name == test.name;
         if let Some((first, _)) = tests[..at].iter().find(same) {
@@ -262,8 +262,8 @@ mod tests {
             ("test \"a\" {\n\toutput { form = \"b\" }\n}", "from"),
             ("config = 1 + \"a\"\ntest \"a\" { }", "config"),
         ] {
-            let wrong = parse(text).err().unwrap();
-            assert!(wrong.contains(words), "{words}: {wrong}");
+            let error = parse(text).err().unwrap();
+            assert!(error.contains(words), "{words}: {error}");
         }
     }
 }

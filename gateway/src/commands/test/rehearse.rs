@@ -12,7 +12,7 @@ use std::{
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use super::{super::fail, trial::on_stage};
+use super::{super::fail, runner::with_harness};
 use crate::{
     admin::{Answer, Finding, Task},
     app::trial::{alone, faults},
@@ -28,11 +28,11 @@ use crate::{
 const MEMORY_BYTES: u64 = 1 << 30;
 
 /// Simulated time to wait for buffered output, such as complete traces or one-minute aggregates.
-const HELD_BACK: Duration = Duration::from_secs(61);
+const FLUSH_WAIT: Duration = Duration::from_secs(61);
 
 /// Maximum number of items returned, and of characters per item.
 const ITEMS_MAX: usize = 500;
-const LETTERS_MAX: usize = 8000;
+const CHARACTERS_MAX: usize = 8000;
 
 /// Reads a [`Task`] from standard input, and writes its [`Answer`].
 pub fn rehearse() -> ExitCode {
@@ -49,13 +49,13 @@ pub fn rehearse() -> ExitCode {
                 .map_err(|error| error.to_string())
         })
         .and_then(|_| serde_json::from_str::<Task>(&text).map_err(|error| error.to_string()))
-        .map(|task| answer(&task))
+        .map(|task| run_task(&task))
         .and_then(|answer| serde_json::to_string(&answer).map_err(|error| error.to_string()))
         .and_then(|text| write_out(&text));
     answered.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-fn answer(task: &Task) -> Answer {
+fn run_task(task: &Task) -> Answer {
     let found = faults(&alone(&task.after)).into_iter();
     let found: Vec<Finding> = found
         .map(|(line, is_error, message)| Finding {
@@ -83,25 +83,25 @@ fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
         library: standard_library(),
     };
     let (files, stability) = (alone(block), Stability::Experimental);
-    on_stage(
+    with_harness(
         &files,
         stability,
         test_mode,
         SystemTime::now(),
-        async |mut stage| {
-            stage.watch(&task.component).await?;
-            stage
-                .give(&task.component, &task.input, &task.tenant)
+        async |mut harness| {
+            harness.watch(&task.component).await?;
+            harness
+                .send_input(&task.component, &task.input, &task.tenant)
                 .await?;
-            stage.pass(HELD_BACK).await;
-            if let Some(refusal) = stage.refusals().into_iter().next() {
+            harness.pass(FLUSH_WAIT).await;
+            if let Some(refusal) = harness.refusals().into_iter().next() {
                 return Err(refusal);
             }
-            let came = stage.came(&task.component).await?;
-            let items = came
+            let actual = harness.output(&task.component).await?;
+            let items = actual
                 .iter()
                 .flat_map(|batch| items(&batch.payload, Shown::ALL));
-            let cut = |item: String| match item.char_indices().nth(LETTERS_MAX) {
+            let cut = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
                 Some((end, _)) => format!("{}…", &item[..end]),
                 None => item,
             };

@@ -8,7 +8,7 @@ use crate::cli::TestFormat;
 
 /// The result of one test.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct TestResult {
     pub(super) file: String,
     pub(super) line: u32,
     pub(super) name: String,
@@ -18,7 +18,7 @@ pub(super) struct Outcome {
 }
 
 /// Formats the results.
-pub(super) fn write(outcomes: &[Outcome], format: TestFormat) -> String {
+pub(super) fn write(outcomes: &[TestResult], format: TestFormat) -> String {
     match format {
         TestFormat::Text => text(outcomes),
         TestFormat::Json => json(outcomes),
@@ -26,7 +26,7 @@ pub(super) fn write(outcomes: &[Outcome], format: TestFormat) -> String {
     }
 }
 
-fn text(outcomes: &[Outcome]) -> String {
+fn text(outcomes: &[TestResult]) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
     for outcome in outcomes {
@@ -49,13 +49,13 @@ fn text(outcomes: &[Outcome]) -> String {
     text
 }
 
-fn failed(outcomes: &[Outcome]) -> usize {
-    let failed = |outcome: &&Outcome| !outcome.failures.is_empty();
+fn failed(outcomes: &[TestResult]) -> usize {
+    let failed = |outcome: &&TestResult| !outcome.failures.is_empty();
     outcomes.iter().filter(failed).count()
 }
 
-fn json(outcomes: &[Outcome]) -> String {
-    let object = |outcome: &Outcome| {
+fn json(outcomes: &[TestResult]) -> String {
+    let object = |outcome: &TestResult| {
         json!({
             "file": outcome.file,
             "line": outcome.line,
@@ -69,7 +69,7 @@ fn json(outcomes: &[Outcome]) -> String {
     format!("{:#}\n", json!(all))
 }
 
-fn junit(outcomes: &[Outcome]) -> String {
+fn junit(outcomes: &[TestResult]) -> String {
     let (all, failed) = (outcomes.len(), failed(outcomes));
     let seconds = outcomes
         .iter()
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_format_includes_failures() {
-        let outcome = |name: &str, failures: &[&str]| Outcome {
+        let outcome = |name: &str, failures: &[&str]| TestResult {
             file: "a.test".to_owned(),
             line: 3,
             name: name.to_owned(),

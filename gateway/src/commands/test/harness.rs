@@ -45,23 +45,23 @@ const STEPS_MAX: u32 = 3600;
 const MOMENT: Duration = Duration::from_millis(1);
 
 /// Real-time interval between idle checks.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Number of consecutive idle checks after which the graph counts as settled.
-const CALM: usize = 12;
+const IDLE_POLLS: usize = 12;
 
 /// Maximum number of idle checks.
-const LOOKS_MAX: usize = 5000;
+const POLLS_MAX: usize = 5000;
 
 /// The captured output of a component.
-type Came = Arc<Mutex<Vec<Batch>>>;
+type CapturedOutput = Arc<Mutex<Vec<Batch>>>;
 
-pub(super) struct Stage {
+pub(super) struct TestHarness {
     engine: Engine,
     services: Services,
     /// Each component's type and test role, by ID.
     parts: BTreeMap<Arc<str>, (String, Part)>,
-    came: HashMap<String, Came>,
+    captured: HashMap<String, CapturedOutput>,
     /// WAL readers and the number of records each has read, by queue name.
     readers: HashMap<String, (wal::Reader, u64)>,
     /// Number of input batches that have not been accepted yet.
@@ -69,15 +69,15 @@ pub(super) struct Stage {
     /// Errors for input batches that were refused.
     refusals: Arc<Mutex<Vec<String>>>,
     /// Held except while the clock advances.
-    standstill: Option<Standstill>,
+    paused_clock: Option<PausedClock>,
 }
 
 /// Stops tokio from auto-advancing its paused clock, by keeping a blocking task alive.
-pub(super) struct Standstill {
+pub(super) struct PausedClock {
     _end: mpsc::Sender<()>,
 }
 
-impl Standstill {
+impl PausedClock {
     pub(super) fn begin() -> Self {
         let (end, ended) = mpsc::channel();
         spawn_blocking(move || ended.recv());
@@ -85,7 +85,7 @@ impl Standstill {
     }
 }
 
-impl Stage {
+impl TestHarness {
     /// Builds and starts a configuration.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Stage {
         stability: Stability,
         test_mode: TestMode,
         log: wal::Log,
-        standstill: Standstill,
+        paused_clock: PausedClock,
     ) -> Result<Self, String> {
         let logs = Logs::start();
         logs.apply(LogSettings {
@@ -127,21 +127,21 @@ impl Stage {
             }
             parts.insert(view.id.clone(), (view.name.clone(), part));
         }
-        let stage = Self {
+        let harness = Self {
             engine,
             services,
             parts,
-            came: HashMap::new(),
+            captured: HashMap::new(),
             readers: HashMap::new(),
             waiting: Arc::default(),
             refusals: Arc::default(),
-            standstill: Some(standstill),
+            paused_clock: Some(paused_clock),
         };
         for (id, exports) in given {
-            stage.check_exports(&id, &exports)?;
+            harness.check_exports(&id, &exports)?;
         }
-        stage.settle().await;
-        Ok(stage)
+        harness.settle().await;
+        Ok(harness)
     }
 
     /// Checks that the component has all of these exports.
@@ -176,7 +176,7 @@ impl Stage {
     ///
     /// # Errors
     /// Fails if the component does not exist or does not accept such data.
-    pub(super) async fn give(
+    pub(super) async fn send_input(
         &self,
         id: &str,
         texts: &[String],
@@ -246,10 +246,10 @@ impl Stage {
     /// Fails if the component does not exist or has no output.
     pub(super) async fn watch(&mut self, id: &str) -> Result<(), String> {
         let (_, part) = self.part(id)?;
-        if self.came.contains_key(id) {
+        if self.captured.contains_key(id) {
             return Ok(());
         }
-        let came = Came::default();
+        let captured = CapturedOutput::default();
         if part != Part::Serves {
             let port = self.engine.port(id).await;
             let port = port.ok_or_else(|| format!("{id} has no data output"))?;
@@ -257,9 +257,9 @@ impl Stage {
                 Part::Runs => port.handed_on(),
                 _ => port.tap(),
             };
-            tokio::spawn(listen(tap, came.clone()));
+            tokio::spawn(listen(tap, captured.clone()));
         }
-        self.came.insert(id.to_owned(), came);
+        self.captured.insert(id.to_owned(), captured);
         Ok(())
     }
 
@@ -267,26 +267,26 @@ impl Stage {
     ///
     /// # Errors
     /// Fails if the WAL cannot be read.
-    pub(super) async fn came(&mut self, id: &str) -> Result<Vec<Batch>, String> {
-        let came = self.came.get(id).cloned().unwrap_or_default();
+    pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+        let captured = self.captured.get(id).cloned().unwrap_or_default();
         if self.part(id)?.1 == Part::Serves {
-            let new = self.owed(id).await?;
-            lock(&came).extend(new);
+            let new = self.read_queued(id).await?;
+            lock(&captured).extend(new);
         }
-        let batches = lock(&came).clone();
+        let batches = lock(&captured).clone();
         Ok(batches)
     }
 
     /// Clears a component's captured output.
-    pub(super) fn forget(&self, id: &str) {
-        if let Some(came) = self.came.get(id) {
-            lock(came).clear();
+    pub(super) fn clear_output(&self, id: &str) {
+        if let Some(captured) = self.captured.get(id) {
+            lock(captured).clear();
         }
     }
 
     /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
     /// ID, or else the first.
-    async fn owed(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+    async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, String> {
         let log = self.services.log().clone();
         let queues = log.queues().into_iter();
         let queues: Vec<(String, String, QueueKey, u64)> = queues
@@ -369,11 +369,11 @@ impl Stage {
         let mut left = time;
         while !left.is_zero() {
             for part in [MOMENT, step - MOMENT] {
-                let (next, before) = (left.min(part), self.pulse());
-                self.standstill = None;
+                let (next, before) = (left.min(part), self.progress());
+                self.paused_clock = None;
                 sleep(next).await;
-                self.standstill = Some(Standstill::begin());
-                if self.is_busy() || self.pulse() != before {
+                self.paused_clock = Some(PausedClock::begin());
+                if self.is_busy() || self.progress() != before {
                     self.settle().await;
                 }
                 left -= next;
@@ -384,25 +384,29 @@ impl Stage {
 
     /// Waits until the graph is idle, without advancing the clock.
     pub(super) async fn settle(&self) {
-        let (mut calm, mut before) = (0, self.pulse());
-        for _ in 0..LOOKS_MAX {
+        let (mut calm, mut before) = (0, self.progress());
+        for _ in 0..POLLS_MAX {
             // The clock does not advance while a blocking task runs.
-            let _ = spawn_blocking(|| std::thread::sleep(LOOK)).await;
-            let pulse = self.pulse();
-            let is_calm = pulse == before && !self.is_busy();
+            let _ = spawn_blocking(|| std::thread::sleep(POLL_INTERVAL)).await;
+            let progress = self.progress();
+            let is_calm = progress == before && !self.is_busy();
             calm = if is_calm { calm + 1 } else { 0 };
-            if calm == CALM {
+            if calm == IDLE_POLLS {
                 return;
             }
-            before = pulse;
+            before = progress;
         }
     }
 
     /// Returns counters that change whenever the graph makes progress.
-    fn pulse(&self) -> (u64, u64, usize) {
+    fn progress(&self) -> (u64, u64, usize) {
         let written = self.services.log().written_bytes();
-        let came = self.came.values().map(|came| lock(came).len()).sum();
-        (written, self.waiting.load(Ordering::Relaxed), came)
+        let captured = self
+            .captured
+            .values()
+            .map(|captured| lock(captured).len())
+            .sum();
+        (written, self.waiting.load(Ordering::Relaxed), captured)
     }
 
     /// Whether a WAL write is in progress, or a component has not started reading its queue.
@@ -426,10 +430,10 @@ pub(super) fn are_targets(data: &[Value]) -> bool {
     matches!(data.first(), Some(Value::Object(_)))
 }
 
-async fn listen(mut tap: Tap, came: Came) {
+async fn listen(mut tap: Tap, captured: CapturedOutput) {
     loop {
         match tap.recv().await {
-            Ok(batch) => lock(&came).push(batch),
+            Ok(batch) => lock(&captured).push(batch),
             Err(RecvError::Lagged(missed)) => {
                 tracing::error!(
                     missed,

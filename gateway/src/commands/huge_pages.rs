@@ -17,12 +17,12 @@ const LOAD_BYTES: u64 = 1 << 20;
 
 /// Disables huge pages. Call this first in `main`, because huge pages that are already mapped
 /// remain.
-pub fn take_small_pages() {
+pub fn disable_huge_pages() {
     allow_huge(false);
 }
 
 /// Enables huge pages once the gateway is under load.
-pub(super) async fn grow_with_load(memory: MemoryBudget) {
+pub(super) async fn enable_under_load(memory: MemoryBudget) {
     while memory.used() < LOAD_BYTES {
         tokio::time::sleep(INTERVAL).await;
     }

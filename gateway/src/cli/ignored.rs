@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 
 /// A flag that has no effect.
-pub(crate) struct Unused {
+pub(crate) struct IgnoredFlag {
     /// The name without leading dashes. A name that ends in a dot matches all flags with that
     /// prefix.
     pub(crate) name: &'static str,
@@ -24,14 +24,14 @@ enum Kind {
     Switch(bool),
 }
 
-const fn text(name: &'static str, why: &'static str) -> Unused {
+const fn text(name: &'static str, why: &'static str) -> IgnoredFlag {
     let kind = Kind::Text;
-    Unused { name, kind, why }
+    IgnoredFlag { name, kind, why }
 }
 
-const fn switch(state: bool, name: &'static str, why: &'static str) -> Unused {
+const fn switch(state: bool, name: &'static str, why: &'static str) -> IgnoredFlag {
     let kind = Kind::Switch(state);
-    Unused { name, kind, why }
+    IgnoredFlag { name, kind, why }
 }
 
 const CLUSTER_TLS: &str =
@@ -39,7 +39,7 @@ const CLUSTER_TLS: &str =
 const GRAPHQL: &str = "Corten has no GraphQL API";
 
 /// A flag must precede any prefix that also matches it.
-const TABLE: &[Unused] = &[
+const TABLE: &[IgnoredFlag] = &[
     text(
         "cluster.discover-peers",
         "peer discovery through cloud APIs is not supported; use DNS or a file with \
@@ -89,11 +89,11 @@ const TABLE: &[Unused] = &[
 const COMMANDS: [&str; 2] = ["run", "validate"];
 
 /// Returns all ignored flags, for the reference.
-pub(crate) fn flags() -> &'static [Unused] {
+pub(crate) fn flags() -> &'static [IgnoredFlag] {
     TABLE
 }
 
-impl Unused {
+impl IgnoredFlag {
     fn is(&self, flag: &str) -> bool {
         match self.name.ends_with('.') {
             true => flag.starts_with(self.name),
@@ -110,7 +110,7 @@ impl Unused {
     }
 
     /// Whether this value matches what Corten does anyway.
-    fn asks_for_nothing(&self, value: Option<&str>) -> bool {
+    fn matches_behaviour(&self, value: Option<&str>) -> bool {
         let asked = match value {
             None => Some(true),
             Some("true" | "t" | "1" | "TRUE" | "True" | "T") => Some(true),
@@ -125,7 +125,7 @@ impl Unused {
 }
 
 /// Removes ignored flags that precede `--`. Returns the remaining arguments and the warnings.
-pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
+pub(super) fn remove_ignored(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     let mut warnings = Vec::new();
     let is_command = |word: &OsString| COMMANDS.iter().any(|command| word == command);
     if !arguments.get(1).is_some_and(is_command) {
@@ -155,7 +155,7 @@ pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
         if unused.kind == Kind::Text && value.is_none() {
             arguments.next();
         }
-        if !unused.asks_for_nothing(value) {
+        if !unused.matches_behaviour(value) {
             warnings.push(format!("--{name} has no effect: {}", unused.why));
         }
     }
@@ -164,7 +164,7 @@ pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
 
 /// For `validate`, removes the flags that only `run` has, so that both commands can share a command
 /// line. These flags do not affect how the configuration is loaded.
-pub(super) fn sift_for_validate(arguments: Vec<OsString>, cli: &clap::Command) -> Vec<OsString> {
+pub(super) fn remove_run_flags(arguments: Vec<OsString>, cli: &clap::Command) -> Vec<OsString> {
     let flag = |command: &str, name: &str| {
         let mut flags = cli.find_subcommand(command)?.get_arguments();
         flags.find(|flag| {
@@ -210,9 +210,9 @@ pub(super) fn sift_for_validate(arguments: Vec<OsString>, cli: &clap::Command) -
 mod tests {
     use super::*;
 
-    fn sifted(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
+    fn filtered(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
         let arguments = ["corten", command].into_iter().chain(flags.iter().copied());
-        let (kept, warnings) = sift(arguments.map(OsString::from).collect());
+        let (kept, warnings) = remove_ignored(arguments.map(OsString::from).collect());
         let text = |argument: &OsString| argument.to_string_lossy().into_owned();
         (kept.iter().skip(2).map(text).collect(), warnings)
     }
@@ -234,7 +234,7 @@ mod tests {
                 vec![valued.as_str(), "a.alloy"],
                 vec![&flag, "-x", "a.alloy"],
             ] {
-                let (kept, warnings) = sifted("run", &flags);
+                let (kept, warnings) = filtered("run", &flags);
                 assert_eq!(kept, ["a.alloy"], "{flags:?}");
                 let expected = format!("{flag} has no effect: ");
                 assert!(warnings[0].starts_with(&expected), "{warnings:?}");
@@ -251,7 +251,7 @@ mod tests {
             "--server.http.enable-pprof=true",
         ] {
             for command in COMMANDS {
-                let (kept, warnings) = sifted(command, &[flag, "a.alloy"]);
+                let (kept, warnings) = filtered(command, &[flag, "a.alloy"]);
                 assert_eq!((kept.len(), warnings.len()), (1, 1), "{flag}");
             }
         }
@@ -265,17 +265,17 @@ mod tests {
             "--disable-reporting",
             "--server.http.enable-pprof=0",
         ] {
-            let (kept, warnings) = sifted("run", &[flag, "a.alloy"]);
+            let (kept, warnings) = filtered("run", &[flag, "a.alloy"]);
             assert_eq!((kept.len(), warnings.len()), (1, 0), "{flag}");
         }
     }
 
     #[test]
     fn validate_accepts_flags_of_run() {
-        let sifted = |flags: &[&str]| {
+        let filtered = |flags: &[&str]| {
             let arguments = ["corten", "validate"].iter().chain(flags);
             let arguments = arguments.map(OsString::from).collect();
-            let kept = sift_for_validate(arguments, &super::super::command());
+            let kept = remove_run_flags(arguments, &super::super::command());
             let kept = kept.into_iter().skip(2).map(OsString::into_string);
             kept.collect::<Result<Vec<_>, _>>().unwrap()
         };
@@ -290,8 +290,8 @@ mod tests {
             "a.alloy",
         ];
         let expected = ["--stability.level=experimental", "--nonsense", "a.alloy"];
-        assert_eq!(sifted(&flags), expected);
-        assert_eq!(sifted(&["--", "--storage.path=a"]).len(), 2);
+        assert_eq!(filtered(&flags), expected);
+        assert_eq!(filtered(&["--", "--storage.path=a"]).len(), 2);
     }
 
     #[test]
@@ -300,8 +300,8 @@ mod tests {
             &["a.alloy", "--storage.path=/tmp", "--nonsense"][..],
             &["--", "--cluster.enable-tls"],
         ] {
-            assert_eq!(sifted("run", flags).0, flags);
+            assert_eq!(filtered("run", flags).0, flags);
         }
-        assert_eq!(sifted("fmt", &["--cluster.enable-tls"]).0.len(), 1);
+        assert_eq!(filtered("fmt", &["--cluster.enable-tls"]).0.len(), 1);
     }
 }

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use super::Key;
 
 /// Length of a bucket.
-const PART: Duration = Duration::from_secs(300);
+const BUCKET: Duration = Duration::from_secs(300);
 
 /// Number of buckets in the window.
-const PARTS: usize = 12;
+const BUCKETS: usize = 12;
 
 /// Maximum number of groups per bucket. Beyond it, the smallest groups are evicted.
 const KEYS_MAX: usize = 4000;
@@ -41,7 +41,7 @@ pub struct Totals {
 
 /// The buckets of the last hour, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Hour {
+pub(super) struct UsageWindow {
     parts: VecDeque<(Instant, HashMap<Key, Sum>)>,
 }
 
@@ -64,19 +64,19 @@ impl Sum {
     }
 }
 
-impl Hour {
+impl UsageWindow {
     /// Starts a new bucket when due and drops those older than an hour.
-    pub(super) fn turn(&mut self) {
+    pub(super) fn rotate(&mut self) {
         let now = Instant::now();
         if self
             .parts
             .back()
-            .is_none_or(|(begun, _)| now - *begun >= PART)
+            .is_none_or(|(begun, _)| now - *begun >= BUCKET)
         {
             self.parts.push_back((now, HashMap::new()));
         }
         while let Some((begun, _)) = self.parts.front()
-            && (self.parts.len() > PARTS || now - *begun >= PART * PARTS as u32)
+            && (self.parts.len() > BUCKETS || now - *begun >= BUCKET * BUCKETS as u32)
         {
             self.parts.pop_front();
         }
@@ -119,14 +119,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn largest_groups_survive_eviction() {
-        let mut hour = Hour::default();
+        let mut hour = UsageWindow::default();
         let key = |number: usize| Key {
             signal: Signal::Metrics,
             form: Form::Prometheus,
             kind: Kind::Metric,
             name: number.to_string().into(),
         };
-        hour.turn();
+        hour.rotate();
         for number in 0..3 * KEYS_MAX {
             hour.add(&key(0), &Sum::new(1, 100), 1.0);
             hour.add(&key(number), &Sum::new(1, 1), 1.0);

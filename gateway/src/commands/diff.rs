@@ -10,7 +10,7 @@ pub(super) enum Line<'t> {
 
 /// Number of matching lines that end a hunk. The diff restarts after each hunk, so the cost of many
 /// small hunks is linear.
-const AGREEING: usize = 16;
+const HUNK_GAP_LINES: usize = 16;
 
 /// Maximum number of edits in a hunk. Beyond it, the rest of the text is reported as replaced.
 const EDITS_MAX: usize = 1000;
@@ -28,33 +28,33 @@ pub(super) fn lines<'t>(old: &'t str, new: &'t str) -> Vec<Line<'t>> {
         if old.is_empty() && new.is_empty() {
             return found;
         }
-        let (removed, added) = difference(old, new, &mut found);
+        let (removed, added) = first_hunk(old, new, &mut found);
         (old, new) = (&old[removed..], &new[added..]);
     }
 }
 
 /// Appends the shortest edit script for the first hunk, using Myers' algorithm. Returns the number
 /// of old and new lines consumed.
-fn difference<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -> (usize, usize) {
+fn first_hunk<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -> (usize, usize) {
     // For each edit count, the furthest position in the old text that each diagonal reaches.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     for edits in 0..=EDITS_MAX {
         let mut round = vec![0; 2 * edits + 1];
-        for place in (0..round.len()).step_by(2) {
+        for index in (0..round.len()).step_by(2) {
             let mut x = match rounds.last() {
                 None => 0,
-                Some(before) => step(before, place).0,
+                Some(before) => step(before, index).0,
             };
             // Diagonal 0 is the one with `edits` insertions and no deletions.
-            let mut y = x + edits - place;
+            let mut y = x + edits - index;
             let start = x;
             while x < old.len() && y < new.len() && old[x] == new[y] {
                 (x, y) = (x + 1, y + 1);
             }
-            round[place] = x;
-            let is_over = x >= old.len() && y >= new.len() || x - start >= AGREEING;
+            round[index] = x;
+            let is_over = x >= old.len() && y >= new.len() || x - start >= HUNK_GAP_LINES;
             if is_over {
-                trace(old, new, &rounds, (x, y), found);
+                backtrack(old, new, &rounds, (x, y), found);
                 return (x, y);
             }
         }
@@ -67,10 +67,10 @@ fn difference<'t>(old: &[&'t str], new: &[&'t str], found: &mut Vec<Line<'t>>) -
 
 /// Returns the position at which one more edit enters a diagonal, and whether that edit is a
 /// deletion.
-fn step(before: &[usize], place: usize) -> (usize, bool) {
+fn step(before: &[usize], index: usize) -> (usize, bool) {
     // Each round is one diagonal wider on both sides, so the left neighbour is at index - 2.
-    let removing = place.checked_sub(2).and_then(|left| before.get(left));
-    let adding = before.get(place);
+    let removing = index.checked_sub(2).and_then(|left| before.get(left));
+    let adding = before.get(index);
     match (removing, adding) {
         (Some(removing), Some(adding)) if removing < adding => (*adding, false),
         (Some(removing), _) => (removing + 1, true),
@@ -79,7 +79,7 @@ fn step(before: &[usize], place: usize) -> (usize, bool) {
 }
 
 /// Backtracks from an end point and appends the lines of that path in order.
-fn trace<'t>(
+fn backtrack<'t>(
     old: &[&'t str],
     new: &[&'t str],
     rounds: &[Vec<usize>],

@@ -23,7 +23,7 @@ use super::{
     check,
     file::{Input, Output, Test, TestFile},
     folder,
-    stage::{Stage, Standstill, are_targets},
+    harness::{PausedClock, TestHarness, are_targets},
 };
 use crate::{
     cli::ConfigOptions,
@@ -40,9 +40,9 @@ const LOG_BYTES: u64 = 32 << 20;
 /// A step of a test.
 enum Event {
     /// Sends input to a component.
-    Give(Input, Vec<String>),
+    SendInput(Input, Vec<String>),
     /// Checks a component's output.
-    Look(Output, Option<Vec<Value>>),
+    CheckOutput(Output, Option<Vec<Value>>),
 }
 
 /// The schedule of a test.
@@ -80,8 +80,8 @@ pub(super) fn run(
         library: library(&test.environment),
     };
     let stability = options.stability.into();
-    on_stage(&files, stability, test_mode, begin, async |stage| {
-        play(stage, events).await
+    with_harness(&files, stability, test_mode, begin, async |harness| {
+        run_steps(harness, events).await
     })
 }
 
@@ -89,12 +89,12 @@ pub(super) fn run(
 ///
 /// # Errors
 /// Returns configuration errors, setup errors and the error of `play`.
-pub(super) fn on_stage<T>(
+pub(super) fn with_harness<T>(
     files: &[SourceFile],
     stability: Stability,
     test_mode: TestMode,
     begin: SystemTime,
-    play: impl AsyncFnOnce(Stage) -> Result<T, String>,
+    run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, String>,
 ) -> Result<T, String> {
     let kept = tempfile::tempdir().map_err(|error| error.to_string())?;
     let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
@@ -107,11 +107,12 @@ pub(super) fn on_stage<T>(
         .build()
         .map_err(|error| error.to_string())?;
     let played = runtime.block_on(async {
-        let standstill = Standstill::begin();
+        let paused_clock = PausedClock::begin();
         clock::set(begin);
         ottl::tell_time_by(clock::timestamp);
-        let stage = Stage::build(files, stability, test_mode, log.clone(), standstill).await;
-        play(stage?).await
+        let harness =
+            TestHarness::build(files, stability, test_mode, log.clone(), paused_clock).await;
+        run_steps(harness?).await
     });
     runtime.shutdown_timeout(GRACE);
     log.close();
@@ -119,28 +120,33 @@ pub(super) fn on_stage<T>(
 }
 
 /// Runs the steps in order.
-async fn play(mut stage: Stage, events: Vec<(Duration, Event)>) -> Result<Vec<String>, String> {
+async fn run_steps(
+    mut harness: TestHarness,
+    events: Vec<(Duration, Event)>,
+) -> Result<Vec<String>, String> {
     for (_, event) in &events {
-        if let Event::Look(output, data) = event
-            && !stage.has_targets(&output.from, data.as_deref().unwrap_or_default())
+        if let Event::CheckOutput(output, data) = event
+            && !harness.has_targets(&output.from, data.as_deref().unwrap_or_default())
         {
-            stage.watch(&output.from).await?;
+            harness.watch(&output.from).await?;
         }
     }
     let (mut now, mut failures) = (Duration::ZERO, Vec::new());
     for (at, event) in events {
         if at > now {
-            stage.pass(at - now).await;
+            harness.pass(at - now).await;
             now = at;
         }
         match event {
-            Event::Give(input, texts) => stage.give(&input.to, &texts, &input.tenant).await?,
-            Event::Look(output, data) => {
-                failures.extend(check::look(&mut stage, &output, data).await?);
+            Event::SendInput(input, texts) => {
+                harness.send_input(&input.to, &texts, &input.tenant).await?
+            }
+            Event::CheckOutput(output, data) => {
+                failures.extend(check::check_output(&mut harness, &output, data).await?);
             }
         }
     }
-    failures.extend(stage.refusals());
+    failures.extend(harness.refusals());
     Ok(failures)
 }
 
@@ -154,7 +160,7 @@ fn configuration(
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
         let path = folder(file.source.name()).join(path);
-        files = Sources::new(Some(path)).in_language(options).read()?;
+        files = Sources::new(Some(path)).with_format(options).read()?;
     }
     files.extend(file.components.clone());
     match files.is_empty() {
@@ -216,7 +222,7 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
             exports.insert(input.to.clone(), input.exports.clone());
         }
         if !given.is_empty() {
-            events.push((input.at, Event::Give(input, given)));
+            events.push((input.at, Event::SendInput(input, given)));
         }
     }
     let last = test.last.iter().map(|(from, data)| Output {
@@ -238,7 +244,7 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
             data.get_or_insert_default()
                 .extend(more.into_iter().map(Value::from));
         }
-        events.push((output.at.unwrap_or(end), Event::Look(output, data)));
+        events.push((output.at.unwrap_or(end), Event::CheckOutput(output, data)));
     }
     // The sort is stable, so inputs precede checks at the same time.
     events.sort_by_key(|(at, _)| *at);
@@ -268,9 +274,9 @@ fn read(path: &Path) -> Result<Vec<String>, String> {
 }
 
 /// The process environment, overridden by a test's variables.
-struct Given(BTreeMap<String, String>);
+struct TestEnvironment(BTreeMap<String, String>);
 
-impl Environment for Given {
+impl Environment for TestEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         self.0.get(name).cloned().or_else(|| System.variable(name))
     }
@@ -281,6 +287,6 @@ impl Environment for Given {
 }
 
 fn library(environment: &BTreeMap<String, String>) -> Library {
-    let environment = Arc::new(Given(environment.clone()));
+    let environment = Arc::new(TestEnvironment(environment.clone()));
     Library::new(environment, env!("CARGO_PKG_VERSION"))
 }

@@ -53,7 +53,7 @@ pub struct Key {
 }
 
 /// The totals of one batch.
-struct Measure {
+struct BatchTotals {
     signal: Signal,
     form: Form,
     sums: HashMap<Key, Sum>,
@@ -67,7 +67,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
         Payload::Loki(_) => Form::Loki,
         Payload::Pyroscope(_) => Form::Pyroscope,
     };
-    let mut measure = Measure {
+    let mut measure = BatchTotals {
         signal: batch.signal(),
         form,
         sums: HashMap::new(),
@@ -119,7 +119,7 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
     measure.sums
 }
 
-impl Measure {
+impl BatchTotals {
     fn sum(&mut self, kind: Kind, name: &str) -> &mut Sum {
         let key = Key {
             signal: self.signal,
