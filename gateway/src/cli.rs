@@ -125,7 +125,7 @@ pub enum Command {
     /// Show the health, rates, queues and delivery totals of a running gateway. Exits 1 if a
     /// component or the node is unhealthy; retrying and paused destinations exit 0
     Status(StatusOptions),
-    /// Show a continuously refreshing view of `corten status`
+    /// Show a continuously refreshing view of `corten status`. Press q to quit
     Top(TopOptions),
     /// Stream the data passing through a component of a running gateway
     Tap(TapOptions),
@@ -335,7 +335,7 @@ impl ConfigFormat {
 /// `corten docs`
 #[derive(Debug, Args)]
 pub struct DocsOptions {
-    /// Component name, such as otelcol.exporter.otlp, or cli for the command-line reference. If
+    /// Component name, such as otelcol.exporter.otlp, a nested block, such as stage.json, or cli for the command-line reference. If
     /// omitted, lists all pages
     #[arg(conflicts_with = "output")]
     pub name: Option<String>,

@@ -95,6 +95,8 @@ fn what_convert_prints_is_valid() {
 fn docs_prints_a_page_and_names_what_there_is() {
     let page = corten(&["docs", "otelcol.exporter.otlp"], "");
     assert!(text(&page.stdout).starts_with("# otelcol.exporter.otlp\n"));
+    let block = corten(&["docs", "stage.json"], "");
+    assert!(text(&block.stdout).starts_with("# loki.process\n\n### stage.json\n"));
     assert!(text(&corten(&["docs"], "").stdout).contains("otelcol.receiver.otlp  "));
     for (name, expected) in [
         ("otelcol.exporter.otpl", "did you mean"),
@@ -921,6 +923,31 @@ async fn a_gateway_whose_port_is_taken_is_not_ready_until_it_is_free() {
     tokio::time::timeout(PATIENCE, is_said).await.unwrap();
     drop(taken);
     gateway.until_ready_is(200, "Corten is ready.").await;
+}
+
+#[test]
+fn first_log_line_names_version_and_config_and_obeys_logging_block() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = format!("--storage.path={}", folder.path().display());
+    let admin = "--server.http.listen-addr=127.0.0.1:0";
+    // The unknown component ends the run after startup has been logged.
+    let config = "logging { format = \"json\" }\nno.such \"a\" { }";
+    let log = corten(&["run", "-", &storage, admin], config).stderr;
+    let first = text(&log).lines().next().unwrap().to_owned();
+    let first: serde_json::Value = serde_json::from_str(&first).unwrap();
+    assert_eq!(first["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(first["config"], "-");
+}
+
+#[test]
+fn yaml_read_as_alloy_syntax_suggests_config_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("prometheus.yml");
+    std::fs::write(&path, "global:\n  a: 1\n  b: 2\n").unwrap();
+    let output = corten(&["validate", path.to_str().unwrap()], "");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stderr).contains("set --config.format"));
+    assert_eq!(text(&output.stdout).matches("prometheus.yml:").count(), 1);
 }
 
 #[tokio::test]

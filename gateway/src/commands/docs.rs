@@ -1,7 +1,8 @@
 //! `corten docs`: prints the reference that is embedded in the binary.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -27,7 +28,13 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
         } => write_all(folder),
         DocsOptions {
             name: Some(name), ..
-        } => page(name).and_then(|page| write_out(&page)),
+        } => page(name).and_then(|page| {
+            if io::stdout().is_terminal() {
+                write_out(&reference::terminal::plain_text(&page))
+            } else {
+                write_out(&page)
+            }
+        }),
         _ => write_out(&names()),
     };
     match done {
@@ -36,7 +43,7 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
     }
 }
 
-/// Returns the page of a component or of the command line.
+/// Returns the page of a component or of the command line, or the sections on a nested block.
 fn page(name: &str) -> Result<String, String> {
     let file = format!("{name}.md");
     let mut pages = reference::pages();
@@ -47,10 +54,19 @@ fn page(name: &str) -> Result<String, String> {
         let what = "is part of the language and has no reference page; see docs/process/modules.md";
         return Err(format!("{name} {what}"));
     }
-    if VOCABULARY.known(name).is_some() {
-        return Err(format!(
-            "{name} exists in Alloy; Corten does not have it yet"
-        ));
+    if let Some(known) = VOCABULARY.known(name) {
+        return Err(match known.reason {
+            Some(reason) => format!("{name} exists in Alloy but is not supported: {reason}"),
+            None => format!("{name} exists in Alloy; Corten does not have it yet"),
+        });
+    }
+    let sections = pages.iter().filter_map(|(file, page)| {
+        let section = reference::terminal::block_section(page, name)?;
+        Some(format!("# {}\n\n{section}", file.trim_end_matches(".md")))
+    });
+    let sections: Vec<String> = sections.collect();
+    if !sections.is_empty() {
+        return Ok(sections.join("\n"));
     }
     let names = TABLE.iter().map(|definition| definition.name);
     let help = did_you_mean(name, names).map_or_else(

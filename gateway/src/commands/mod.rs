@@ -11,6 +11,7 @@ mod diff;
 mod docs;
 mod fmt;
 mod huge_pages;
+mod log_settings;
 mod lsp;
 mod offline;
 mod ottl;
@@ -22,6 +23,7 @@ mod sources;
 mod status;
 mod tap;
 mod test;
+mod top;
 mod validate;
 mod wal;
 
@@ -39,8 +41,9 @@ pub use lsp::lsp;
 pub use queue::queue;
 pub use replay::replay;
 pub use run::run;
-pub use status::{status, top};
+pub use status::status;
 pub use tap::tap;
+pub use top::top;
 pub use validate::validate;
 pub use wal::wal;
 

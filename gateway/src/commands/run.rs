@@ -18,7 +18,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::{cluster::membership, fail, huge_pages, sources::Sources};
+use super::{cluster::membership, fail, huge_pages, log_settings, sources::Sources};
 use crate::{
     admin,
     app::App,
@@ -43,7 +43,18 @@ const CLOSE_GRACE: Duration = Duration::from_secs(5);
 /// Runs until SIGTERM or SIGINT, and reloads on SIGHUP. A second SIGTERM or SIGINT exits without
 /// waiting for components. `warnings` come from command-line parsing.
 pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
+    let sources = Sources::new(options.path.clone())
+        .with_format(&options.config)
+        .may_start_empty();
+    // Peek before logging starts, so that the load does not repeat the warnings.
+    let settings = log_settings::initial(&sources.peek());
     let logs = Logs::start();
+    logs.apply(settings);
+    let config = options
+        .path
+        .as_ref()
+        .map_or_else(|| "built-in default".into(), |path| path.to_string_lossy());
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), %config, "starting Corten");
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -55,7 +66,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
-    let code = match runtime.block_on(gateway(options, logs)) {
+    let code = match runtime.block_on(gateway(options, sources, logs)) {
         Ok(()) => 0,
         Err(reason) => {
             fail(reason);
@@ -78,7 +89,7 @@ fn raise_open_file_limit() {
     }
 }
 
-async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
+async fn gateway(options: RunOptions, sources: Sources, logs: Logs) -> Result<(), String> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = Signals::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
@@ -100,7 +111,7 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
         () = signals.stop() => Err("stopped before joining the cluster".to_owned()),
     };
     let ended = match ended {
-        Ok(()) => serve(options, services.clone(), &mut signals).await,
+        Ok(()) => serve(options, sources, services.clone(), &mut signals).await,
         Err(reason) => Err(reason),
     };
     if ended.is_err() {
@@ -114,12 +125,11 @@ async fn gateway(options: RunOptions, logs: Logs) -> Result<(), String> {
 /// Runs the configuration until a shutdown signal arrives. On success, the WAL is closed on return.
 async fn serve(
     options: RunOptions,
+    sources: Sources,
     services: Services,
     signals: &mut Signals,
 ) -> Result<(), String> {
-    let sources = Sources::new(options.path)
-        .with_format(&options.config)
-        .may_start_empty();
+    let format_hint = sources.format_hint();
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
     let app = Arc::new(app.stopping_within(options.shutdown_deadline, options.drain_timeout));
@@ -150,7 +160,7 @@ async fn serve(
     let admin = tokio::spawn(server.serve(listener, router, stop_admin.clone()));
     tokio::select! {
         loaded = app.load() => {
-            loaded.map_err(|error| error.to_string())?;
+            loaded.map_err(|error| format_hint.unwrap_or_else(|| error.to_string()))?;
             start_background_tasks(&app, address, &options.storage, &options.prefix).await;
             signals.serve(&app).await;
         }

@@ -62,6 +62,37 @@ impl Sources {
         Self { options, ..self }
     }
 
+    /// Reads the files ahead of the first load, ignoring errors. A pipe other than standard input
+    /// is skipped, because it can be read only once.
+    pub(super) fn peek(&self) -> Vec<SourceFile> {
+        match &self.path {
+            Some(path) if path == Path::new("-") || path.is_file() || path.is_dir() => {
+                self.read().unwrap_or_default()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns a hint if the file is read as Alloy syntax, does not parse, and has the extension of
+    /// another format.
+    pub(super) fn format_hint(&self) -> Option<String> {
+        let path = self.path.as_ref()?;
+        let extension = path.extension()?.to_str()?;
+        let is_foreign = matches!(extension, "yaml" | "yml" | "toml" | "json" | "conf")
+            && self.options.as_ref()?.format.converted().is_none()
+            && self
+                .peek()
+                .iter()
+                .any(|file| syntax::parse(file).1.has_errors());
+        is_foreign.then(|| {
+            format!(
+                "{} is not valid Alloy syntax; if it belongs to another program, set \
+                 --config.format to otelcol, prometheus, promtail, static, vector or fluentbit",
+                path.display()
+            )
+        })
+    }
+
     /// Reads all files, converting them to Alloy syntax if necessary.
     pub(super) fn read(&self) -> Result<Vec<SourceFile>, String> {
         let format = self.options.as_ref().and_then(|it| it.format.converted());

@@ -1,25 +1,20 @@
-//! `corten status` and `corten top`: show the state of a running gateway.
+//! `corten status`: shows the state of a running gateway.
 
-use std::{
-    fmt::Write as _,
-    io::{self, IsTerminal},
-    process::ExitCode,
-};
+use std::{fmt::Write as _, process::ExitCode};
 
-use rustix::termios::tcgetwinsize;
 use serde_json::Value;
 use ui::units;
 
 use super::{
     admin::{Admin, plain, wait},
-    fail, write_out, write_streaming,
+    fail, write_out,
 };
-use crate::cli::{StatusOptions, TopOptions};
+use crate::cli::StatusOptions;
 
-const PATH: &str = "/api/v0/status";
+pub(super) const PATH: &str = "/api/v0/status";
 
-/// Moves the cursor to the top left and clears the screen.
-const CLEAR: &str = "\x1b[H\x1b[J";
+/// Names are not shortened below this width, even if the table then overflows.
+const NAME_WIDTH_MIN: usize = 12;
 
 /// The API's state for problems that need operator action.
 const UNHEALTHY: &str = "unhealthy";
@@ -32,7 +27,7 @@ pub fn status(options: &StatusOptions) -> ExitCode {
     };
     let text = match options.json {
         true => format!("{answer:#}\n"),
-        false => describe(&answer),
+        false => describe(&answer, usize::MAX),
     };
     match write_out(&text) {
         Err(reason) => fail(reason),
@@ -41,70 +36,15 @@ pub fn status(options: &StatusOptions) -> ExitCode {
     }
 }
 
-/// Refreshes the status periodically until interrupted.
-pub fn top(options: &TopOptions) -> ExitCode {
-    let is_screen = io::stdout().is_terminal();
-    let admin = Admin::at(&options.node.server);
-    let shown = wait(async {
-        loop {
-            // Keep polling on a terminal, because the node may be restarting.
-            let text = match admin.get(PATH).await {
-                Ok(answer) => describe(&answer),
-                Err(reason) if is_screen => format!("{reason}\n"),
-                Err(reason) => return Err(reason),
-            };
-            let text = match is_screen {
-                true => format!("{CLEAR}{}", on_screen(&text)),
-                false => format!("{text}\n"),
-            };
-            if !write_streaming(&text)? {
-                return Ok(());
-            }
-            tokio::time::sleep(options.interval).await;
-        }
-    });
-    shown.map_or_else(fail, |()| ExitCode::SUCCESS)
-}
-
-/// Crops the text to the terminal, so that the problems at the top do not scroll away.
-fn on_screen(text: &str) -> String {
-    match tcgetwinsize(io::stdout()) {
-        Ok(size) if size.ws_row > 1 && size.ws_col > 1 => {
-            fitted(text, size.ws_row.into(), size.ws_col.into())
-        }
-        _ => text.to_owned(),
-    }
-}
-
-/// Crops the text to `rows` and `columns`, leaving the last row for the cursor.
-fn fitted(text: &str, rows: usize, columns: usize) -> String {
-    let cut = |line: &str| match line.chars().count() > columns {
-        true => line.chars().take(columns - 1).chain(['…']).collect(),
-        false => line.to_owned(),
-    };
-    let lines: Vec<&str> = text.lines().collect();
-    let (shown, rest) = match lines.len() < rows {
-        true => (&lines[..], 0),
-        false => (&lines[..rows - 2], lines.len() + 2 - rows),
-    };
-    let mut fitted: Vec<String> = shown.iter().map(|line| cut(line)).collect();
-    if rest > 0 {
-        fitted.push(cut(&format!("{rest} more lines: see `corten status`")));
-    }
-    fitted.join("\n") + "\n"
-}
-
-/// Formats the status response, with problems first.
-fn describe(status: &Value) -> String {
+/// Formats the status response, with problems first and tables fitted to `columns`.
+pub(super) fn describe(status: &Value, columns: usize) -> String {
     let mut text = format!("{}\n", word(&status["summary"]));
     for problem in list(&status["problems"]) {
         let component = problem["component"].as_str().unwrap_or("this node");
         let (state, message) = (word(&problem["state"]), word(&problem["message"]));
         let _ = writeln!(text, "  {state}: {}: {message}", plain(component));
     }
-    signals(status, &mut text);
-    destinations(status, &mut text);
-    queues(status, &mut text);
+    text.extend([signals, destinations, queues].map(|table| table(status, columns)));
     let disk = &status["disk"];
     let _ = write!(
         text,
@@ -128,94 +68,122 @@ fn describe(status: &Value) -> String {
     text
 }
 
-fn signals(status: &Value, text: &mut String) {
-    const NAMES: [&str; 5] = ["received", "delivered", "refused", "dropped", "queued"];
-    if list(&status["signals"]).next().is_none() {
-        return;
-    }
-    let _ = writeln!(
-        text,
-        "\n{:9} {:>10} {:>10} {:>10} {:>10} {:>10}",
-        "SIGNAL", "IN/S", "OUT/S", "REFUSED/S", "DROPPED/S", "QUEUED"
-    );
-    for signal in list(&status["signals"]) {
-        let _ = write!(text, "{:9}", word(&signal["signal"]));
-        for name in NAMES {
-            let _ = write!(
-                text,
-                " {:>10}",
-                units::short(signal[name].as_f64().unwrap_or_default())
-            );
-        }
-        text.push('\n');
-    }
+fn signals(status: &Value, columns: usize) -> String {
+    let rows = list(&status["signals"]).map(|signal| {
+        let rate = |name: &str| units::short(signal[name].as_f64().unwrap_or_default());
+        [
+            word(&signal["signal"]),
+            rate("received"),
+            rate("delivered"),
+            rate("refused"),
+            rate("dropped"),
+            rate("queued"),
+        ]
+    });
+    let header = [
+        "SIGNAL",
+        "IN/S",
+        "OUT/S",
+        "REFUSED/S",
+        "DROPPED/S",
+        "QUEUED",
+    ];
+    table(header, rows.collect(), columns)
 }
 
-fn destinations(status: &Value, text: &mut String) {
-    let accounts: Vec<&Value> = list(&status["destinations"]).collect();
-    let names = accounts.iter().map(|account| word(&account["destination"]));
-    let Some(width) = names.map(|name| name.chars().count()).max() else {
-        return;
+fn destinations(status: &Value, columns: usize) -> String {
+    let sum = |reasons: &Value| -> u64 {
+        let reasons = reasons.as_object().into_iter().flatten();
+        reasons.map(|(_, items)| number(items)).sum()
     };
-    let width = width.max("DESTINATION".len());
-    let _ = writeln!(
-        text,
-        "\n{:width$} {:9} {:>12} {:>12} {:>12} {:>13} {:>12}",
-        "DESTINATION", "SIGNAL", "ACCEPTED", "DELIVERED", "QUEUED", "DEAD-LETTERED", "DROPPED"
-    );
-    for account in accounts {
-        let sum = |reasons: &Value| -> u64 {
-            let reasons = reasons.as_object().into_iter().flatten();
-            reasons.map(|(_, items)| number(items)).sum()
-        };
-        let _ = writeln!(
-            text,
-            "{:width$} {:9} {:>12} {:>12} {:>12} {:>13} {:>12}",
-            word(&account["destination"]),
-            word(&account["signal"]),
-            number(&account["accepted"]),
-            number(&account["delivered"]),
-            number(&account["queued"]),
-            sum(&account["deadLettered"]),
-            sum(&account["dropped"]),
-        );
-    }
+    let rows = list(&status["destinations"]).map(|totals| {
+        [
+            word(&totals["destination"]),
+            word(&totals["signal"]),
+            number(&totals["accepted"]).to_string(),
+            number(&totals["delivered"]).to_string(),
+            number(&totals["queued"]).to_string(),
+            sum(&totals["deadLettered"]).to_string(),
+            sum(&totals["dropped"]).to_string(),
+        ]
+    });
+    let header = [
+        "DESTINATION",
+        "SIGNAL",
+        "ACCEPTED",
+        "DELIVERED",
+        "QUEUED",
+        "DEAD-LETTERED",
+        "DROPPED",
+    ];
+    table(header, rows.collect(), columns)
 }
 
-/// Writes each queue's delivery rate and backlog.
-fn queues(status: &Value, text: &mut String) {
-    let queues: Vec<&Value> = list(&status["queues"]).collect();
-    let names = queues.iter().map(|queue| word(&queue["destination"]));
-    let Some(width) = names.map(|name| name.chars().count()).max() else {
-        return;
-    };
-    let width = width.max("QUEUE".len());
-    let _ = writeln!(
-        text,
-        "\n{:width$} {:9} {:>10} {:>12} {:>10} {:>10} {:>10}  STATE",
-        "QUEUE", "SIGNAL", "ITEMS/S", "BYTES/S", "ITEMS", "SIZE", "OLDEST"
-    );
-    for queue in queues {
+/// Formats each queue's delivery rate and backlog.
+fn queues(status: &Value, columns: usize) -> String {
+    let rows = list(&status["queues"]).map(|queue| {
         let rate = |name: &str| queue[name].as_f64().unwrap_or_default();
-        let oldest = queue["oldestSeconds"].as_u64();
-        let setback = &queue["setback"];
-        let state = match (queue["paused"].as_bool(), setback.is_object()) {
-            (Some(true), _) => "paused".to_owned(),
-            (_, true) => format!("retrying in {} s", number(&setback["retryInSeconds"])),
-            (_, false) => "delivering".to_owned(),
+        let failure = &queue["setback"];
+        let state = if queue["paused"] == true {
+            "paused".to_owned()
+        } else if failure.is_object() {
+            format!("retrying in {} s", number(&failure["retryInSeconds"]))
+        } else {
+            "delivering".to_owned()
         };
-        let _ = writeln!(
-            text,
-            "{:width$} {:9} {:>10} {:>12} {:>10} {:>10} {:>10}  {state}",
+        [
             word(&queue["destination"]),
             word(&queue["signal"]),
             units::short(rate("itemsPerSecond")),
             units::bytes(rate("bytesPerSecond") as u64),
             units::short(number(&queue["items"]) as f64),
             units::bytes(number(&queue["bytes"])),
-            oldest.map_or_else(|| "-".to_owned(), age),
-        );
+            queue["oldestSeconds"]
+                .as_u64()
+                .map_or_else(|| "-".to_owned(), age),
+            state,
+        ]
+    });
+    let header = [
+        "QUEUE", "SIGNAL", "ITEMS/S", "BYTES/S", "ITEMS", "SIZE", "OLDEST", "STATE",
+    ];
+    table(header, rows.collect(), columns)
+}
+
+/// Formats a table, or nothing if there are no rows. To fit into `columns`, names in the first
+/// column lose their beginning, which is the component type and the least specific part.
+fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>, columns: usize) -> String {
+    if rows.is_empty() {
+        return String::new();
     }
+    rows.insert(0, header.map(ToOwned::to_owned));
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        let cells = rows.iter().map(|row| row[column].chars().count());
+        cells.max().unwrap_or_default()
+    });
+    let rest: usize = widths[1..].iter().sum();
+    let gap = if widths[0] + rest + 2 * (N - 1) <= columns {
+        "  "
+    } else {
+        " "
+    };
+    let available = columns.saturating_sub(rest + gap.len() * (N - 1));
+    let name_width = widths[0].min(available.max(NAME_WIDTH_MIN));
+    let mut text = String::from("\n");
+    for row in rows {
+        let mut line = match row[0].chars().count().saturating_sub(name_width) {
+            0 => format!("{:name_width$}", row[0]),
+            excess => format!("…{}", row[0].chars().skip(excess + 1).collect::<String>()),
+        };
+        for ((cell, title), width) in row.iter().zip(header).zip(widths).skip(1) {
+            let _ = match title {
+                "SIGNAL" | "STATE" => write!(line, "{gap}{cell:width$}"),
+                _ => write!(line, "{gap}{cell:>width$}"),
+            };
+        }
+        let _ = writeln!(text, "{}", line.trim_end());
+    }
+    text
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -256,31 +224,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_screen_keeps_first_lines() {
-        let text = "All is well, and nothing is lost.\n\nSIGNAL\nlogs\n";
-        assert_eq!(fitted(text, 5, 80), text);
-        assert_eq!(fitted(text, 4, 12), "All is well…\n\n2 more line…\n");
-        assert_eq!(fitted(text, 2, 2), "4…\n");
+    fn all_columns_fit_an_80_column_terminal() {
+        let name = "otelcol.exporter.otlphttp.production_traces";
+        let status = json!({
+            "destinations": [{ "destination": name, "signal": "metrics", "dropped": { "a": 9 } }],
+            "queues": [{ "destination": name, "signal": "metrics", "setback": { "retryInSeconds": 30 } }],
+        });
+        let text = describe(&status, 80);
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 80),
+            "{text}"
+        );
+        assert_eq!(text.matches("production_traces").count(), 2, "{text}");
+        assert!(text.contains("retrying in 30 s"), "{text}");
+        assert_eq!(describe(&status, usize::MAX).matches(name).count(), 2);
     }
 
     #[test]
     fn problems_come_first_and_totals_add_up() {
-        let text = describe(&json!({
-            "state": "retrying",
-            "summary": "A destination is failing; its data is queued on disk.",
-            "problems": [{ "state": "retrying", "component": "loki.write.a", "message": "503\u{1b}[2J" }],
-            "signals": [{ "signal": "logs", "received": 1200.0, "delivered": 0.0, "queued": 7.0 }],
-            "destinations": [{
-                "destination": "loki.write.a", "signal": "logs", "accepted": 20, "delivered": 10, "queued": 7,
-                "deadLettered": { "invalid": 1, "too_large": 1 }, "dropped": { "gave_up": 1 },
-            }],
-            "queues": [{
-                "destination": "loki.write.a", "signal": "logs", "items": 7, "bytes": 2048, "itemsPerSecond": 12.5,
-                "bytesPerSecond": 3072.0, "oldestSeconds": 300, "paused": false, "setback": { "retryInSeconds": 4 },
-            }],
-            "disk": { "queuedBytes": 2048, "freeBytes": 1_073_741_824u64, "lastsSeconds": 90_000 },
-            "deadLetters": 2,
-        }));
+        let text = describe(
+            &json!({
+                "state": "retrying",
+                "summary": "A destination is failing; its data is queued on disk.",
+                "problems": [{ "state": "retrying", "component": "loki.write.a", "message": "503\u{1b}[2J" }],
+                "signals": [{ "signal": "logs", "received": 1200.0, "delivered": 0.0, "queued": 7.0 }],
+                "destinations": [{
+                    "destination": "loki.write.a", "signal": "logs", "accepted": 20, "delivered": 10, "queued": 7,
+                    "deadLettered": { "invalid": 1, "too_large": 1 }, "dropped": { "gave_up": 1 },
+                }],
+                "queues": [{
+                    "destination": "loki.write.a", "signal": "logs", "items": 7, "bytes": 2048, "itemsPerSecond": 12.5,
+                    "bytesPerSecond": 3072.0, "oldestSeconds": 300, "paused": false, "setback": { "retryInSeconds": 4 },
+                }],
+                "disk": { "queuedBytes": 2048, "freeBytes": 1_073_741_824u64, "lastsSeconds": 90_000 },
+                "deadLetters": 2,
+            }),
+            usize::MAX,
+        );
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[1], "  retrying: loki.write.a: 503\\u{1b}[2J");
         let rates: Vec<&str> = lines[4].split_whitespace().collect();
@@ -291,6 +271,6 @@ mod tests {
         let expected = "loki.write.a logs 12 3 KiB 7 2 KiB 5 min retrying in 4 s";
         assert_eq!(queue.join(" "), expected);
         assert!(text.contains("an outage of 25 hours"), "{text}");
-        assert!(describe(&json!({ "summary": "All is well." })).starts_with("All is well.\n"));
+        assert!(describe(&json!({ "summary": "All is well." }), 80).starts_with("All is well.\n"));
     }
 }

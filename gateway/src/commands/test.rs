@@ -6,6 +6,7 @@ mod harness;
 mod rehearse;
 mod report;
 mod runner;
+mod threads;
 
 use std::{
     collections::HashMap,

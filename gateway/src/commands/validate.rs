@@ -33,11 +33,21 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     };
     let stability = options.config.stability.into();
     let diagnostics = app::check(stability, &files);
+    let format_hint = sources.format_hint();
     let text = match options.output {
+        // Every line of a file in another format is a syntax error; one is enough.
+        Output::Text if format_hint.is_some() => {
+            let mut first = Diagnostics::default();
+            first.extend(diagnostics.iter().take(1).cloned());
+            first.render()
+        }
         Output::Text if options.report => report(&files, &diagnostics),
         Output::Text => diagnostics.render(),
         Output::Json => format!("{}\n", diagnostics.to_json()),
     };
+    if let Some(hint) = format_hint {
+        let _ = writeln!(std::io::stderr(), "{hint}");
+    }
     let is_missing = |found: &Diagnostic| found.message.ends_with(OUT_OF_SCOPE);
     if diagnostics.iter().any(is_missing)
         && let Some(folder) = shared_folder(&options.path)

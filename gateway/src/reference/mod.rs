@@ -5,6 +5,7 @@ mod command_line;
 mod index;
 mod markdown;
 mod page;
+pub mod terminal;
 mod usage;
 
 pub use markdown::summary;

@@ -387,9 +387,13 @@ impl TestHarness {
         let (mut calm, mut before) = (0, self.progress());
         for _ in 0..POLLS_MAX {
             // The clock does not advance while a blocking task runs.
-            let _ = spawn_blocking(|| std::thread::sleep(POLL_INTERVAL)).await;
+            let active = spawn_blocking(|| {
+                std::thread::sleep(POLL_INTERVAL);
+                super::threads::others_are_active()
+            });
+            let active = active.await.unwrap_or_default();
             let progress = self.progress();
-            let is_calm = progress == before && !self.is_busy();
+            let is_calm = !active && progress == before && !self.is_busy();
             calm = if is_calm { calm + 1 } else { 0 };
             if calm == IDLE_POLLS {
                 return;

@@ -1,0 +1,67 @@
+//! Reads the `logging` block before any component runs, so that it applies to the first log line.
+
+use syntax::{
+    Evaluator, SourceFile,
+    ast::{Block, Statement},
+    eval::EmptyScope,
+    value::FromValue,
+};
+
+use crate::{graph::standard_library, telemetry::LogSettings};
+
+/// Returns the level and format that the configuration sets.
+///
+/// A value that is invalid or refers to a component keeps its default here. Loading the
+/// configuration then reports the error or applies the value.
+pub(super) fn initial(files: &[SourceFile]) -> LogSettings {
+    let of_file = |source: &SourceFile| {
+        let (file, _) = syntax::parse(source);
+        let block = file
+            .body
+            .blocks()
+            .find(|it| it.name.dotted() == "logging")?;
+        Some(LogSettings {
+            level: constant(source, block, "level").unwrap_or_default(),
+            format: constant(source, block, "format").unwrap_or_default(),
+        })
+    };
+    files.iter().find_map(of_file).unwrap_or_default()
+}
+
+/// Evaluates an attribute with only the standard library in scope.
+fn constant<T: FromValue>(source: &SourceFile, block: &Block, name: &str) -> Option<T> {
+    let attribute = block.body.statements.iter().find_map(|it| match it {
+        Statement::Attribute(attribute) if attribute.name.text == name => Some(attribute),
+        _ => None,
+    })?;
+    let library = standard_library();
+    let value = Evaluator::new(source, &EmptyScope, &library).evaluate(&attribute.value);
+    T::from_value(&value.ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::{Format, Level};
+
+    #[test]
+    fn reads_constant_settings_and_defaults_the_rest() {
+        for (text, level, format) in [
+            ("", Level::Info, Format::Logfmt),
+            (
+                "logging {\nlevel = \"warn\"\nformat = coalesce(\"\", \"json\")\n}",
+                Level::Warn,
+                Format::Json,
+            ),
+            (
+                "logging {\nlevel = local.file.a.content\nformat = \"json\"\n}",
+                Level::Info,
+                Format::Json,
+            ),
+            ("logging { level = \"loud\" }", Level::Info, Format::Logfmt),
+        ] {
+            let files = [SourceFile::new("a", ""), SourceFile::new("b", text)];
+            assert_eq!(initial(&files), LogSettings { level, format }, "{text}");
+        }
+    }
+}
