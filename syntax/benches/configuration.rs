@@ -1,5 +1,5 @@
-//! What a configuration of 10,000 lines costs: reading it, checking it (references, names that are
-//! old, every argument evaluated and decoded), and printing it.
+//! Benchmarks parsing, checking (references, deprecated names, evaluation and decoding) and
+//! formatting of a 10,000-line configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ struct Json {
     expressions: BTreeMap<String, String>,
 }
 
-/// Every name of a component is known, and nothing of what it exports.
+/// A scope in which every component exists and has unknown exports.
 struct Exports;
 
 impl Scope for Exports {
@@ -123,12 +123,12 @@ fn source() -> SourceFile {
         text.push('\n');
         number += 50;
     }
-    // As the printer leaves it, so that printing it changes nothing.
+    // Format the source, so that formatting it again changes nothing.
     let (file, _) = parse(&SourceFile::new("config.alloy", text));
     SourceFile::new("config.alloy", print(&file))
 }
 
-/// Everything that can be said about a file without its components.
+/// Runs all checks that do not need real components.
 fn check(file: &File, library: &Library) -> usize {
     let warnings = lint(&file.source, &file.body, |_| false);
     let evaluator = Evaluator::new(&file.source, &Exports, library);

@@ -1,4 +1,4 @@
-//! The tree of a parsed file: statements, expressions, and where each of them is.
+//! The syntax tree: statements and expressions with their source spans.
 
 use crate::source::{SourceFile, Span};
 use crate::token::TokenKind;
@@ -6,15 +6,15 @@ use crate::token::TokenKind;
 /// A parsed file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct File {
-    /// Where the text came from.
+    /// The source file.
     pub source: SourceFile,
     /// The statements.
     pub body: Body,
-    /// The comments, which belong to no statement: the printer puts them back by position.
+    /// The comments. They are not attached to statements; the printer reinserts them by position.
     pub comments: Vec<CommentGroup>,
 }
 
-/// Comments with nothing between them but line ends.
+/// Comments separated only by line breaks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CommentGroup {
     /// The comments, in order.
@@ -24,9 +24,9 @@ pub struct CommentGroup {
 /// A comment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Comment {
-    /// Its text with the comment marks, without carriage returns.
+    /// The text including the comment markers, without carriage returns.
     pub text: String,
-    /// Where it is.
+    /// The source span.
     pub span: Span,
 }
 
@@ -35,9 +35,9 @@ pub struct Comment {
 pub struct Body {
     /// The statements, in order.
     pub statements: Vec<Statement>,
-    /// Whether these are all: after an error some may be missing.
+    /// `false` if a parse error may have caused statements to be skipped.
     pub is_complete: bool,
-    /// A block's from brace to brace, a file's as a whole.
+    /// The span from brace to brace for a block, or the whole text for a file.
     pub span: Span,
 }
 
@@ -62,17 +62,17 @@ pub struct Attribute {
 /// A block: `name "label" { ... }`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Block {
-    /// Its name, of one or more parts.
+    /// The name, which may contain dots.
     pub name: BlockName,
-    /// Its label; an empty label is none.
+    /// The label. An empty label is `None`.
     pub label: Option<Label>,
-    /// What is inside.
+    /// The statements in the block.
     pub body: Body,
     /// From the name to the closing brace.
     pub span: Span,
 }
 
-/// The name of a block: one identifier, or several with dots between.
+/// A block name: one or more identifiers separated by dots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockName {
     /// The parts, at least one.
@@ -84,7 +84,7 @@ pub struct BlockName {
 pub struct Label {
     /// The text, without its quotes.
     pub text: String,
-    /// Where it is, with its quotes.
+    /// The source span, including the quotes.
     pub span: Span,
 }
 
@@ -93,7 +93,7 @@ pub struct Label {
 pub struct Ident {
     /// Its text.
     pub text: String,
-    /// Where it is.
+    /// The source span.
     pub span: Span,
 }
 
@@ -120,7 +120,8 @@ pub enum Expr {
     Binary(Binary),
     /// `(value)`
     Paren(Paren),
-    /// What could not be parsed; the parser has reported it. Its value is unknown.
+    /// A placeholder for an expression with a reported parse error. It evaluates to an unknown
+    /// value.
     Invalid(Span),
 }
 
@@ -131,7 +132,7 @@ pub struct Literal {
     pub kind: TokenKind,
     /// The text as written, with quotes.
     pub text: String,
-    /// Where it is.
+    /// The source span.
     pub span: Span,
 }
 
@@ -156,7 +157,7 @@ pub struct ObjectLiteral {
 /// A field of an object literal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectField {
-    /// The key. A quoted key is what stands between its quotes, with escapes left as they are.
+    /// The key. For a quoted key, this is the text between the quotes, with escapes unresolved.
     pub name: Ident,
     /// Whether the key is quoted.
     pub quoted: bool,
@@ -167,7 +168,7 @@ pub struct ObjectField {
 /// `value.name`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Access {
-    /// What is accessed.
+    /// The object expression.
     pub value: Box<Expr>,
     /// The field.
     pub name: Ident,
@@ -176,48 +177,48 @@ pub struct Access {
 /// `value[index]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Index {
-    /// What is indexed.
+    /// The array or object expression.
     pub value: Box<Expr>,
-    /// Where the opening bracket is.
+    /// Offset of the opening bracket.
     pub open: u32,
     /// The index.
     pub index: Box<Expr>,
-    /// Where the closing bracket is.
+    /// Offset of the closing bracket.
     pub close: u32,
 }
 
 /// `function(arguments)`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// What is called.
+    /// The function expression.
     pub function: Box<Expr>,
-    /// Where the opening parenthesis is.
+    /// Offset of the opening parenthesis.
     pub open: u32,
     /// The arguments.
     pub arguments: Vec<Expr>,
-    /// Where the closing parenthesis is.
+    /// Offset of the closing parenthesis.
     pub close: u32,
 }
 
-/// An operator before its operand.
+/// A unary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unary {
     /// `Not` or `Sub`.
     pub operator: TokenKind,
-    /// Where the operator is.
+    /// The operator's span.
     pub operator_span: Span,
     /// The operand.
     pub operand: Box<Expr>,
 }
 
-/// An operator between its operands.
+/// A binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binary {
     /// The left operand.
     pub left: Box<Expr>,
     /// The operator.
     pub operator: TokenKind,
-    /// Where the operator is.
+    /// The operator's span.
     pub operator_span: Span,
     /// The right operand.
     pub right: Box<Expr>,
@@ -226,7 +227,7 @@ pub struct Binary {
 /// An expression in parentheses.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Paren {
-    /// What is inside.
+    /// The inner expression.
     pub inner: Box<Expr>,
     /// From parenthesis to parenthesis.
     pub span: Span,
@@ -259,7 +260,7 @@ impl Body {
 // === impl Statement ===
 
 impl Statement {
-    /// Where it is.
+    /// Returns the source span.
     pub fn span(&self) -> Span {
         match self {
             Self::Attribute(attribute) => attribute.span(),
@@ -280,7 +281,7 @@ impl Attribute {
 // === impl Block ===
 
 impl Block {
-    /// The name and the label: where an error about the block as a whole points.
+    /// Returns the span of the name and label, which is used for errors about the whole block.
     pub fn header(&self) -> Span {
         let name = self.name.span();
         self.label
@@ -288,7 +289,7 @@ impl Block {
             .map_or(name, |label| name.to(label.span))
     }
 
-    /// The name and, behind a dot, the label: `otelcol.receiver.otlp.default`.
+    /// Returns the name and label joined by a dot, such as `otelcol.receiver.otlp.default`.
     pub fn id(&self) -> String {
         match &self.label {
             Some(label) => format!("{}.{}", self.name.dotted(), label.text),
@@ -300,7 +301,7 @@ impl Block {
 // === impl BlockName ===
 
 impl BlockName {
-    /// The parts with dots between them.
+    /// Returns the parts joined by dots.
     pub fn dotted(&self) -> String {
         let parts: Vec<&str> = self.parts.iter().map(|part| part.text.as_str()).collect();
         parts.join(".")
@@ -316,7 +317,7 @@ impl BlockName {
 // === impl Expr ===
 
 impl Expr {
-    /// Where it is.
+    /// Returns the source span.
     pub fn span(&self) -> Span {
         match self {
             Self::Literal(literal) => literal.span,

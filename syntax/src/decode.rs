@@ -1,8 +1,7 @@
-//! Blocks into arguments.
+//! Decodes blocks into argument structs.
 //!
-//! Everything that is wrong with a block is reported, not only the first thing. A value that is
-//! not known yet is no mistake: the block then decodes into nothing, without an error, and
-//! everything else in it is still checked.
+//! Decoding reports all errors in a block, not only the first. An unknown value is not an error:
+//! the block then decodes to `None` without a diagnostic, and its other fields are still checked.
 
 mod fields;
 
@@ -15,16 +14,16 @@ use crate::schema::Schema;
 use crate::source::Span;
 use crate::value::{Object, Value};
 
-/// A struct that a block decodes into. Derive it.
+/// A struct that a block decodes into. Use the derive macro to implement it.
 pub trait Arguments: Sized {
-    /// What the block may contain.
+    /// Returns the attributes and blocks that the block accepts.
     fn schema() -> &'static Schema;
 
-    /// Takes the fields of the struct out of those of a block.
+    /// Builds the struct from a block's fields.
     fn from_fields(fields: &mut Fields<'_, '_>) -> Option<Self>;
 
-    /// Decodes a block's body. `None` means that there were errors, which are then in the
-    /// decoder's diagnostics, or that something that is needed is not known yet.
+    /// Decodes a block's body. Returns `None` if there were errors, which are added to the decoder,
+    /// or if a required value is unknown.
     fn decode(body: &Body, decoder: &mut Decoder<'_>) -> Option<Self> {
         let mut fields = Fields::open(body, Self::schema(), decoder);
         let arguments = Self::from_fields(&mut fields);
@@ -33,23 +32,23 @@ pub trait Arguments: Sized {
     }
 }
 
-/// An enum of blocks of different names in one list. Derive it.
+/// An enum of differently named blocks that form one list. Use the derive macro to implement it.
 pub trait BlockEnum: Sized {
-    /// The blocks there are.
+    /// Returns the supported blocks.
     fn variants() -> &'static [Variant];
 
-    /// Decodes the body of a block of one of the names.
+    /// Decodes the body of the block with this name.
     fn decode(name: &str, body: &Body, decoder: &mut Decoder<'_>) -> Option<Self>;
 }
 
-/// A block of a [`BlockEnum`].
+/// A variant of a [`BlockEnum`].
 #[derive(Clone, Copy, Debug)]
 pub struct Variant {
-    /// The name, without the prefix of the list.
+    /// The block name without the list's prefix.
     pub name: &'static str,
-    /// What the block may contain.
+    /// Returns the block's schema.
     pub schema: fn() -> &'static Schema,
-    /// What it is for: the doc comment of the variant.
+    /// The variant's doc comment.
     pub doc: &'static str,
 }
 
@@ -63,16 +62,16 @@ impl<T: Arguments> Arguments for Box<T> {
     }
 }
 
-/// A struct that a component exports. Derive it.
+/// The exports of a component. Use the derive macro to implement it.
 pub trait Exports {
-    /// What is exported.
+    /// Returns the schema of the exports.
     fn schema() -> &'static Schema;
 
     /// The exports as an object.
     fn to_object(&self) -> Value;
 }
 
-/// Decodes one block; collects what is wrong with it.
+/// Decodes one block and collects its diagnostics.
 pub struct Decoder<'a> {
     evaluator: Evaluator<'a>,
     header: Span,
@@ -82,8 +81,7 @@ pub struct Decoder<'a> {
     files: Vec<(Span, String)>,
 }
 
-/// Decodes a block. The arguments are `None` if there were errors or if something that is needed
-/// is not known yet.
+/// Decodes a block. The arguments are `None` if there were errors or a required value is unknown.
 pub fn decode<T: Arguments>(block: &Block, evaluator: &Evaluator<'_>) -> (Option<T>, Diagnostics) {
     let mut decoder = Decoder::new(block, evaluator);
     let arguments = T::decode(&block.body, &mut decoder);
@@ -93,7 +91,8 @@ pub fn decode<T: Arguments>(block: &Block, evaluator: &Evaluator<'_>) -> (Option
 // === impl Decoder ===
 
 impl<'a> Decoder<'a> {
-    /// A decoder for a block whose label is part of its arguments (or must not be there).
+    /// Creates a decoder that treats the block's label as an argument, or rejects it if the schema
+    /// has none.
     pub fn new(block: &'a Block, evaluator: &Evaluator<'a>) -> Self {
         Self {
             evaluator: *evaluator,
@@ -105,8 +104,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The same for a block whose label is its name in the graph, and so not its arguments'
-    /// business.
+    /// Ignores the label. Use this for components, whose label is part of their ID.
     #[must_use]
     pub fn ignoring_label(self) -> Self {
         Self {
@@ -115,22 +113,22 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The evaluator for its expressions.
+    /// Returns the expression evaluator.
     pub fn evaluator(&self) -> &Evaluator<'a> {
         &self.evaluator
     }
 
-    /// Where an error about the block as a whole points.
+    /// Returns the span for errors about the whole block.
     pub fn header(&self) -> Span {
         self.header
     }
 
-    /// The files that were named so far by attributes that say they name one, and where.
+    /// Returns the paths in the `file` attributes decoded so far, with their spans.
     pub fn files(&self) -> &[(Span, String)] {
         &self.files
     }
 
-    /// Adds an error at a place.
+    /// Adds an error.
     pub fn error(&mut self, span: Span, message: impl Into<String>) {
         self.diagnostics
             .push(Diagnostic::error(self.evaluator.file(), span, message));
@@ -141,9 +139,9 @@ impl<'a> Decoder<'a> {
         self.diagnostics.push(diagnostic);
     }
 
-    /// Evaluates a body that has attributes only, of any names, as the instance of a custom
-    /// component has. What is not known yet stays [`Value::Unknown`], as does what is wrong: it is
-    /// there, and nobody is to miss it.
+    /// Evaluates a body with arbitrary attributes and no blocks, such as an instance of a custom
+    /// component. An attribute that fails to evaluate becomes [`Value::Unknown`], so that it is not
+    /// also reported as missing.
     pub fn attributes(&mut self, body: &Body) -> Object {
         let mut values = Object::default();
         for statement in &body.statements {
@@ -162,7 +160,7 @@ impl<'a> Decoder<'a> {
                     values.insert(name.text.clone(), value);
                 }
                 Statement::Block(block) => {
-                    let message = format!("block {:?} has no blocks inside", self.name);
+                    let message = format!("block {:?} cannot contain nested blocks", self.name);
                     self.error(block.header(), message);
                 }
             }
@@ -170,7 +168,7 @@ impl<'a> Decoder<'a> {
         values
     }
 
-    /// What was wrong.
+    /// Returns the collected diagnostics.
     pub fn finish(self) -> Diagnostics {
         self.diagnostics
     }

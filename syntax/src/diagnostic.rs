@@ -1,42 +1,42 @@
-//! What is wrong with a configuration, and where.
+//! Errors and warnings with source locations.
 //!
-//! Diagnostics are collected, never only the first one; each holds its file, so that those of
-//! several files mix.
+//! All diagnostics are collected, not only the first. Each refers to its own file, so one list can
+//! cover several files.
 
 use std::fmt;
 
 use crate::render;
 use crate::source::{SourceFile, Span};
 
-/// How many errors a file's parser reports: nobody reads more, and a file that is no configuration
-/// at all has one in each line.
+/// Maximum number of parse errors reported per file. A file in another format has one on every
+/// line.
 pub(crate) const ERRORS_MAX: usize = 100;
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The configuration runs, but this is probably not what was meant.
+    /// The configuration can run, but probably does not behave as intended.
     Warning,
     /// The configuration cannot run.
     Error,
 }
 
-/// One finding at one place.
+/// An error or warning at a source location.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// The file it is in.
+    /// The source file.
     pub file: SourceFile,
-    /// The place in the file.
+    /// The location in the file.
     pub span: Span,
-    /// What is wrong: a lowercase sentence without a full stop.
+    /// The message: a lowercase sentence without a full stop.
     pub message: String,
-    /// What may help: each a lowercase sentence, often beginning with "help: ".
+    /// Hints, each a lowercase sentence that usually starts with "help: " or "note: ".
     pub notes: Vec<String>,
 }
 
-/// All findings, in the order in which they were made.
+/// A list of diagnostics, in the order they were reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Diagnostics {
     list: Vec<Diagnostic>,
@@ -56,14 +56,14 @@ impl fmt::Display for Severity {
 // === impl Diagnostic ===
 
 impl Diagnostic {
-    /// Shows it as [`Diagnostics::render`] does, with another text in the place of its line.
+    /// Renders like [`Diagnostics::render`], but shows `line` instead of the source line.
     pub fn render_with(&self, line: &str) -> String {
         let mut out = String::new();
         render::excerpt(&mut out, self, Some(line));
         out
     }
 
-    /// An error at a place.
+    /// Creates an error.
     pub fn error(file: &SourceFile, span: Span, message: impl Into<String>) -> Self {
         Self {
             severity: Severity::Error,
@@ -74,7 +74,7 @@ impl Diagnostic {
         }
     }
 
-    /// A warning at a place.
+    /// Creates a warning.
     pub fn warning(file: &SourceFile, span: Span, message: impl Into<String>) -> Self {
         Self {
             severity: Severity::Warning,
@@ -108,38 +108,38 @@ impl fmt::Display for Diagnostic {
 // === impl Diagnostics ===
 
 impl Diagnostics {
-    /// Adds one.
+    /// Adds a diagnostic.
     pub fn push(&mut self, diagnostic: Diagnostic) {
         self.list.push(diagnostic);
     }
 
-    /// Adds those of another collection.
+    /// Adds several diagnostics.
     pub fn extend(&mut self, others: impl IntoIterator<Item = Diagnostic>) {
         self.list.extend(others);
     }
 
-    /// Whether any of them is an error.
+    /// Whether any diagnostic is an error.
     pub fn has_errors(&self) -> bool {
         self.iter()
             .any(|diagnostic| diagnostic.severity == Severity::Error)
     }
 
-    /// All of them.
+    /// Iterates over the diagnostics.
     pub fn iter(&self) -> std::slice::Iter<'_, Diagnostic> {
         self.list.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of diagnostics.
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether there are none.
+    /// Whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Puts them in the order of their files' names and their places, and drops repetitions.
+    /// Sorts by file name and position, and removes duplicates.
     pub fn sort(&mut self) {
         self.list.sort_by(|a, b| {
             let key = |d: &Diagnostic| (d.span.start, d.span.end, std::cmp::Reverse(d.severity));
@@ -151,12 +151,12 @@ impl Diagnostics {
         self.list.dedup();
     }
 
-    /// Shows each with an excerpt of its source, as a person reads it on a terminal.
+    /// Renders each diagnostic with a source excerpt, for a terminal.
     pub fn render(&self) -> String {
         render::text(self)
     }
 
-    /// Shows them as a JSON array, as a program reads it.
+    /// Returns the diagnostics as a JSON array.
     pub fn to_json(&self) -> serde_json::Value {
         render::json(self)
     }

@@ -1,9 +1,9 @@
-//! Durations as Go writes them: `1h30m`, `1.5s`, `250ms`.
+//! Go-style durations, such as `1h30m`, `1.5s` and `250ms`.
 
 use std::fmt::Write;
 use std::time::Duration;
 
-/// The longest duration, in nanoseconds: what fits a signed 64-bit number, about 292 years.
+/// The maximum duration in nanoseconds, about 292 years.
 const NANOS_MAX: u128 = i64::MAX as u128;
 
 const UNITS: [(&str, u64); 8] = [
@@ -17,12 +17,14 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Reads a duration: one or more numbers, each with its unit; `0` needs none.
+/// Parses a sequence of numbers with units. `0` needs no unit.
 ///
 /// # Errors
-/// Says what is wrong, as a clause that follows the value: "is not a duration ...".
+/// Returns a message that reads as a predicate of the value, such as "is not a valid duration".
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("is no duration: {text:?}; write for example \"30s\" or \"1h15m\"");
+    let wrong = || {
+        format!("is not a valid duration: {text:?}; expected a value such as \"30s\" or \"1h15m\"")
+    };
     let unsigned = text.strip_prefix('+').unwrap_or(text);
     let (negative, unsigned) = match unsigned.strip_prefix('-') {
         Some(rest) if unsigned.len() == text.len() => (true, rest),
@@ -52,12 +54,13 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             .find(|(name, _)| *name == unit)
             .ok_or_else(|| {
                 format!(
-                    "is a duration with the unknown unit {unit:?}; there are ns, us, ms, s, m, h"
+                    "is a duration with the unknown unit {unit:?}; expected ns, us, ms, s, m \
+                     or h"
                 )
             })?;
         nanos += part(number, scale.1).ok_or_else(wrong)?;
         if nanos > NANOS_MAX {
-            return Err(format!("is too long a duration: {text:?}"));
+            return Err(format!("is too long for a duration: {text:?}"));
         }
         rest = tail;
     }
@@ -67,7 +70,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(nanos as u64))
 }
 
-/// A number with an optional fraction, times its unit.
+/// Converts a decimal number in the given unit to nanoseconds.
 fn part(number: &str, scale: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -76,14 +79,14 @@ fn part(number: &str, scale: u64) -> Option<u128> {
     }
     let whole: u128 = match whole {
         "" => 0,
-        // More digits than a signed 64-bit number can have are too long in any unit.
+        // A number with 20 or more digits overflows in every unit.
         text => text
             .trim_start_matches('0')
             .get(..20)
             .map_or_else(|| text.parse().ok(), |_| Some(NANOS_MAX + 1))?,
     };
     let (mut value, mut place) = (0u128, u128::from(scale));
-    // Beyond the nanosecond nothing counts.
+    // Digits beyond nanosecond precision are ignored.
     for digit in fraction.bytes().take(18) {
         value = value * 10 + u128::from(digit - b'0');
         place *= 10;
@@ -96,7 +99,7 @@ fn part(number: &str, scale: u64) -> Option<u128> {
     )
 }
 
-/// Writes a duration as Go does: `1h0m0s`, `1.5s`, `250ms`, `0s`.
+/// Formats a duration like Go: `1h0m0s`, `1.5s`, `250ms`, `0s`.
 pub fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     if nanos == 0 {
@@ -112,7 +115,7 @@ pub fn format(duration: Duration) -> String {
     }
     let minutes = nanos / 60_000_000_000;
     let mut text = String::new();
-    // Writing to a string cannot fail.
+    // Writing to a `String` cannot fail.
     if minutes >= 60 {
         let _ = write!(text, "{}h", minutes / 60);
     }
@@ -123,7 +126,7 @@ pub fn format(duration: Duration) -> String {
     text
 }
 
-/// A number of units with as many decimals as it needs.
+/// Formats `nanos / scale` without trailing zeros.
 fn decimal(nanos: u128, scale: u128) -> String {
     let (whole, fraction) = (nanos / scale, nanos % scale);
     if fraction == 0 {
@@ -139,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_and_written_as_go_does() {
+    fn parses_and_formats_like_go() {
         let table: &[(&str, u64, &str)] = &[
             ("0", 0, "0s"),
             ("0s", 0, "0s"),
@@ -168,17 +171,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn rejects_invalid_durations() {
         let table = [
-            ("", "no duration"),
+            ("", "not a valid duration"),
             ("5", "without a unit"),
             ("5d", "unknown unit"),
             ("-5s", "negative"),
-            (".s", "no duration"),
-            ("1.2.3s", "no duration"),
-            ("s", "no duration"),
+            (".s", "not a valid duration"),
+            ("1.2.3s", "not a valid duration"),
+            ("s", "not a valid duration"),
             ("5 s", "unknown unit"),
-            ("+-5s", "no duration"),
+            ("+-5s", "not a valid duration"),
             ("999999999999h", "too long"),
             ("99999999999999999999999999999999999999999999s", "too long"),
         ];

@@ -1,4 +1,4 @@
-//! Expressions into values.
+//! Evaluates expressions.
 
 use crate::ast::{Access, Binary, Call, Expr, Ident, Index, Literal, ObjectLiteral, Unary};
 use crate::diagnostic::Diagnostic;
@@ -10,18 +10,18 @@ use crate::suggest;
 use crate::token::TokenKind;
 use crate::value::{self, Number, Object, Value};
 
-/// The names that an expression may use, besides the standard library, which they hide.
+/// The names available to an expression. They shadow the standard library.
 pub trait Scope {
-    /// The value of a name.
+    /// Looks up a name.
     fn lookup(&self, name: &str) -> Option<Value>;
 
-    /// The value of the longest known beginning of `a.b.c`, and how many parts it has. A scope of
-    /// components, whose names have dots, finds them here without building objects of objects.
+    /// Resolves the longest known prefix of a dotted path, and returns its value and number of
+    /// parts. This lets a scope of components resolve dotted IDs without building nested objects.
     fn resolve(&self, parts: &[&str]) -> Option<(Value, usize)> {
         self.lookup(parts.first()?).map(|value| (value, 1))
     }
 
-    /// The names there are, to suggest one for a name that does not exist.
+    /// Returns all names, for "did you mean" suggestions.
     fn names(&self) -> Vec<String> {
         Vec::new()
     }
@@ -40,14 +40,14 @@ pub struct Evaluator<'a> {
     limits: Limits,
 }
 
-/// How much of an expression a message quotes, in characters; the excerpt shows the rest.
+/// Maximum number of characters of an expression that a message quotes.
 const QUOTED_CHARS_MAX: usize = 60;
 
-/// How many values inside of an array or object are looked at in one step. A function or an operator
-/// looks at all of them once, to see whether one is unknown.
+/// Number of nested values that count as one step. Functions and operators scan their operands once
+/// for unknown values.
 const VALUES_PER_STEP: usize = 8;
 
-/// One evaluation.
+/// The state of one evaluation.
 struct Evaluation<'a> {
     evaluator: &'a Evaluator<'a>,
     budget: Budget,
@@ -76,7 +76,7 @@ impl Scope for Object {
 // === impl Evaluator ===
 
 impl<'a> Evaluator<'a> {
-    /// An evaluator for a file, with the default limits.
+    /// Creates an evaluator with the default limits.
     pub fn new(file: &'a SourceFile, scope: &'a dyn Scope, library: &'a Library) -> Self {
         Self {
             file,
@@ -86,13 +86,13 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The same with other limits.
+    /// Overrides the limits.
     #[must_use]
     pub fn with_limits(self, limits: Limits) -> Self {
         Self { limits, ..self }
     }
 
-    /// The file whose expressions it evaluates.
+    /// Returns the source file.
     pub fn file(&self) -> &'a SourceFile {
         self.file
     }
@@ -100,7 +100,7 @@ impl<'a> Evaluator<'a> {
     /// Evaluates an expression.
     ///
     /// # Errors
-    /// The first thing that is wrong, at its place.
+    /// Returns the first error, with its location.
     pub fn evaluate(&self, expr: &Expr) -> Result<Value> {
         let budget = Budget::new(self.limits);
         Evaluation {
@@ -162,7 +162,7 @@ impl Evaluation<'_> {
     }
 
     fn access(&self, access: &Access) -> Result<Value> {
-        // A path is resolved as a whole where it starts with a name.
+        // A path that starts with an identifier is resolved as a whole.
         let mut names = vec![&access.name];
         let mut inner = &*access.value;
         while let Expr::Access(access) = inner {
@@ -204,7 +204,7 @@ impl Evaluation<'_> {
         self.fields(value, known, rest.get(used - 1..).unwrap_or_default())
     }
 
-    /// Takes field after field out of a value.
+    /// Follows a chain of field accesses.
     fn fields(&self, value: Value, mut span: Span, names: &[&Ident]) -> Result<Value> {
         let mut value = value;
         for name in names {
@@ -263,7 +263,7 @@ impl Evaluation<'_> {
             return Err(self.error(index.value.span(), message));
         };
         match &key {
-            // Unlike `object.key`, this is how a key is looked up that may be missing.
+            // Unlike `object.key`, indexing returns null for a missing key.
             Value::String(key) => Ok(object.get(key).cloned().unwrap_or_default()),
             _ => Err(key_error("string")),
         }
@@ -331,7 +331,7 @@ impl Evaluation<'_> {
         Ok(result)
     }
 
-    /// An expression as a message quotes it: its first line, and not too much of that.
+    /// Quotes an expression for a message, truncated to its first line.
     fn shown(&self, span: Span) -> String {
         let text = self.evaluator.file.slice(span);
         let line = text.lines().next().unwrap_or_default();
@@ -355,12 +355,12 @@ impl Evaluation<'_> {
     }
 }
 
-/// How many steps it takes to look at everything in some values.
+/// Returns the step cost of scanning these values.
 fn looking_at<'a>(values: impl IntoIterator<Item = &'a Value>) -> usize {
     values.into_iter().map(weight).sum::<usize>() / VALUES_PER_STEP
 }
 
-/// How many values there are in a value.
+/// Counts a value and all values nested in it.
 fn weight(value: &Value) -> usize {
     match value {
         Value::Array(values) => values.iter().map(weight).sum::<usize>() + 1,
@@ -369,7 +369,7 @@ fn weight(value: &Value) -> usize {
     }
 }
 
-/// How many elements a function may have to work on.
+/// Returns the number of top-level elements that a function may process.
 fn elements(value: &Value) -> usize {
     match value {
         Value::Array(values) => values.len(),

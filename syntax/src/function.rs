@@ -1,4 +1,4 @@
-//! Functions as values, and the budget they work within.
+//! Function values and the evaluation budget.
 
 use std::cell::Cell;
 use std::fmt;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use crate::value::{FromValue, Value};
 
-/// What one evaluation may use. The language has no loops, so these are only ever reached by an
-/// expression that was built to reach them.
+/// Resource limits for one evaluation. The language has no loops, so only a pathological expression
+/// reaches them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Expressions evaluated and elements handled by functions: ten million take about a
+    /// Maximum number of evaluated expressions and processed elements. Ten million take about a
     /// second.
     pub steps: u64,
-    /// The bytes of text that operators and functions may make, in all.
+    /// Maximum total size of the strings that operators and functions produce, in bytes.
     pub text_bytes: u64,
 }
 
-/// What is left of the limits in an evaluation.
+/// The remaining budget of an evaluation.
 #[derive(Debug)]
 pub struct Budget {
     limits: Limits,
@@ -25,18 +25,19 @@ pub struct Budget {
     text_bytes: Cell<u64>,
 }
 
-/// Why a call failed.
+/// An error from a function call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FunctionError {
-    /// The argument at fault, if it is one, counted from 0.
+    /// The zero-based index of the invalid argument, if any.
     pub argument: Option<usize>,
-    /// What is wrong. For an argument it follows the argument: "should be string, got number".
+    /// The message. For an invalid argument it follows the argument's text, as in "should be
+    /// string, got number".
     pub message: String,
 }
 
 type Body = dyn Fn(&Arguments<'_>) -> Result<Value, FunctionError> + Send + Sync;
 
-/// A function as a value.
+/// A callable value.
 #[derive(Clone)]
 pub struct Function {
     inner: Arc<Inner>,
@@ -70,7 +71,7 @@ impl Default for Limits {
 // === impl Budget ===
 
 impl Budget {
-    /// A budget with everything in it.
+    /// Creates a full budget.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -79,10 +80,10 @@ impl Budget {
         }
     }
 
-    /// Takes steps out of the budget.
+    /// Charges steps to the budget.
     ///
     /// # Errors
-    /// Names the limit when nothing is left.
+    /// Fails if the step limit is exceeded.
     pub fn take_steps(&self, count: usize) -> Result<(), String> {
         let left = self.steps.get().checked_sub(count as u64);
         self.steps.set(left.unwrap_or(0));
@@ -94,22 +95,23 @@ impl Budget {
         })
     }
 
-    /// Takes bytes of text out of the budget.
+    /// Charges string bytes to the budget.
     ///
     /// # Errors
-    /// Names the limit when nothing is left.
+    /// Fails if the string size limit is exceeded.
     pub fn take_text(&self, bytes: usize) -> Result<(), String> {
         let left = self.text_bytes.get().checked_sub(bytes as u64);
         self.text_bytes.set(left.unwrap_or(0));
         left.map(drop).ok_or_else(|| {
             format!(
-                "the texts get too long (limit: text, {} bytes)",
+                "the evaluation produces too much string data (limit: text, {} bytes)",
                 self.limits.text_bytes
             )
         })
     }
 
-    /// The bytes of text that may still be made: how far a function that multiplies may go.
+    /// Returns the remaining string budget in bytes, so that a function can check it before
+    /// allocating.
     pub fn text_left(&self) -> usize {
         usize::try_from(self.text_bytes.get()).unwrap_or(usize::MAX)
     }
@@ -118,7 +120,7 @@ impl Budget {
 // === impl FunctionError ===
 
 impl FunctionError {
-    /// An error of the call as a whole.
+    /// Creates an error about the whole call.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             argument: None,
@@ -126,7 +128,7 @@ impl FunctionError {
         }
     }
 
-    /// An error of one argument.
+    /// Creates an error about one argument.
     pub fn argument(index: usize, message: impl Into<String>) -> Self {
         Self {
             argument: Some(index),
@@ -144,7 +146,7 @@ impl From<String> for FunctionError {
 // === impl Function ===
 
 impl Function {
-    /// Makes a function that takes exactly this many arguments.
+    /// Creates a function with a fixed number of arguments.
     pub fn new(
         name: impl Into<String>,
         arguments: usize,
@@ -153,7 +155,7 @@ impl Function {
         Self::with_arity(name, arguments, Some(arguments), body)
     }
 
-    /// Makes a function that takes between two numbers of arguments, or any number from the first.
+    /// Creates a function with a minimum and an optional maximum number of arguments.
     pub fn with_arity(
         name: impl Into<String>,
         arguments_min: usize,
@@ -176,11 +178,11 @@ impl Function {
         &self.inner.name
     }
 
-    /// Calls it. The number of arguments is checked first; then, if one of them is unknown, so is
-    /// the result.
+    /// Calls the function after checking the argument count. If any argument is unknown, the result
+    /// is unknown.
     ///
     /// # Errors
-    /// Says which argument is wrong, or what went wrong.
+    /// Fails if an argument is invalid or the function fails.
     pub fn call(&self, values: &[Value], budget: &Budget) -> Result<Value, FunctionError> {
         let Inner {
             name,
@@ -213,7 +215,7 @@ impl fmt::Debug for Function {
 // === impl Arguments ===
 
 impl Arguments<'_> {
-    /// All values.
+    /// Returns the argument values.
     pub fn values(&self) -> &[Value] {
         self.values
     }
@@ -223,19 +225,19 @@ impl Arguments<'_> {
         self.budget
     }
 
-    /// An argument as a type.
+    /// Converts an argument to a Rust type.
     ///
     /// # Errors
-    /// Says what is wrong with the argument.
+    /// Fails if the conversion fails.
     pub fn get<T: FromValue>(&self, index: usize) -> Result<T, FunctionError> {
         let value = self.values.get(index).unwrap_or(&Value::Null);
         T::from_value(value).map_err(|error| FunctionError::argument(index, error.to_string()))
     }
 
-    /// Makes a text the result, within the budget.
+    /// Returns a string result and charges it to the budget.
     ///
     /// # Errors
-    /// Names the limit when the text is too long.
+    /// Fails if the string size limit is exceeded.
     pub fn text(&self, text: String) -> Result<Value, FunctionError> {
         self.budget.take_text(text.len())?;
         Ok(text.into())

@@ -1,3 +1,3 @@
-//! Values as Go's package `fmt` shows them.
+//! Formats values like Go's `fmt` package.
 
 pub use crate::stdlib::format::{Argument, sprint, sprintf};

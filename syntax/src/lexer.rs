@@ -1,9 +1,8 @@
-//! Text into words.
+//! The lexer.
 //!
-//! A line end is a word of its own (a terminator) exactly where a statement may end, as in Go; so
-//! inside brackets a line must end with a comma. A comment that reaches the end of its line stands
-//! behind the terminator, not in front of it: that is what tells the printer which statement a
-//! comment belongs to.
+//! As in Go, a line break becomes a terminator token wherever a statement could end, so lines
+//! inside brackets must end with a comma. A trailing comment comes after the terminator, which is
+//! how the printer knows the statement that it belongs to.
 
 mod comment;
 mod string;
@@ -19,16 +18,16 @@ use crate::token::{Token, TokenKind};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The words of a file, ending with [`TokenKind::End`], and its comments.
+/// The tokens of a file, ending with [`TokenKind::End`], and its comments.
 #[derive(Debug)]
 pub struct Lexed {
-    /// The words.
+    /// The tokens.
     pub tokens: Vec<Token>,
-    /// The comments, grouped where nothing but a line end is between them.
+    /// The comments, grouped if they are on consecutive lines.
     pub comments: Vec<CommentGroup>,
 }
 
-/// Splits a file into words. What is no word is reported and becomes [`TokenKind::Illegal`].
+/// Splits a file into tokens. Invalid input is reported and becomes [`TokenKind::Illegal`].
 pub fn lex(source: &SourceFile) -> (Lexed, Diagnostics) {
     let mut lexer = Lexer {
         source,
@@ -54,7 +53,7 @@ pub fn lex(source: &SourceFile) -> (Lexed, Diagnostics) {
     )
 }
 
-/// Whether the text is an identifier, and so can be a label or an unquoted key.
+/// Whether the string is a valid identifier, as required for labels and unquoted keys.
 pub fn is_identifier(text: &str) -> bool {
     let mut chars = text.chars();
     chars.next().is_some_and(is_letter)
@@ -66,7 +65,7 @@ struct Lexer<'a> {
     source: &'a SourceFile,
     text: &'a str,
     offset: usize,
-    /// Whether the next line end is a terminator.
+    /// Whether the next line break is a terminator.
     terminator_due: bool,
     tokens: Vec<Token>,
     comments: Vec<CommentGroup>,
@@ -94,8 +93,8 @@ impl Lexer<'_> {
             let kind = self.word(ch);
             self.push(kind, start);
             self.terminator_due = match kind {
-                // What is no word leaves things as they were, except a single-quoted string,
-                // which stands where a string should.
+                // An illegal token does not change the state, except for a single-quoted string,
+                // which acts as a string.
                 TokenKind::Illegal if ch == '\'' => true,
                 TokenKind::Illegal => self.terminator_due,
                 kind => kind.ends_statement(),
@@ -119,7 +118,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// Reads one word that is neither a comment nor a terminator.
+    /// Reads one token that is neither a comment nor a terminator.
     fn word(&mut self, ch: char) -> TokenKind {
         if is_letter(ch) {
             return self.identifier();
@@ -137,7 +136,7 @@ impl Lexer<'_> {
                 self.error(
                     start,
                     start + 1,
-                    "text needs double quotes, not single quotes",
+                    "strings must use double quotes, not single quotes",
                 );
                 self.quoted(start, '\'');
                 TokenKind::Illegal
@@ -169,12 +168,12 @@ impl Lexer<'_> {
         }
     }
 
-    /// Reports what may be nowhere, not even in a string or a comment.
+    /// Reports characters that are illegal everywhere, even in strings and comments.
     fn refuse_everywhere(&mut self) {
         if let Some(at) = self.source.invalid_at() {
             let at = at as usize;
             let end = at + char::REPLACEMENT_CHARACTER.len_utf8();
-            self.error(at, end, "the text is not valid UTF-8 from here on");
+            self.error(at, end, "the file is not valid UTF-8");
         }
         let text = self.text;
         for (at, found) in text
@@ -195,14 +194,13 @@ impl Lexer<'_> {
             char::REPLACEMENT_CHARACTER if self.source.invalid_at().is_some() => return,
             ';' => "illegal character `;`: a statement ends with its line".to_owned(),
             '#' => "illegal character `#`: a comment begins with `//`".to_owned(),
-            ':' => "illegal character `:`: what has a name gets its value with `=`".to_owned(),
-            '?' => {
-                "illegal character `?`: there are no conditions, but there is `coalesce`".to_owned()
-            }
+            ':' => "illegal character `:`: use `=` to assign a value".to_owned(),
+            '?' => "illegal character `?`: there is no conditional operator; consider `coalesce`"
+                .to_owned(),
             '“' | '”' | '„' => {
-                format!("illegal character `{ch}`: text needs straight quotes, `\"`")
+                format!("illegal character `{ch}`: strings must use straight quotes, `\"`")
             }
-            '\u{a0}' => "illegal character U+00A0, a no-break space: write a blank".to_owned(),
+            '\u{a0}' => "illegal character U+00A0 (no-break space): use a normal space".to_owned(),
             _ => format!("illegal character {ch:?} (U+{:04X})", ch as u32),
         };
         self.error(start, start + ch.len_utf8(), message);
@@ -238,7 +236,8 @@ impl Lexer<'_> {
 
     fn doubled(&mut self, second: char, kind: TokenKind) -> TokenKind {
         if !self.eat(second) {
-            let message = format!("`{second}` is no operator; `{second}{second}` is");
+            let message =
+                format!("`{second}` is not an operator; did you mean `{second}{second}`?");
             self.error(self.offset - 1, self.offset, message);
         }
         kind
@@ -252,7 +251,7 @@ impl Lexer<'_> {
         self.text[self.offset..].chars().next()
     }
 
-    /// The character some bytes further, where the current one is ASCII.
+    /// Returns the character `ahead` bytes after the current one, which must be ASCII.
     fn peek_at(&self, ahead: usize) -> Option<char> {
         self.text.get(self.offset + ahead..)?.chars().next()
     }
@@ -300,8 +299,7 @@ fn is_letter_or_digit(ch: char) -> bool {
     is_letter(ch) || ch.is_ascii_digit() || (!ch.is_ascii() && matches(&DIGIT, ch))
 }
 
-// The standard library's notion of alphabetic is wider than the general category that identifiers
-// are made of.
+// `char::is_alphabetic` accepts more than the Unicode letter category that identifiers use.
 static LETTER: LazyLock<Regex> = LazyLock::new(|| category(r"^\p{L}$"));
 static DIGIT: LazyLock<Regex> = LazyLock::new(|| category(r"^\p{Nd}$"));
 
@@ -330,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_end_is_a_word_only_behind_what_can_end_a_statement() {
+    fn line_break_terminates_only_complete_statements() {
         let table: &[(&str, &[&str])] = &[
             ("", &["END"]),
             ("\n\n", &["END"]),
@@ -350,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_told_apart() {
+    fn splits_tokens() {
         let table: &[(&str, &[&str])] = &[
             (
                 "1 1.5 .5 1. 1e3 1E-3",
@@ -374,17 +372,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_word_is_reported_at_its_place() {
+    fn reports_illegal_input_with_position() {
         let table = [
             ("a = 'x'", 4, 5, "double quotes"),
             ("a = \"x", 4, 6, "not closed"),
             ("a = `x", 4, 5, "backtick"),
             ("/* x", 0, 2, "not closed"),
             ("a = \"\\'\"", 5, 7, "unknown escape"),
-            ("a = \"\\ud800\"", 5, 11, "no valid character"),
-            ("a = \"\\777\"", 5, 9, "no valid character"),
+            ("a = \"\\ud800\"", 5, 11, "not a valid Unicode"),
+            ("a = \"\\777\"", 5, 9, "not a valid Unicode"),
             ("a = \"\\xg0\"", 5, 7, "digits"),
-            ("a & b", 2, 3, "no operator"),
+            ("a & b", 2, 3, "not an operator"),
             ("a = 1e", 4, 6, "no digits"),
             ("a;", 1, 2, "ends with its line"),
             ("a\u{feff}", 1, 4, "byte order mark"),
@@ -410,20 +408,20 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_not_utf_8_is_refused_even_in_a_comment() {
+    fn invalid_utf8_is_rejected_even_in_comments() {
         let source = SourceFile::from_bytes("t", b"a = 1 // \xff\nb = \xfe");
         let (_, diagnostics) = lex(&source);
         assert_eq!(diagnostics.len(), 1, "{}", diagnostics.render());
         let first = diagnostics.iter().next().expect("one");
         assert_eq!(first.span, Span::new(9, 12));
         assert!(first.message.contains("UTF-8"));
-        // The replacement character itself may be in a string.
+        // A literal replacement character is allowed in a string.
         let (_, diagnostics) = lex(&SourceFile::from_bytes("t", "a = \"\u{fffd}\"".as_bytes()));
         assert!(diagnostics.is_empty());
     }
 
     #[test]
-    fn comments_are_grouped_by_lines_and_words() {
+    fn comments_are_grouped_by_adjacency() {
         let text = "// a\n// b\n\n// c\nx = 1 // d\n// e\r\n/* f\r\n */ y = /* g */ 2\n";
         let (lexed, _) = lex(&SourceFile::new("t", text));
         let groups: Vec<Vec<&str>> = lexed
@@ -447,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_are_known() {
+    fn recognises_identifiers() {
         for good in ["a", "_", "a1", "été"] {
             assert!(is_identifier(good), "{good}");
         }

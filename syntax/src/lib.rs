@@ -1,4 +1,5 @@
-//! Corten's configuration language, which is Grafana Alloy's: text in, typed values out.
+//! Corten's configuration language, which is Grafana Alloy's syntax: a parser, formatter, evaluator
+//! and decoder.
 //!
 //! ```text
 //! text -> lexer -> parser -> ast::File -> printer            (formatting)
@@ -7,26 +8,27 @@
 //!                               +-> decode -> eval -> Value  (arguments)
 //! ```
 //!
-//! Where it differs from Alloy, it does so on purpose (`docs/get-started/configuration-language.md` has the whole list):
-//! - All mistakes of a file are reported, not one for each block; see [`parse()`] and [`decode()`].
-//! - Printing never changes what a file says: strings, quoted keys and comments that Alloy's
-//!   formatter would damage are kept; see [`print()`].
-//! - Secrets taint: `string.format` and `encoding.to_json` of a secret give a secret, where Alloy
-//!   shows it.
-//! - A number that does not fit its argument is refused, where Alloy wraps it around.
-//! - Strings are UTF-8: `"\xff"` and base64 of other bytes are refused.
-//! - A tab before the first key of a YAML document is taken, where Alloy's reader refuses it.
-//! - Everything has a limit: the size of a file, nesting, the height of an expression, steps and
-//!   text of an evaluation, errors that are reported.
-//! - `array.group_by` and objects keep the order of the source, where Alloy's is random.
-//! - `encoding.from_base64` gives a text, where Alloy gives a list of numbers that becomes one.
+//! These differences from Alloy are intentional (`docs/get-started/configuration-language.md` has
+//! the full list):
+//! - All errors in a file are reported, not one per block; see [`parse()`] and [`decode()`].
+//! - Formatting never changes a file's meaning. It preserves strings, quoted keys and comments that
+//!   Alloy's formatter corrupts; see [`print()`].
+//! - Secrets propagate: `string.format` and `encoding.to_json` of a secret return a secret, where
+//!   Alloy reveals it.
+//! - A number that is out of range for its argument is an error, where Alloy wraps it around.
+//! - Strings must be UTF-8, so `"\xff"` and base64 of other bytes are errors.
+//! - A tab before the first key of a YAML document is accepted, where Alloy rejects it.
+//! - File size, nesting, expression depth, evaluation steps, string size and the number of reported
+//!   errors are limited.
+//! - `array.group_by` and objects keep the source order, where Alloy's order is random.
+//! - `encoding.from_base64` returns a string, where Alloy returns a byte list that converts to one.
 //!
-//! Nothing here knows of telemetry, reads a file or a clock. What the standard library wants of
-//! the machine comes through [`stdlib::Environment`].
+//! This crate has no telemetry types and does not read files or the clock. The standard library
+//! accesses the host only through [`stdlib::Environment`].
 
 #![deny(missing_docs)]
 
-// The derives name this crate from outside; its own tests use them too.
+// The derive macros refer to `::syntax`, which must also resolve in this crate's own tests.
 extern crate self as syntax;
 
 pub mod ast;

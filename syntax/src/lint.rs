@@ -1,4 +1,4 @@
-//! What works but should be written otherwise.
+//! Warnings about valid but deprecated syntax.
 
 use crate::ast::Body;
 use crate::diagnostic::{Diagnostic, Diagnostics};
@@ -6,14 +6,14 @@ use crate::references::references;
 use crate::source::SourceFile;
 use crate::stdlib::Library;
 
-/// Warns of names of the standard library that have newer ones. A name that a scope defines is
-/// that name, not the library's: `shadowed` tells which these are.
+/// Warns about deprecated standard library names. Names for which `shadowed` returns `true` are
+/// defined by the scope and are skipped.
 pub fn lint(file: &SourceFile, body: &Body, shadowed: impl Fn(&str) -> bool) -> Diagnostics {
     let old = references(body).into_iter().filter_map(|reference| {
         let first = reference.parts.first()?;
         let replacement = Library::replacement(&first.text).filter(|_| !shadowed(&first.text))?;
-        let message = format!("{:?} is an old name", first.text);
-        let help = format!("help: write `{replacement}` instead");
+        let message = format!("{:?} is deprecated", first.text);
+        let help = format!("help: use `{replacement}` instead");
         Some(Diagnostic::warning(file, first.span, message).with_note(help))
     });
     old.collect()
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_names_are_warned_of_where_they_are_the_librarys() {
+    fn warns_about_deprecated_names_unless_shadowed() {
         let source = SourceFile::new(
             "t",
             "a = format(\"x\")\nb {\n\tc = [string.format(env.d)]\n}\n",

@@ -1,4 +1,4 @@
-//! Literals into values, and texts into quoted literals, by Go's rules.
+//! Parses literals and quotes strings, following Go's rules.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -7,8 +7,8 @@ use regex::Regex;
 
 use crate::value::Number;
 
-/// Reads a number as it stands in a source: a leading zero means octal where all digits are
-/// octal, and what does not fit 64 bits becomes a float. `None` if it is too large for a float.
+/// Parses an integer literal. A leading zero means octal if all digits are octal. A value that
+/// overflows 64 bits becomes a float, and one that overflows a float returns `None`.
 pub(crate) fn number(text: &str) -> Option<Number> {
     let radix = if text.len() > 1 && text.starts_with('0') {
         8
@@ -24,15 +24,15 @@ pub(crate) fn number(text: &str) -> Option<Number> {
     float(text).map(Number::Float)
 }
 
-/// Reads a number with a fraction or an exponent; `None` if it is too large.
+/// Parses a float literal. Returns `None` on overflow.
 pub(crate) fn float(text: &str) -> Option<f64> {
     text.parse::<f64>().ok().filter(|value| value.is_finite())
 }
 
-/// Takes the quotes off a string and resolves its escapes.
+/// Removes a string literal's quotes and resolves its escapes.
 ///
 /// # Errors
-/// Says why not, if the literal is malformed or its bytes are not UTF-8.
+/// Fails if the literal is malformed or its bytes are not valid UTF-8.
 pub(crate) fn unquote(literal: &str) -> Result<String, &'static str> {
     const MALFORMED: &str = "the string literal is malformed";
     if let Some(raw) = literal.strip_prefix('`') {
@@ -86,7 +86,8 @@ pub(crate) fn unquote(literal: &str) -> Result<String, &'static str> {
     String::from_utf8(bytes).map_err(|_| "the string's bytes are not valid UTF-8")
 }
 
-/// How much of a string literal stands in front of a byte of its text, the quote included.
+/// Maps a byte offset in a string's value to the offset in its literal, including the opening
+/// quote.
 pub(crate) fn written_length(literal: &str, offset: usize) -> usize {
     if literal.starts_with('`') {
         return 1 + offset;
@@ -104,19 +105,19 @@ pub(crate) fn written_length(literal: &str, offset: usize) -> usize {
             _ => first.len_utf8(),
         };
         let unquoted = unquote(&format!("\"{}\"", rest.get(..length).unwrap_or_default()));
-        // A byte of a character that is written byte by byte is no text by itself.
+        // A single escaped byte of a multi-byte character is not valid UTF-8 on its own.
         read += unquoted.map_or(1, |text| text.len());
         written += length;
     }
     written
 }
 
-/// Puts a text in double quotes, with escapes for what cannot stand there.
+/// Quotes a string, escaping non-printable characters.
 pub(crate) fn quote(text: &str) -> String {
     quote_unless(text, is_printable)
 }
 
-/// The same, with escapes for everything that is not ASCII.
+/// Quotes a string, also escaping all non-ASCII characters.
 pub(crate) fn quote_ascii(text: &str) -> String {
     quote_unless(text, |ch| ch.is_ascii() && is_printable(ch))
 }
@@ -136,7 +137,7 @@ fn quote_unless(text: &str, printable: impl Fn(char) -> bool) -> String {
             '\t' => out.push_str("\\t"),
             '\u{0b}' => out.push_str("\\v"),
             ch if printable(ch) => out.push(ch),
-            // Writing to a string cannot fail.
+            // Writing to a `String` cannot fail.
             ch if (ch as u32) < 0x20 || ch as u32 == 0x7f => {
                 let _ = write!(out, "\\x{:02x}", ch as u32);
             }
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_go_reads_them() {
+    fn parses_numbers_like_go() {
         let table = [
             ("0", Some(Number::Int(0))),
             ("12", Some(Number::Int(12))),
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_come_off_and_go_on() {
+    fn quoting_round_trips() {
         let table = [
             (r#""a\tb""#, "a\tb"),
             (r#""\"\\\a\v""#, "\"\\\u{7}\u{b}"),

@@ -1,8 +1,8 @@
-//! Words into a tree.
+//! The parser.
 //!
-//! After a mistake the parser goes on behind the statement or the list element it is in, and says
-//! nothing more until then: each message stands for a mistake of its own. What could not be parsed
-//! becomes [`Expr::Invalid`], so that the rest of the file can still be checked.
+//! After an error, the parser suppresses further errors until the end of the current statement or
+//! list element, so that each message describes a distinct problem. Unparsable expressions become
+//! [`Expr::Invalid`], so the rest of the file can still be checked.
 
 mod expression;
 
@@ -14,13 +14,12 @@ use crate::lexer::{self, is_identifier};
 use crate::source::{FILE_BYTES_MAX, SourceFile, Span};
 use crate::token::{Token, TokenKind};
 
-/// How deep blocks, brackets and operators that recurse may nest. Real files stay below ten; each
-/// level costs stack.
+/// Maximum nesting depth of blocks, brackets and recursive operators. Each level uses stack space;
+/// real files stay below ten.
 pub const NESTING_MAX: usize = 64;
 
-/// How high the tree of one expression may grow: each term of a sum and each step of `a.b[0].c`
-/// adds a level, and everything that walks a tree recurses. A sum of five hundred terms is still
-/// possible.
+/// Maximum depth of an expression's tree, which bounds the recursion of everything that walks it.
+/// Each term of a sum and each step of `a.b[0].c` adds a level.
 pub const EXPRESSION_HEIGHT_MAX: u32 = 512;
 
 /// Parses a file. The tree is complete only if there are no errors.
@@ -28,8 +27,7 @@ pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
     let everything = Span::new(0, source.text().len().min(u32::MAX as usize) as u32);
     if source.text().len() > FILE_BYTES_MAX {
         let message = format!(
-            "the file has {} bytes, more than a configuration may have (limit: file size, \
-             {FILE_BYTES_MAX} bytes)",
+            "the file is too large: {} bytes (limit: file size, {FILE_BYTES_MAX} bytes)",
             source.text().len(),
         );
         let diagnostic = Diagnostic::error(source, Span::default(), message);
@@ -52,7 +50,7 @@ pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
     (file, parser.finish())
 }
 
-/// Parses a single expression, as a test or a prompt has it.
+/// Parses a single expression.
 pub fn parse_expression(source: &SourceFile) -> (Expr, Diagnostics) {
     let (lexed, diagnostics) = lexer::lex(source);
     let mut parser = Parser::new(source, lexed.tokens, diagnostics);
@@ -68,12 +66,12 @@ struct Parser<'a> {
     source: &'a SourceFile,
     tokens: VecDeque<Token>,
     diagnostics: Diagnostics,
-    /// Set by an error, cleared where parsing can go on.
+    /// Set after an error, and cleared once the parser has resynchronised.
     lost: bool,
-    /// The line of the last error: a second one on the same line is most likely its echo.
+    /// The line of the last error. Further errors on that line are probably follow-on errors.
     error_line: u32,
     nesting: usize,
-    /// The end of the last word that was taken.
+    /// The end offset of the last consumed token.
     behind: u32,
 }
 
@@ -97,7 +95,7 @@ impl<'a> Parser<'a> {
         self.diagnostics
     }
 
-    /// Statements up to, and without, the closing word.
+    /// Parses statements up to, but not including, the closing token.
     fn body(&mut self, until: TokenKind) -> Body {
         let start = self.token().span.start;
         let (mut statements, mut is_complete) = (Vec::new(), true);
@@ -114,7 +112,7 @@ impl<'a> Parser<'a> {
             self.recover();
             let ended = self.eat(TokenKind::Terminator) || self.starts_statement();
             if !ended && self.kind() != until {
-                // A closing bracket of nothing.
+                // Skip an unmatched closing bracket.
                 self.take();
                 self.eat(TokenKind::Terminator);
             }
@@ -168,8 +166,8 @@ impl<'a> Parser<'a> {
             self.lost = false;
         } else if !text.is_empty() && !is_identifier(&text) {
             let message = format!(
-                "a block's label must be an identifier (letters, digits and underscores), but \
-                 this is {literal}"
+                "a block's label must be an identifier (letters, digits and underscores), got \
+                 {literal}"
             );
             self.error(token.span, message);
             self.lost = false;
@@ -205,7 +203,7 @@ impl<'a> Parser<'a> {
             self.take();
         } else {
             let at = self.source.position(open.start);
-            let note = format!("the block `{}` opens in line {}", name.dotted(), at.line);
+            let note = format!("the block `{}` starts on line {}", name.dotted(), at.line);
             self.expected_with("`}`", Some(note));
         }
         self.leave();
@@ -231,8 +229,8 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Skips to the end of the statement: a line end, a line that looks like the next statement, or
-    /// a closing bracket that was opened before the statement.
+    /// Skips to the end of the statement: a terminator, a line that looks like a new statement, or
+    /// the enclosing closing bracket.
     fn recover(&mut self) {
         let lost = std::mem::take(&mut self.lost);
         self.skip(|parser| {
@@ -240,8 +238,8 @@ impl<'a> Parser<'a> {
         });
     }
 
-    /// Whether a line begins here that can hardly be anything but a statement. A line that ends
-    /// with an operator has no terminator.
+    /// Whether the next token starts a line that is almost certainly a new statement. This is
+    /// needed because a line that ends with an operator has no terminator.
     fn starts_statement(&self) -> bool {
         let kind = |ahead: usize| self.tokens.get(ahead).map(|token| token.kind);
         let named = match kind(1) {
@@ -255,8 +253,7 @@ impl<'a> Parser<'a> {
             && self.source.line_of(start) > self.source.line_of(self.behind)
     }
 
-    /// Skips to a word outside of all brackets that open on the way, or to a bracket that closes
-    /// one from before.
+    /// Skips balanced brackets until `found` matches or an enclosing bracket closes.
     fn skip(&mut self, found: impl Fn(&Self) -> bool) {
         let mut depth = 0usize;
         loop {
@@ -276,7 +273,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Goes one level deeper; false at the limit, and then the rest of the file is given up.
+    /// Enters a nesting level. At the limit, it skips the rest of the file and returns `false`.
     fn enter(&mut self) -> bool {
         self.nesting += 1;
         if self.nesting <= NESTING_MAX {
@@ -310,7 +307,7 @@ impl<'a> Parser<'a> {
         *self
             .tokens
             .front()
-            .expect("the last word, the end, is never taken")
+            .expect("the End token is never consumed")
     }
 
     fn kind(&self) -> TokenKind {
@@ -321,7 +318,7 @@ impl<'a> Parser<'a> {
         let token = self.token();
         if token.kind != TokenKind::End {
             self.tokens.pop_front();
-            // A line end belongs to the line that it ends.
+            // A terminator belongs to the line that it ends.
             self.behind = match token.kind {
                 TokenKind::Terminator => token.span.start,
                 _ => token.span.end,
@@ -345,7 +342,7 @@ impl<'a> Parser<'a> {
     fn expected_with(&mut self, wanted: &str, note: Option<String>) {
         let token = self.token();
         if token.kind == TokenKind::Illegal {
-            // The lexer has said so.
+            // The lexer already reported it.
             self.lost = true;
             return;
         }
@@ -378,7 +375,10 @@ impl<'a> Parser<'a> {
         self.diagnostics
             .push(Diagnostic::error(self.source, span, message));
         if self.diagnostics.len() >= ERRORS_MAX {
-            let message = format!("the rest is not checked (limit: errors, {ERRORS_MAX})");
+            let message = format!(
+                "too many errors; the rest of the file was not checked (limit: errors, \
+                 {ERRORS_MAX})"
+            );
             self.diagnostics
                 .push(Diagnostic::error(self.source, span, message));
             self.give_up();

@@ -1,13 +1,14 @@
-//! Go's regular expressions, which is what configurations have, in Rust's.
+//! Translates Go regular expressions, which configurations use, to the syntax of the `regex` crate.
 //!
-//! Both are RE2's syntax, with differences that would refuse a good pattern or change silently what one
-//! matches: in Go a `{` that begins no repetition is a letter, `\d`, `\w`, `\s` and `\b` mean ASCII, classes
-//! know no `&&`, `--` and `~~`, `\Q...\E` quotes, and a repetition cannot be repeated. So a pattern is read
-//! here as `regexp/syntax` reads it, and written anew.
+//! Both derive from RE2, but their differences would reject valid patterns or silently change
+//! matches. In Go, a `{` that does not start a repetition is a literal; `\d`, `\w`, `\s` and `\b`
+//! are ASCII-only; classes have no `&&`, `--` or `~~`; `\Q...\E` quotes; repetitions cannot be
+//! nested; and group names may repeat. This module parses a pattern as Go's `regexp/syntax` does
+//! and emits an equivalent one.
 
 use std::fmt::{self, Write};
 
-/// How often something may be repeated by counts, all counts around it multiplied.
+/// Maximum product of nested repetition counts.
 const COPIES_MAX: u64 = 1000;
 
 /// The names of ASCII classes, as in `[[:word:]]`.
@@ -16,7 +17,7 @@ const CLASSES: [&str; 14] = [
     "space", "upper", "word", "xdigit",
 ];
 
-/// Why a text is no pattern, in Go's words.
+/// An invalid regular expression. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternError {
     what: &'static str,
@@ -36,10 +37,10 @@ fn wrong<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
     Err(PatternError { what, part })
 }
 
-/// A pattern of Go in the syntax of the crate `regex`.
+/// Translates a Go regular expression to the syntax of the `regex` crate.
 ///
 /// # Errors
-/// If Go would refuse it.
+/// Fails if Go would reject the pattern.
 pub fn translate(source: &str) -> Result<String, PatternError> {
     let mut translator = Translator {
         source,
@@ -58,7 +59,7 @@ pub fn translate(source: &str) -> Result<String, PatternError> {
     }
 }
 
-/// A text as a pattern that matches just it, as Go's `QuoteMeta` writes it.
+/// Escapes a string so that it matches literally, like Go's `QuoteMeta`.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -74,18 +75,18 @@ struct Translator<'s> {
     source: &'s str,
     rest: &'s str,
     out: String,
-    /// The groups that are open, in the pattern itself as the first.
+    /// The open groups. The first represents the whole pattern.
     groups: Vec<Group>,
     names: Vec<&'s str>,
-    /// The repetition that has just been read, and all behind it.
+    /// The input from the start of the repetition that was just parsed, if any.
     repeated: Option<&'s str>,
 }
 
-/// How often what is in a group is copied by counted repetitions.
+/// Tracks the product of the repetition counts inside a group.
 #[derive(Default)]
 struct Group {
     copies: u64,
-    /// The same of what can be repeated next, if there is anything.
+    /// The product for the last atom, if there is one that can be repeated.
     last: Option<u64>,
 }
 
@@ -95,7 +96,7 @@ impl Group {
         self.last = Some(copies);
     }
 
-    /// Nothing before this can be repeated any more.
+    /// Ends the current atom, so that it can no longer be repeated.
     fn end(&mut self) {
         self.copies = self.copies.max(self.last.take().unwrap_or(0));
     }
@@ -103,7 +104,9 @@ impl Group {
 
 impl<'s> Translator<'s> {
     fn group(&mut self) -> &mut Group {
-        self.groups.last_mut().expect("the pattern itself is one")
+        self.groups
+            .last_mut()
+            .expect("the outermost group is never popped")
     }
 
     fn atom(&mut self) {
@@ -164,7 +167,7 @@ impl<'s> Translator<'s> {
         Ok(())
     }
 
-    /// A repetition, which begins at `before`.
+    /// Handles a repetition operator that starts at `before`.
     fn repeat(
         &mut self,
         before: &'s str,
@@ -196,7 +199,7 @@ impl<'s> Translator<'s> {
         Ok(())
     }
 
-    /// What an opening bracket begins, which is the first letter of `before`.
+    /// Handles the opening parenthesis at the start of `before`.
     fn open(&mut self, before: &'s str) -> Result<(), PatternError> {
         let Some(inner) = self.rest.strip_prefix('?') else {
             self.out.push('(');
@@ -223,14 +226,14 @@ impl<'s> Translator<'s> {
         self.flags(before)
     }
 
-    /// `(?i)` or `(?i-s:`, behind the question mark.
+    /// Parses the flags of `(?i)` or `(?i-s:`, after the question mark.
     fn flags(&mut self, before: &'s str) -> Result<(), PatternError> {
         let (mut on, mut off) = (String::new(), String::new());
         let (mut is_off, mut is_bare) = (false, false);
         while !self.rest.is_empty() {
             match next(&mut self.rest) {
                 flag @ ('i' | 'm' | 's' | 'U') => {
-                    // The last word about a flag counts.
+                    // The last occurrence of a flag wins.
                     let (to, from) = if is_off {
                         (&mut off, &mut on)
                     } else {
@@ -265,7 +268,7 @@ impl<'s> Translator<'s> {
         wrong("invalid or unsupported Perl syntax", text)
     }
 
-    /// What a backslash begins, which is the first letter of `before`.
+    /// Handles the escape sequence at the start of `before`.
     fn escape(&mut self, before: &'s str) -> Result<(), PatternError> {
         let anchored = match self.rest.chars().next() {
             Some('A') => r"\A",
@@ -297,7 +300,7 @@ impl<'s> Translator<'s> {
     }
 }
 
-/// Takes the first letter of a text that has one.
+/// Consumes the next character of a non-empty string.
 fn next(rest: &mut &str) -> char {
     let mut letters = rest.chars();
     let first = letters.next().unwrap_or_default();
@@ -305,12 +308,12 @@ fn next(rest: &mut &str) -> char {
     first
 }
 
-/// A letter that means itself, wherever it stands.
+/// Writes a character so that it matches literally in any context.
 fn literal(letter: char, out: &mut String) {
     code(u32::from(letter), out);
 }
 
-/// The same by its code, which may be that of no letter: then nothing matches it.
+/// Writes a code point as a literal. A surrogate matches nothing.
 fn code(code: u32, out: &mut String) {
     match char::from_u32(code) {
         Some(letter) if letter.is_ascii_alphanumeric() || !letter.is_ascii() => out.push(letter),
@@ -324,11 +327,12 @@ fn code(code: u32, out: &mut String) {
 #[derive(Clone, Copy)]
 struct Counts {
     min: u64,
-    /// None without an upper bound.
+    /// `None` if there is no upper bound.
     max: Option<u64>,
 }
 
-/// `{2}`, `{2,}` or `{2,3}`, and what is behind it; nothing where the brace is a letter.
+/// Parses `{2}`, `{2,}` or `{2,3}` and returns the remaining input. Returns `None` if the brace is
+/// a literal.
 fn counts(text: &str) -> Option<(Counts, &str)> {
     let inner = text.strip_prefix('{')?;
     let end = inner.find(|letter: char| !letter.is_ascii_digit() && letter != ',')?;
@@ -336,7 +340,7 @@ fn counts(text: &str) -> Option<(Counts, &str)> {
     let number = |text: &str| {
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.is_empty();
         let is_plain = is_number && (text.len() == 1 || !text.starts_with('0'));
-        // One that is too large for a number is too large for a count.
+        // A number that overflows also exceeds the repetition limit.
         is_plain.then(|| text.parse().unwrap_or(u64::MAX))
     };
     let (min, max) = match inner.split_once(',') {
@@ -347,7 +351,7 @@ fn counts(text: &str) -> Option<(Counts, &str)> {
     Some((Counts { min, max }, behind))
 }
 
-/// A class that an escape stands for, as it is written within brackets, and what is behind it.
+/// Translates a class escape such as `\d` for use inside brackets, and returns the remaining input.
 fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
     let mut rest = &text[1..];
     let class = match next(&mut rest) {
@@ -383,7 +387,7 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
     Ok(Some((class.to_owned(), rest)))
 }
 
-/// The code of a letter that is escaped, and what is behind it.
+/// Parses an escaped character and returns its code point and the remaining input.
 fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
     let mut rest = &text[1..];
     if rest.is_empty() {
@@ -407,7 +411,7 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
                 hex(digits)
             }),
         },
-        // One digit alone refers to a group, which RE2 does not have.
+        // A single digit would be a backreference, which RE2 does not support.
         '0'..='7' if letter == '0' || rest.starts_with(|next| matches!(next, '0'..='7')) => {
             let more = rest.bytes().take(2);
             let more = more.take_while(|byte| matches!(byte, b'0'..=b'7')).count();
@@ -424,14 +428,14 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
     }
 }
 
-/// The code of hexadecimal digits, if it is one.
+/// Parses hexadecimal digits as a code point.
 fn hex(digits: &str) -> Option<u32> {
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let code = is_hex.then(|| u32::from_str_radix(digits, 16).ok())??;
     (code <= u32::from(char::MAX)).then_some(code)
 }
 
-/// Writes the class in brackets at the beginning of a text and gives back what is behind it.
+/// Translates the bracketed class at the start of `text` and returns the remaining input.
 fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
     let unclosed = || wrong("missing closing ]", text);
     out.push('[');
@@ -487,7 +491,8 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
     }
 }
 
-/// The code of a letter in a class, and what is behind it; nothing at the end of the text.
+/// Parses one character in a class. Returns its code point and the remaining input, or `None` at
+/// the end.
 fn class_letter(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
     if text.starts_with('\\') {
         return escaped(text).map(Some);
@@ -497,10 +502,10 @@ fn class_letter(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
     Ok(letter.map(|letter| (u32::from(letter), letters.as_str())))
 }
 
-/// The codes between which there are no letters.
+/// The surrogate code points, which are not characters.
 const SURROGATES: std::ops::RangeInclusive<u32> = 0xD800..=0xDFFF;
 
-/// Writes a range into a class. Its ends may be codes of no letters.
+/// Writes a class range, moving surrogate endpoints inwards.
 fn member(low: u32, high: u32, out: &mut String) {
     let low = if SURROGATES.contains(&low) {
         SURROGATES.end() + 1
@@ -532,9 +537,9 @@ mod tests {
         Regex::new(&translated).unwrap_or_else(|error| panic!("{source} as {translated}: {error}"))
     }
 
-    /// Patterns with a text and what Go's `FindStringIndex` says of it.
+    /// The expected spans are the results of Go's `FindStringIndex`.
     #[test]
-    fn patterns_find_what_they_find_in_go() {
+    fn matches_like_go() {
         for (source, text, found) in [
             ("^{", "{\"a\":1}", Some((0, 1))),
             ("{(.+)}", "{a}", Some((0, 3))),
@@ -595,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_is_refused_in_its_words() {
+    fn rejects_invalid_patterns_with_go_messages() {
         for (source, words) in [
             ("a**", "invalid nested repetition operator: `**`"),
             ("a*+", "invalid nested repetition operator: `*+`"),
@@ -631,14 +636,14 @@ mod tests {
             ("(?P<a b>a)", "invalid named capture: `(?P<a b>`"),
         ] {
             match translate(source) {
-                Ok(translated) => panic!("{source} is taken as {translated}"),
+                Ok(translated) => panic!("{source} was accepted as {translated}"),
                 Err(error) => assert_eq!(error.to_string(), words, "{source}"),
             }
         }
     }
 
     #[test]
-    fn what_is_quoted_matches_itself() {
+    fn quoted_string_matches_itself() {
         let text = r"a.b*c\d[e]{1}^$|(x)?+ #&-~é";
         assert_eq!(
             compile(&quote(text)).find(text).map(|found| found.len()),

@@ -1,16 +1,16 @@
-//! The tree as text in the one standard layout, which is `alloy fmt`'s, byte for byte.
+//! The formatter. Its output matches `alloy fmt` byte for byte.
 //!
 //! ```text
-//! walk (what comes next) -> layout (comments, line ends, indents) -> columns (alignment) -> trim
+//! walk (token order) -> layout (comments, line breaks, indentation) -> columns (alignment) -> trim
 //! ```
 //!
-//! Alloy's formatter changes what some files mean, and there this one differs:
-//! - It treats the inside of strings as layout: it realigns tabs there and cuts blanks off line
-//!   ends. The strings to which that would happen, and only those, are kept as they are.
-//! - It escapes the escapes of quoted keys, again with each run. Keys are kept as they are.
-//! - It may carry a comment across a word, so that the rest of a statement ends up behind a `//` or
-//!   on a line of its own. Then the place of every word is taken from the source; and if that does
-//!   not help, the file is left as it is.
+//! It differs only where Alloy's formatter would change a file's meaning:
+//! - Alloy realigns tabs and trims trailing whitespace inside strings. Strings that this would
+//!   affect are preserved.
+//! - Alloy re-escapes the escapes in quoted keys on every run. Keys are preserved.
+//! - Alloy can move a comment across a token, so that the rest of a statement is commented out or
+//!   moves to its own line. In that case, the exact source position of every token is used. If that
+//!   does not help, the file is left unchanged.
 
 mod columns;
 mod layout;
@@ -25,7 +25,7 @@ use crate::parser;
 use crate::source::SourceFile;
 use crate::token::{Token, TokenKind};
 
-/// Prints a file. The tree must be one that was parsed without errors.
+/// Formats a file, which must have parsed without errors.
 pub fn print(file: &File) -> String {
     for places in [Places::Guessed, Places::Exact] {
         let printed = settled(file, places);
@@ -36,15 +36,15 @@ pub fn print(file: &File) -> String {
     file.source.text().to_owned()
 }
 
-/// How the printer knows where in the source a word is, to put comments in front of it.
+/// How token positions are determined when comments are placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Places {
-    /// As Alloy does: parentheses and names behind a dot are taken to follow the last word.
+    /// Like Alloy: parentheses and field names are assumed to follow the previous token directly.
     Guessed,
     Exact,
 }
 
-/// Prints until no string changes by it.
+/// Formats repeatedly, preserving more strings each time, until no string is altered.
 fn settled(file: &File, places: Places) -> String {
     let mut kept = HashSet::new();
     let strings = strings(&file.body);
@@ -52,7 +52,7 @@ fn settled(file: &File, places: Places) -> String {
         let mut text = render(file, &kept, places);
         text.push('\n');
         let changed = changed(&strings, &text);
-        // A string that is kept cannot change any more, so this ends.
+        // This terminates because a preserved string cannot change.
         if changed.iter().all(|start| kept.contains(start)) {
             return text;
         }
@@ -64,12 +64,12 @@ fn render(file: &File, kept: &HashSet<u32>, places: Places) -> String {
     let laid_out = walk::file(file, kept, places);
     let aligned = columns::align(&laid_out);
     let trimmed = trim::trim(&aligned);
-    // The marks around kept text are the only bytes that are not UTF-8, and they are gone.
+    // The `KEEP` markers were the only invalid UTF-8, and they have been removed.
     String::from_utf8_lossy(&trimmed).into_owned()
 }
 
-/// Whether what was printed parses, and has the same words and comments in the same order. Commas
-/// and line ends are the printer's to add.
+/// Whether the output parses and has the same tokens and comments in the same order, ignoring
+/// commas and terminators.
 fn says_the_same(source: &SourceFile, printed: &SourceFile) -> bool {
     let (_, errors) = parser::parse(printed);
     let ((before, _), (after, _)) = (lexer::lex(source), lexer::lex(printed));
@@ -95,7 +95,7 @@ fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item 
         let text = source.slice(pair[0].span);
         let next = pair.get(1).map(|next| next.kind);
         match (pair[0].kind, next) {
-            // A key may get other quotes, and an empty label goes.
+            // A key's quotes may change, and an empty label is removed.
             (TokenKind::String, Some(TokenKind::Assign)) => text.get(1..text.len() - 1),
             (TokenKind::String, Some(TokenKind::LeftCurly)) if text.len() == 2 => None,
             (kind, _) => Some(text).filter(|_| spoken(kind)),
@@ -104,7 +104,7 @@ fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item 
     (0..tokens.len()).filter_map(move |at| word(&tokens[at..tokens.len().min(at + 2)]))
 }
 
-/// The strings that printing changed, by where they start.
+/// Returns the start offsets of the strings that formatting altered.
 fn changed(strings: &[(u32, &str)], printed: &str) -> Vec<u32> {
     let fragile = |(_, text): &&(u32, &str)| text.contains(['\t', '\n', '\u{b}', '\u{c}']);
     if !strings.iter().any(|string| fragile(&string)) {
@@ -117,7 +117,7 @@ fn changed(strings: &[(u32, &str)], printed: &str) -> Vec<u32> {
     different.map(|((start, _), _)| *start).collect()
 }
 
-/// The strings of a body in order, and where each starts.
+/// Returns the string literals of a body with their start offsets, in order.
 fn strings(body: &Body) -> Vec<(u32, &str)> {
     let mut found = Vec::new();
     in_body(body, &mut found);

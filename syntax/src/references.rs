@@ -1,9 +1,9 @@
-//! Which names a body refers to: the edges of the graph.
+//! Finds the references in a body, which become the edges of the component graph.
 
 use crate::ast::{Body, Expr, Ident, Statement};
 use crate::source::Span;
 
-/// A path of names as it stands in an expression: `a.b.c`. An index or a call ends one.
+/// A dotted path in an expression, such as `a.b.c`. It ends at an index or a call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reference {
     /// The names.
@@ -29,7 +29,7 @@ pub fn expression_references(expr: &Expr) -> Vec<Reference> {
 // === impl Reference ===
 
 impl Reference {
-    /// The names with dots between them.
+    /// Returns the names joined by dots.
     pub fn dotted(&self) -> String {
         let parts: Vec<&str> = self.parts.iter().map(|part| part.text.as_str()).collect();
         parts.join(".")
@@ -92,7 +92,8 @@ fn access(expr: &Expr, found: &mut Vec<Reference>) {
             parts.reverse();
             path(parts, found);
         }
-        // What follows an index or a call is a field of a value, not part of a name.
+        // An access after an index or call selects a field of a value and is not part of the
+        // reference.
         other => in_expr(other, found),
     }
 }
@@ -112,7 +113,7 @@ mod tests {
     use crate::source::SourceFile;
 
     #[test]
-    fn references_are_found_everywhere_and_end_at_an_index_or_a_call() {
+    fn finds_nested_references_up_to_index_or_call() {
         let text = "a = b.c.d\nx \"y\" {\n\te = [f.g[h].i, -j + (k(l.m).n)]\n\to = { p = q }\n}\n";
         let source = SourceFile::new("t", text);
         let (file, diagnostics) = crate::parse(&source);

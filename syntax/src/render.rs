@@ -1,4 +1,4 @@
-//! How diagnostics are shown: an excerpt with carets for people, JSON for programs.
+//! Renders diagnostics as source excerpts with carets, or as JSON.
 
 use std::fmt::Write;
 
@@ -6,11 +6,10 @@ use serde_json::json;
 
 use crate::diagnostic::{Diagnostic, Diagnostics};
 
-/// How wide a tab is shown in an excerpt, in columns; carets must stand under what they mean.
+/// Tabs are expanded to this width, so that the carets line up.
 const TAB_COLUMNS: usize = 4;
 
-/// The longest excerpt of a line that is shown, in characters: a minified line must not bury the
-/// message.
+/// Maximum excerpt length in characters, so that a minified line does not hide the message.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 pub(crate) fn text(diagnostics: &Diagnostics) -> String {
@@ -24,7 +23,8 @@ pub(crate) fn text(diagnostics: &Diagnostics) -> String {
     out
 }
 
-/// With `instead` in the place of its line it has no carets: the columns are others.
+/// Renders one diagnostic. If `instead` replaces the source line, carets are omitted because the
+/// columns no longer apply.
 pub(crate) fn excerpt(out: &mut String, diagnostic: &Diagnostic, instead: Option<&str>) {
     let Diagnostic {
         severity,
@@ -40,7 +40,7 @@ pub(crate) fn excerpt(out: &mut String, diagnostic: &Diagnostic, instead: Option
         Some(line) => (line, 0),
         None => (file.line_text(at.line), at.column as usize - 1),
     };
-    // A caret covers what the span covers of its first line, and at least one column.
+    // The carets cover the span's first line, and at least one column.
     let spanned = file
         .slice(*span)
         .lines()
@@ -49,7 +49,7 @@ pub(crate) fn excerpt(out: &mut String, diagnostic: &Diagnostic, instead: Option
         .trim_end()
         .chars()
         .count();
-    // A long line is shown from a little before the span.
+    // A long line is shown from shortly before the span.
     let skip = if line.chars().count() > EXCERPT_CHARS_MAX {
         column.saturating_sub(40)
     } else {
@@ -65,7 +65,7 @@ pub(crate) fn excerpt(out: &mut String, diagnostic: &Diagnostic, instead: Option
     let reach = spanned.min(EXCERPT_CHARS_MAX - (column - skip).min(EXCERPT_CHARS_MAX - 1));
     let carets = "^".repeat(width(column, reach).max(1));
 
-    // Writing to a string cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(out, "{severity}: {message}");
     let _ = writeln!(out, "{margin}--> {}:{}:{}", file.name(), at.line, at.column);
     let _ = writeln!(out, "{margin} |");
@@ -100,7 +100,7 @@ mod tests {
     use crate::source::{SourceFile, Span};
 
     #[test]
-    fn an_excerpt_points_at_the_text() {
+    fn carets_underline_the_span() {
         let file = SourceFile::new("config.alloy", "a = 1\n\tb = [x, y]\n");
         let mut diagnostics = Diagnostics::default();
         diagnostics.push(
@@ -127,7 +127,7 @@ warning: odd
     }
 
     #[test]
-    fn a_span_of_many_lines_or_of_none_is_shown_on_its_first_line() {
+    fn multiline_and_empty_spans_show_their_first_line() {
         let file = SourceFile::new("f", format!("{}x = {{\n}}", " ".repeat(500)));
         for span in [Span::new(500, 508), Span::new(508, 508), Span::new(0, 508)] {
             let shown = text(&Diagnostic::error(&file, span, "m").into());

@@ -1,4 +1,4 @@
-//! What a block may contain, as data: the reference page and completion are made of it.
+//! Describes the fields of a block, for the generated reference and for completion.
 
 use crate::decode::{Arguments, BlockEnum, Variant, stage_name};
 use crate::value::{FromValue, Value};
@@ -6,51 +6,51 @@ use crate::value::{FromValue, Value};
 /// The fields of a block or of exports.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// What the block is for: the doc comment of its type.
+    /// The doc comment of the block's type.
     pub doc: &'static str,
-    /// The fields, in the order in which they are declared.
+    /// The fields, in declaration order.
     pub fields: Vec<Field>,
 }
 
 /// A field.
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// The name as it is written in a file, with dots.
+    /// The name as written in a configuration, including any dots.
     pub name: String,
     /// Whether it is an attribute, a block or the label.
     pub kind: FieldKind,
     /// The name of its type: `string`, `list(secret)`; empty for a block.
     pub type_name: String,
-    /// Whether it must be there.
+    /// Whether the field is required.
     pub required: bool,
-    /// The value that stands in for it, as it would be written in a file.
+    /// The default value, in configuration syntax.
     pub default: Option<String>,
-    /// What it is for: the doc comment of the field.
+    /// The field's doc comment.
     pub doc: &'static str,
-    /// The words it can be, if those are all.
+    /// The allowed values, if the type is an enumeration.
     pub keywords: &'static [&'static str],
     /// Whether the value is the path of a file that is read.
     pub names_file: bool,
-    /// Why it has no effect, if it has none: it is taken, and a warning says so.
+    /// If the field is ignored, the reason. Setting it causes a warning.
     pub unused: Option<&'static str>,
-    /// The value of the field as it may be shown: with secrets hidden.
+    /// Redacts the secrets in a value of this field, for display.
     pub shown: fn(&Value) -> Value,
 }
 
-/// What a field is.
+/// The kind of a field.
 #[derive(Clone, Debug)]
 pub enum FieldKind {
     /// `name = value`
     Attribute,
     /// `name { ... }`
     Block {
-        /// What the block may contain. A function, since a block may contain itself.
+        /// Returns the block's schema. It is a function because blocks can be recursive.
         schema: fn() -> &'static Schema,
-        /// Whether there may be more than one.
+        /// Whether the block can be repeated.
         repeated: bool,
-        /// How many there must be at least.
+        /// The minimum number of occurrences.
         min: usize,
-        /// The blocks of one group stand in one list, in the order of the file.
+        /// The block's group. Blocks of one group are decoded into one list, in source order.
         group: Option<&'static str>,
     },
     /// The label of the block.
@@ -60,7 +60,7 @@ pub enum FieldKind {
 // === impl Schema ===
 
 impl Schema {
-    /// The field of a name; labels have none.
+    /// Looks up an attribute or block by name.
     pub fn field(&self, name: &str) -> Option<&Field> {
         let named = |field: &&Field| !matches!(field.kind, FieldKind::Label) && field.name == name;
         self.fields.iter().find(named)
@@ -77,7 +77,7 @@ impl Schema {
 // === impl Field ===
 
 impl Field {
-    /// An attribute of a type; the default as it would be written in a file.
+    /// Describes an attribute of type `T`. The default is in configuration syntax.
     pub fn attribute<T: FromValue>(
         name: &str,
         doc: &'static str,
@@ -98,7 +98,7 @@ impl Field {
         }
     }
 
-    /// A block that there may be only one of, or from some number on.
+    /// Describes a nested block of type `T`.
     pub fn block<T: Arguments>(name: &str, doc: &'static str, repeated: bool, min: usize) -> Self {
         let kind = FieldKind::Block {
             schema: T::schema,
@@ -113,7 +113,7 @@ impl Field {
         }
     }
 
-    /// The label of the block.
+    /// Describes the block's label.
     pub fn label(name: &str, doc: &'static str) -> Self {
         let (kind, type_name) = (FieldKind::Label, "string".to_owned());
         Self {
@@ -124,7 +124,7 @@ impl Field {
         }
     }
 
-    /// The blocks of a group, each by its full name.
+    /// Describes the blocks of a group, each under its full name.
     pub fn stages<T: BlockEnum>(group: &'static str, prefix: &str) -> Vec<Self> {
         let stage = |variant: &Variant| {
             let (schema, group) = (variant.schema, Some(group));

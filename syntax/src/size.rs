@@ -1,4 +1,4 @@
-//! Sizes in bytes as people write them: `5MiB`, `512KB`, `1GiB512MiB`.
+//! Byte sizes, such as `5MiB`, `512KB` and `1GiB512MiB`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,12 +21,13 @@ impl ByteSize {
 impl FromStr for ByteSize {
     type Err = String;
 
-    /// Reads numbers, each with its unit: `5MiB`, `1GiB512MiB`. All units are powers of 1024, as
-    /// in Alloy: `MB` is `MiB`. A number alone is bytes, the final `B` may be left out, and upper
-    /// and lower case are the same, which Alloy does not allow.
+    /// Parses a sequence of numbers with units, such as `5MiB` or `1GiB512MiB`. As in Alloy, all
+    /// units are powers of 1024, so `MB` equals `MiB`. Unlike in Alloy, a bare number means bytes,
+    /// the final `B` is optional, and units are case-insensitive.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("is no size in bytes: {text:?}; write for example \"5MiB\"");
-        let too_large = || format!("is too large a size: {text:?}");
+        let wrong =
+            || format!("is not a valid byte size: {text:?}; expected a value such as \"5MiB\"");
+        let too_large = || format!("is too large for a byte size: {text:?}");
         let trimmed = text.trim();
         let mut rest = trimmed.strip_prefix('+').unwrap_or(trimmed);
         let mut bytes = 0u64;
@@ -43,7 +44,7 @@ impl FromStr for ByteSize {
                 Ok(whole) => whole.checked_mul(scale).ok_or_else(too_large)?,
                 Err(_) => {
                     let part = number.parse::<f64>().map_err(|_| wrong())? * scale as f64;
-                    // Beyond this a float is not exact, and no size is this large.
+                    // No real size is this large, and a float would be inexact.
                     let fits = part < (1u64 << 63) as f64;
                     fits.then_some(part as u64).ok_or_else(too_large)?
                 }
@@ -55,7 +56,7 @@ impl FromStr for ByteSize {
     }
 }
 
-/// How many bytes a unit is.
+/// Returns the number of bytes in a unit.
 fn scale(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let unit = unit.strip_suffix('b').unwrap_or(&unit);
@@ -70,7 +71,7 @@ fn scale(unit: &str) -> Option<u64> {
 }
 
 impl fmt::Display for ByteSize {
-    /// In the largest binary unit that leaves no remainder.
+    /// Uses the largest binary unit that divides the size exactly.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let power = match self.0 {
             0 => 0,
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read() {
+    fn parses_sizes() {
         let table = [
             ("0", 0),
             ("1024", 1024),
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_written_size_reads_back() {
+    fn formatting_round_trips() {
         for bytes in [0, 1, 1000, 1024, 5 << 20, (5 << 20) + 1, u64::MAX, 1 << 63] {
             let text = ByteSize(bytes).to_string();
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");

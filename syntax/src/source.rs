@@ -1,16 +1,16 @@
-//! A source file and positions in it.
+//! Source files and positions.
 //!
-//! Positions are byte offsets; lines and columns are worked out only when something is shown, so
-//! that a span costs eight bytes in every node of the tree.
+//! Positions are byte offsets. Lines and columns are computed only for display, which keeps a span
+//! at eight bytes per tree node.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-/// The longest source file that is read, in bytes. A hand-written configuration is a hundredth of
-/// this; what is longer is a mistake or an attack, and offsets stay within 32 bits.
+/// Maximum size of a source file in bytes. It is about 100 times a typical configuration and keeps
+/// offsets within 32 bits.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// A named text. Cloning it is cheap: the text is shared.
+/// A file name and its text. Clones share the text.
 #[derive(Clone)]
 pub struct SourceFile {
     inner: Arc<Inner>,
@@ -20,7 +20,7 @@ struct Inner {
     name: String,
     text: String,
     line_starts: OnceLock<Vec<u32>>,
-    /// Where the bytes that the text was made of stop being UTF-8.
+    /// The offset of the first invalid UTF-8 byte, if any.
     invalid_at: Option<u32>,
 }
 
@@ -38,21 +38,21 @@ pub struct Position {
 pub struct Span {
     /// The offset of the first byte.
     pub start: u32,
-    /// The offset behind the last byte.
+    /// The offset after the last byte.
     pub end: u32,
 }
 
 // === impl SourceFile ===
 
 impl SourceFile {
-    /// Makes a source file of a name (shown in messages) and a text.
+    /// Creates a source file. The name is shown in messages.
     pub fn new(name: impl Into<String>, text: impl Into<String>) -> Self {
         Self::with_invalid(name.into(), text.into(), None)
     }
 
-    /// Makes a source file of bytes. Bytes that are not UTF-8 become replacement characters, and
-    /// the lexer refuses the file at the first of them; but UTF-16 with its mark is read, as
-    /// Windows saves what a shell prints.
+    /// Creates a source file from bytes. Invalid UTF-8 becomes replacement characters, and the
+    /// lexer reports the first one. UTF-16 with a byte order mark is decoded, because Windows
+    /// shells write it.
     pub fn from_bytes(name: impl Into<String>, bytes: &[u8]) -> Self {
         if let Some(text) = utf16(bytes) {
             return Self::new(name, text);
@@ -76,7 +76,7 @@ impl SourceFile {
         }
     }
 
-    /// Where the bytes that the text was made of stop being UTF-8, if they do.
+    /// Returns the offset of the first invalid UTF-8 byte, if any.
     pub(crate) fn invalid_at(&self) -> Option<u32> {
         self.inner.invalid_at
     }
@@ -91,7 +91,7 @@ impl SourceFile {
         &self.inner.text
     }
 
-    /// The text of a span; empty if the span is not one of this file.
+    /// Returns the text of a span, or an empty string if the span is out of range.
     pub fn slice(&self, span: Span) -> &str {
         self.text()
             .get(span.start as usize..span.end as usize)
@@ -120,7 +120,8 @@ impl SourceFile {
         Position { line, column }
     }
 
-    /// The text of a line, counted from 1, without its line end; empty if there is no such line.
+    /// Returns the text of a one-based line without its line break, or an empty string if there is
+    /// no such line.
     pub fn line_text(&self, line: u32) -> &str {
         let starts = self.line_starts();
         let Some(start) = (line as usize)
@@ -136,8 +137,7 @@ impl SourceFile {
         text.trim_end_matches(['\n', '\r'])
     }
 
-    /// The offset of a line and column as an editor counts them (from 1, in characters), held
-    /// within the text.
+    /// Returns the offset of a position, clamped to the text.
     pub fn offset(&self, position: Position) -> u32 {
         let starts = self.line_starts();
         let index = (position.line.max(1) as usize - 1).min(starts.len() - 1);
@@ -151,7 +151,7 @@ impl SourceFile {
         start + within as u32
     }
 
-    /// Whether both are the same file, not only equal ones.
+    /// Whether both values are clones of the same file, rather than merely equal.
     pub fn same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
@@ -170,7 +170,7 @@ impl SourceFile {
     }
 }
 
-/// The text in bytes that are UTF-16, by the mark at their beginning.
+/// Decodes UTF-16 if the bytes start with a byte order mark.
 fn utf16(bytes: &[u8]) -> Option<String> {
     let (mark, rest) = bytes.split_first_chunk()?;
     let unit = match mark {
@@ -204,12 +204,12 @@ impl PartialEq for SourceFile {
 // === impl Span ===
 
 impl Span {
-    /// Makes a span of two offsets.
+    /// Creates a span.
     pub const fn new(start: u32, end: u32) -> Self {
         Self { start, end }
     }
 
-    /// The smallest span that holds both.
+    /// Returns the smallest span that covers both.
     pub fn to(self, other: Self) -> Self {
         Self {
             start: self.start.min(other.start),
@@ -217,12 +217,12 @@ impl Span {
         }
     }
 
-    /// Whether the offset is inside, or just behind the end (where a cursor stands).
+    /// Whether the offset is inside the span or directly after it, where a cursor can be.
     pub fn touches(self, offset: u32) -> bool {
         self.start <= offset && offset <= self.end
     }
 
-    /// The offset of the last byte; the start, if the span is empty.
+    /// Returns the offset of the last byte, or the start if the span is empty.
     pub fn last(self) -> u32 {
         self.end.saturating_sub(1).max(self.start)
     }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_and_columns_count_from_one_and_in_characters() {
+    fn positions_are_one_based_and_count_characters() {
         let file = SourceFile::new("a", "ab\nçd = 1\r\n\nx");
         let table = [
             (0, 1, 1),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_read_by_its_mark() {
+    fn utf16_is_detected_by_byte_order_mark() {
         let units = || "\u{feff}a = \"ü\"\r\n".encode_utf16();
         let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();

@@ -1,7 +1,7 @@
-//! Arguments and exports as the status API shows them: Alloy's JSON form of blocks and values.
+//! Converts arguments and exports to Alloy's JSON format, for the status API.
 //!
-//! What is shown is what the file says, evaluated; what it leaves out is not shown. A text in the
-//! place of a secret is hidden, wherever it came from.
+//! The output contains the evaluated values that the file sets; defaults are omitted. Any value of
+//! a secret field is redacted, even a plain string.
 
 use serde_json::Value as Json;
 
@@ -11,8 +11,8 @@ use crate::literal::quote;
 use crate::schema::{FieldKind, Schema};
 use crate::value::{Object, Value};
 
-/// The statements of a body as a JSON array. What does not evaluate, or is not in the schema, is
-/// left out.
+/// Converts a body to a JSON array. Statements that fail to evaluate or are not in the schema are
+/// omitted.
 pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Json {
     let statement = |statement: &Statement| match statement {
         Statement::Attribute(attribute) => {
@@ -46,7 +46,7 @@ pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> 
     Json::Array(body.statements.iter().filter_map(statement).collect())
 }
 
-/// An object of these. `json!` would copy whatever is in them, at each level anew.
+/// Builds a JSON object. `json!` would deep-copy the values at every nesting level.
 fn entries<const N: usize>(entries: [(&str, Json); N]) -> Json {
     let entries = entries.into_iter();
     Json::Object(
@@ -56,7 +56,7 @@ fn entries<const N: usize>(entries: [(&str, Json); N]) -> Json {
     )
 }
 
-/// Exports, or any object, as a JSON array of attributes.
+/// Converts exports, or any object, to a JSON array of attributes.
 pub fn object_to_json(object: &Object) -> Json {
     let attribute = |(name, value): (&String, &Value)| {
         entries([
@@ -68,7 +68,7 @@ pub fn object_to_json(object: &Object) -> Json {
     Json::Array(object.iter().map(attribute).collect())
 }
 
-/// Blocks that have attributes only, each with its name, as a JSON array of blocks.
+/// Converts named, attribute-only blocks to a JSON array.
 pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
     let block = |(name, object): &(&str, Object)| {
         entries([
@@ -80,7 +80,7 @@ pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
     Json::Array(blocks.iter().map(block).collect())
 }
 
-/// A value as JSON with its type.
+/// Converts a value to JSON with a type tag.
 pub fn value_to_json(value: &Value) -> Json {
     let (kind, shown) = match value {
         Value::Null => ("null", Json::Null),

@@ -1,4 +1,4 @@
-//! The standard library: what every expression can use.
+//! The standard library, which is available in every expression.
 
 mod array;
 mod encoding;
@@ -16,7 +16,7 @@ pub use yaml::{parse as parse_yaml, parse_texts as parse_yaml_texts};
 use crate::function::{Arguments, Function, FunctionError};
 use crate::value::{Object, Secret, Value};
 
-/// What the library asks of the machine it runs on.
+/// The standard library's access to the host.
 pub trait Environment: Send + Sync {
     /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
@@ -24,18 +24,18 @@ pub trait Environment: Send + Sync {
     /// The name of this host, if it has one.
     fn hostname(&self) -> Option<String>;
 
-    /// What a variable that is not set stands for.
+    /// Returns the value of an unset variable.
     fn unset(&self) -> Value {
         Value::from("")
     }
 }
 
-/// The real machine.
+/// The environment of this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct System;
 
-/// This machine, where a configuration is checked that may run on another: a variable that is not
-/// set here may be set there, so what it stands for is unknown.
+/// The environment for validating a configuration that may run on another host. An unset variable
+/// is unknown, because it may be set there.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Elsewhere;
 
@@ -45,7 +45,7 @@ pub struct Library {
     names: Object,
 }
 
-/// Names from before there were namespaces, and what they stand for.
+/// Deprecated top-level names and their namespaced replacements.
 const DEPRECATED: [(&str, (&str, &str)); 16] = [
     ("env", ("sys", "env")),
     ("nonsensitive", ("convert", "nonsensitive")),
@@ -65,8 +65,8 @@ const DEPRECATED: [(&str, (&str, &str)); 16] = [
     ("trim_space", ("string", "trim_space")),
 ];
 
-/// How deep the arrays and objects of decoded data may nest. Each level recurses, there and wherever
-/// a value is walked.
+/// Maximum nesting depth of decoded data, which bounds the recursion of everything that walks a
+/// value.
 const DATA_NESTING_MAX: usize = 128;
 
 type Call = Result<Value, FunctionError>;
@@ -75,7 +75,7 @@ type Call = Result<Value, FunctionError>;
 
 impl Environment for System {
     fn variable(&self, name: &str) -> Option<String> {
-        // A name with `=` or NUL in it makes the system call panic.
+        // A name that contains `=` or NUL can make the lookup panic.
         if name.is_empty() || name.contains(['=', '\0']) {
             return None;
         }
@@ -108,7 +108,7 @@ impl Environment for Elsewhere {
 // === impl Library ===
 
 impl Library {
-    /// Makes the library for a machine and a version of the program (`constants.version`).
+    /// Creates the library. `version` becomes `constants.version`.
     pub fn new(environment: Arc<dyn Environment>, version: &str) -> Self {
         let mut names = Object::default();
         names.insert("constants", constants(environment.as_ref(), version));
@@ -134,19 +134,19 @@ impl Library {
                 .and_then(|names| names.as_object()?.get(name).cloned());
             names.insert(
                 alias,
-                function.expect("an alias is of a function that exists"),
+                function.expect("every alias refers to an existing function"),
             );
         }
         Self { names }
     }
 
-    /// What stands in for a name that should no longer be used: `string.format` for `format`.
+    /// Returns the replacement for a deprecated name, such as `string.format` for `format`.
     pub fn replacement(name: &str) -> Option<String> {
         let found = DEPRECATED.iter().find(|(alias, _)| *alias == name);
         found.map(|(_, (namespace, name))| format!("{namespace}.{name}"))
     }
 
-    /// Whether a function may still change: Alloy has it behind a stability level.
+    /// Whether Alloy marks the function as experimental.
     pub fn is_experimental(full_name: &str) -> bool {
         matches!(full_name, "array.combine_maps" | "array.group_by")
     }

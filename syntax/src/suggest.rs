@@ -1,16 +1,16 @@
-//! The nearest known name for one that does not exist.
+//! "Did you mean" suggestions for unknown names.
 
-/// The longest name that gets a suggestion, in characters: the work grows with its length, and
-/// nobody has mistyped a name of a thousand characters.
+/// Maximum length of a name that gets a suggestion, in characters. It bounds the cost of the edit
+/// distance.
 const NAME_CHARS_MAX: usize = 100;
 
-/// A note that suggests the nearest of the known names, if one is near.
+/// Returns a note that suggests the most similar known name, if one is close enough.
 pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let nearest = nearest(name, known)?;
     Some(format!("help: did you mean {nearest:?}?"))
 }
 
-/// The nearest of the known names, if it is near: a third of the name may differ.
+/// Returns the most similar known name, if at most a third of the characters differ.
 pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let length = name.chars().count();
     let reach = (length / 3).max(1);
@@ -22,7 +22,8 @@ pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
     near.min().map(|(_, other)| other)
 }
 
-/// The number of characters to insert, delete, replace or swap with the next.
+/// Returns the edit distance, counting insertions, deletions, substitutions and adjacent
+/// transpositions.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut before: Vec<usize> = Vec::new();
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_near_name_is_suggested_and_a_far_one_is_not() {
+    fn suggests_only_similar_names() {
         let known = ["endpoint", "headers", "timeout", "tls"];
         let table = [
             ("endpiont", Some("endpoint")),

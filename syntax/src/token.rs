@@ -1,34 +1,34 @@
-//! The words of the language.
+//! Tokens.
 
 use std::fmt;
 
 use crate::source::Span;
 
-/// A word and where it is; its text is the text of the span.
+/// A token. Its text is the source text of its span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// What sort of word it is.
+    /// The kind of token.
     pub kind: TokenKind,
-    /// Where it is.
+    /// The source span.
     pub span: Span,
 }
 
-/// The sorts of words.
+/// The kinds of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenKind {
-    /// What is no word of the language; the lexer has reported it.
+    /// Invalid input, which the lexer has reported.
     Illegal,
-    /// The end of the text.
+    /// The end of the input.
     End,
-    /// The end of a statement: a line end in the right place.
+    /// A line break that ends a statement.
     Terminator,
-    /// A name.
+    /// An identifier.
     Ident,
-    /// A whole number.
+    /// An integer.
     Number,
     /// A number with a fraction or an exponent.
     Float,
-    /// A text in double quotes or backticks, with its quotes.
+    /// A string in double quotes or backticks, including the quotes.
     String,
     /// `true` or `false`.
     Bool,
@@ -87,7 +87,7 @@ pub enum TokenKind {
 // === impl TokenKind ===
 
 impl TokenKind {
-    /// Its text, if all words of this sort are the same.
+    /// Returns the token's text, if it is fixed.
     pub fn text(self) -> Option<&'static str> {
         Some(match self {
             Self::Or => "||",
@@ -118,7 +118,7 @@ impl TokenKind {
         })
     }
 
-    /// Whether a line end behind this word ends the statement.
+    /// Whether a line break after this token ends the statement.
     pub(crate) fn ends_statement(self) -> bool {
         matches!(
             self,
@@ -134,7 +134,7 @@ impl TokenKind {
         )
     }
 
-    /// How strongly it binds as a binary operator; `None` if it is not one.
+    /// Returns the precedence of a binary operator, or `None` for other tokens.
     pub(crate) fn precedence(self) -> Option<u8> {
         Some(match self {
             Self::Or => 1,
@@ -154,7 +154,7 @@ impl TokenKind {
 }
 
 impl fmt::Display for TokenKind {
-    /// As a message names it.
+    /// Formats the token kind for an error message.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self {
             Self::Illegal => "an illegal character",

@@ -1,8 +1,8 @@
-//! What expressions evaluate to.
+//! The values that expressions evaluate to.
 //!
-//! Values are cheap to clone: a discovery component may export ten thousand targets, and each of
-//! its users holds them. Secrets are values of their own, not texts with a mark, so that nothing
-//! shows one by forgetting to look.
+//! Values are cheap to clone, because a discovery component may export ten thousand targets to
+//! several consumers. Secrets are a separate variant rather than flagged strings, so that no code
+//! can reveal one by omitting a check.
 
 mod capsule;
 mod collection;
@@ -31,41 +31,41 @@ use crate::function::Function;
 /// A value.
 #[derive(Clone, Default)]
 pub enum Value {
-    /// Nothing; where a type is wanted, its empty value.
+    /// `null`, which converts to the zero value of any type.
     #[default]
     Null,
     /// `true` or `false`.
     Bool(bool),
     /// A number.
     Number(Number),
-    /// A text.
+    /// A string.
     String(Arc<str>),
     /// A list of values of any types.
     Array(Arc<Vec<Self>>),
-    /// Values by name.
+    /// A map from names to values.
     Object(Object),
-    /// Something to call.
+    /// A function.
     Function(Function),
-    /// A live handle that only components look into.
+    /// An opaque handle that only components can use.
     Capsule(Capsule),
-    /// A text that is never shown.
+    /// A string that is never displayed.
     Secret(Secret),
-    /// A text that may be a secret.
+    /// A string that may be a secret.
     OptionalSecret(OptionalSecret),
-    /// A value that is not known yet, when a configuration is checked without running it. What is
-    /// made of it is unknown too, and it fits every type.
+    /// A value that is not known during validation. It is accepted for every type, and any result
+    /// derived from it is unknown too.
     Unknown,
 }
 
 // === impl Value ===
 
 impl Value {
-    /// Makes an array.
+    /// Creates an array.
     pub fn array(values: impl IntoIterator<Item = Self>) -> Self {
         Self::Array(Arc::new(values.into_iter().collect()))
     }
 
-    /// Makes an object of names and values.
+    /// Creates an object from names and values.
     pub fn object<K: Into<String>>(fields: impl IntoIterator<Item = (K, Self)>) -> Self {
         Self::Object(
             fields
@@ -75,14 +75,13 @@ impl Value {
         )
     }
 
-    /// Makes a capsule.
+    /// Creates a capsule.
     pub fn capsule(value: impl CapsuleValue) -> Self {
         Self::Capsule(Capsule::new(Arc::new(value)))
     }
 
-    /// A value of which only the type is known, by the name that [`FromValue::type_name`] gives it.
-    /// Of a handle that much is kept, so that one of the wrong kind is found; all else is
-    /// [`Value::Unknown`].
+    /// Creates an unknown value for a [`FromValue::type_name`]. Capsules keep their type, so that
+    /// mismatches are detected. All other types become [`Value::Unknown`].
     pub fn unknown_of(type_name: &'static str) -> Self {
         let handle = type_name.strip_prefix("capsule(");
         match handle.and_then(|name| name.strip_suffix(')')) {
@@ -91,7 +90,7 @@ impl Value {
         }
     }
 
-    /// The name of its type, as messages say it.
+    /// Returns the type name for messages.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -106,7 +105,8 @@ impl Value {
         }
     }
 
-    /// The type's name, and for a capsule what is in it: `capsule(otelcol.Consumer)`.
+    /// Returns the type name, including a capsule's inner type, such as
+    /// `capsule(otelcol.Consumer)`.
     pub fn describe(&self) -> String {
         match self {
             Self::Capsule(capsule) => format!("capsule({})", capsule.type_name()),
@@ -117,7 +117,7 @@ impl Value {
         }
     }
 
-    /// Whether it, or anything inside it, is unknown.
+    /// Whether this value or any nested value is unknown.
     pub fn has_unknown(&self) -> bool {
         match self {
             Self::Unknown => true,
@@ -128,7 +128,7 @@ impl Value {
         }
     }
 
-    /// The object it is, or that its capsule can be seen as.
+    /// Returns the value as an object, converting a capsule that has an object form.
     pub fn as_object(&self) -> Option<Object> {
         match self {
             Self::Object(object) => Some(object.clone()),
@@ -137,16 +137,16 @@ impl Value {
         }
     }
 
-    /// Whether both are equal by the language's rules: numbers by value, values of different types
-    /// never, functions never.
+    /// Compares by the language's rules: numbers by value, while functions and values of different
+    /// types are never equal.
     pub fn equals(&self, other: &Self) -> bool {
         operator::equal(self, other)
     }
 }
 
 impl PartialEq for Value {
-    /// As [`Value::equals`], except that the unknown equals itself: it tells whether arguments or
-    /// exports changed.
+    /// Like [`Value::equals`], except that unknown values are equal. Used to detect changed
+    /// arguments and exports.
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Unknown, Self::Unknown) => true,
@@ -156,7 +156,7 @@ impl PartialEq for Value {
 }
 
 impl fmt::Display for Value {
-    /// As it would be written in a source, with secrets hidden.
+    /// Formats the value in configuration syntax, with secrets redacted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         show::value(f, self, 0)
     }

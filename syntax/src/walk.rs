@@ -1,11 +1,11 @@
-//! Looks at every expression of a body.
+//! Finds the environment variables that a body uses.
 
 use crate::ast::{Body, Expr, Literal, Statement};
 use crate::source::Span;
 use crate::token::TokenKind;
 
-/// The names of environment variables that a body needs, and where it asks for them: not where it says itself what is
-/// to be without them, by `coalesce` or by asking whether they are set.
+/// Returns the required environment variables with their spans. A variable that is passed to
+/// `coalesce` or tested for being set is optional and is omitted.
 pub fn variables(body: &Body) -> Vec<(Span, String)> {
     let (mut found, mut optional) = (Vec::new(), Vec::new());
     in_body(body, &mut |expr| {
@@ -39,12 +39,12 @@ pub fn variables(body: &Body) -> Vec<(Span, String)> {
     found
 }
 
-/// What gives the first of its arguments that is not empty.
+/// Whether the expression is the `coalesce` function.
 fn is_coalesce(function: &Expr) -> bool {
     matches!(function, Expr::Ident(name) if name.text == "coalesce")
 }
 
-/// `sys.env`, or its old name.
+/// Whether the expression is `sys.env` or its deprecated alias.
 fn is_env(function: &Expr) -> bool {
     match function {
         Expr::Ident(name) => name.text == "env",
@@ -98,7 +98,7 @@ mod tests {
     use crate::source::SourceFile;
 
     #[test]
-    fn variables_are_found_wherever_they_are_asked_for() {
+    fn finds_variables_in_nested_expressions() {
         let text = "a = sys.env(\"A\")\nb {\n\tc = [1 + env(`B`), { d = f(-sys.env(\"C\"))[0] }]\n\te = \
                     sys.env(name) + x.env(\"D\")\n}\n";
         let source = SourceFile::new("t", text);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_may_be_unset_are_not_needed() {
+    fn optional_variables_are_omitted() {
         let text = "a = coalesce(sys.env(\"A\"), sys.env(\"B\"))\nb = sys.env(\"C\") != \"\"\n\
                     c = coalesce(\"x\" + sys.env(\"D\"), 1)\n";
         let (file, _) = crate::parse(&SourceFile::new("t", text));

@@ -1,4 +1,4 @@
-//! Blocks into arguments, through the derives, as a component sees it.
+//! Tests decoding of blocks through the derive macros.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ enum Stage {
     Match(Match),
 }
 
-/// A block that is only there or not.
+/// A block without fields.
 #[derive(Arguments, Clone, Debug, Default, PartialEq)]
 struct Marker {}
 
@@ -131,7 +131,7 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_is_missing_has_its_default() {
+fn omitted_fields_use_defaults() {
     let example = good("endpoint = \"e:4317\"");
     assert_eq!(example.client.timeout, Duration::from_secs(10));
     assert_eq!(example.client.compression, Compression::Gzip);
@@ -149,7 +149,7 @@ fn what_is_missing_has_its_default() {
 }
 
 #[test]
-fn everything_is_decoded_in_its_place_and_order() {
+fn decodes_all_fields_in_order() {
     let example = good(
         "endpoint = \"a\" + \"b\"\ntimeout = \"1m\"\ncompression = \"none\"\nheaders = { \"x-y\" = \"1\", \"x-z\" = 2 }\n\
          names = [\"n\"]\nqueue { size = \"5\" }\nrule \"one\" { type = \"t\" }\nrule \"two\" { }\n\
@@ -174,7 +174,7 @@ fn everything_is_decoded_in_its_place_and_order() {
 }
 
 #[test]
-fn every_mistake_is_reported_at_its_place() {
+fn reports_all_errors_with_positions() {
     let text = "timeout = \"10\"\ntimeout = \"5s\"\nendpiont = \"x\"\nqueue = 5\nheaders { }\n\
                 compression = \"gzp\"\nqueue { size = -1 }\nqueue { }\nrule { }\nrool \"x\" { }\n\
                 names = [\"a\", true]\nstage.json \"l\" { expressions = 5 }\nstage.match { }";
@@ -206,7 +206,7 @@ fn every_mistake_is_reported_at_its_place() {
 }
 
 #[test]
-fn what_could_not_be_parsed_is_not_missing() {
+fn unparsed_fields_are_not_reported_missing() {
     for text in [
         "stage.match { selector = }",
         "stage.match { selector \"s\" }",
@@ -231,7 +231,7 @@ fn what_could_not_be_parsed_is_not_missing() {
 }
 
 #[test]
-fn a_validation_points_at_its_field() {
+fn validation_error_points_at_field() {
     assert_eq!(
         errors("endpoint = \"e\"\nnames = []"),
         ["2:9 names needs at least one name"]
@@ -239,7 +239,7 @@ fn a_validation_points_at_its_field() {
 }
 
 #[test]
-fn what_is_unknown_is_no_error_and_hides_none() {
+fn unknown_values_are_not_errors_and_hide_none() {
     let scope: Object = [("u".to_owned(), Value::Unknown)].into_iter().collect();
     let (example, diagnostics) = with_scope("endpoint = u.a.b\nnames = [u[0] + 1]", &scope);
     assert_eq!(example, None);
@@ -271,7 +271,7 @@ fn a_block_decodes_with_its_label() {
 }
 
 #[test]
-fn the_schema_says_everything() {
+fn schema_describes_all_fields() {
     let schema = Example::schema();
     assert_eq!(schema.doc, "Sends things.");
     let names: Vec<&str> = schema
@@ -333,7 +333,7 @@ fn exports_become_an_object() {
     assert_eq!(Content::schema().fields[0].doc, "The text.");
 }
 
-/// Half of it does nothing.
+/// A block with ignored fields.
 #[derive(Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 struct Idle {
@@ -354,7 +354,7 @@ impl Idle {
 }
 
 #[test]
-fn what_has_no_effect_is_taken_with_a_warning_at_its_place() {
+fn ignored_fields_warn_with_positions() {
     let warnings = |text: &str| {
         let source = SourceFile::new("f", format!("idle {{\n{text}\n}}"));
         let (file, _) = parse(&source);
@@ -393,7 +393,7 @@ struct Files {
 }
 
 #[test]
-fn paths_are_noted_by_themselves_and_in_lists() {
+fn file_attributes_are_recorded() {
     let text = "files {\none = \"a\"\nseveral = [\"b\", \"c\"]\n}".to_owned();
     let source = SourceFile::new("f", text);
     let (file, _) = parse(&source);

@@ -1,4 +1,4 @@
-//! Expressions and what they come to: operators, access, the standard library, limits.
+//! Tests operators, field access, the standard library and evaluation limits.
 
 use std::sync::Arc;
 
@@ -103,7 +103,7 @@ fn refuse(table: &[(&str, &str)]) {
 }
 
 #[test]
-fn operators_have_their_precedence_and_kinds() {
+fn operator_precedence_and_types() {
     check(&[
         ("1 + 2 * 3", "7"),
         ("(1 + 2) * 3", "9"),
@@ -143,10 +143,10 @@ fn operators_have_their_precedence_and_kinds() {
             "true: true should be number, string or secret for `+`, got bool",
         ),
         ("1 && true", "1: 1 should be bool for `&&`, got number"),
-        ("1 / 0", "0: 0 is zero, and nothing can be divided by zero"),
+        ("1 / 0", "0: 0 is zero (division by zero)"),
         (
             "1 % 0.0",
-            "0.0: 0.0 is zero, and nothing can be divided by zero",
+            "0.0: 0.0 is zero (division by zero)",
         ),
         (
             "[] < []",
@@ -168,7 +168,7 @@ fn operators_have_their_precedence_and_kinds() {
 }
 
 #[test]
-fn fields_and_elements_are_found_or_not() {
+fn field_access_and_indexing() {
     check(&[
         ("list[1]", "2"),
         ("list[1.9]", "2"),
@@ -203,7 +203,7 @@ fn fields_and_elements_are_found_or_not() {
 }
 
 #[test]
-fn secrets_taint_what_they_touch() {
+fn secrets_propagate() {
     check(&[
         ("secret", "(secret)"),
         ("secret + \"x\"", "(secret)"),
@@ -238,7 +238,7 @@ fn secrets_taint_what_they_touch() {
 }
 
 #[test]
-fn the_unknown_spreads() {
+fn unknown_values_propagate() {
     check(&[
         ("unknown", "(unknown)"),
         ("unknown.a.b[0](1)", "(unknown)"),
@@ -256,7 +256,7 @@ fn the_unknown_spreads() {
 }
 
 #[test]
-fn the_library_works_as_alloys_does() {
+fn standard_library_matches_alloy() {
     check(&[
         ("sys.env(\"HOME\") + env(\"none\")", "\"/root\""),
         ("constants.hostname", "\"node-1\""),
@@ -374,7 +374,7 @@ fn the_library_works_as_alloys_does() {
         ),
         (
             "encoding.from_yaml(\"a: 1\\na: 2\")",
-            "\"a: 1\\na: 2\": \"a: 1\\na: 2\" is not YAML that can be decoded: line 2: the key \"a\" is in line 1 already",
+            "\"a: 1\\na: 2\": \"a: 1\\na: 2\" cannot be decoded as YAML: line 2: duplicate key \"a\", first defined on line 1",
         ),
         (
             "encoding.to_json([1])",
@@ -417,7 +417,7 @@ fn every_deprecated_name_has_a_replacement() {
 }
 
 #[test]
-fn limits_are_named_when_they_are_reached() {
+fn limit_errors_name_the_limit() {
     let double = |text: &str| format!("string.replace({text}, \"a\", \"aaaaaaaaaaaaaaaa\")");
     let mut bomb = "\"aaaaaaaaaaaaaaaa\"".to_owned();
     for _ in 0..8 {

@@ -1,8 +1,7 @@
-//! Broad tables as files: expressions and their values, sources as they are printed, and sources
-//! and all of their mistakes.
+//! Golden-file tests for evaluation, formatting and error reporting.
 //!
-//! `GOLDEN_UPDATE=1 cargo test -p syntax --test golden` writes what comes out now into the files;
-//! read the difference before it is committed.
+//! `GOLDEN_UPDATE=1 cargo test -p syntax --test golden` rewrites the files with the current output.
+//! Review the diff before committing it.
 
 use std::fmt::Write;
 use std::fs;
@@ -25,7 +24,7 @@ impl Environment for Machine {
     }
 }
 
-/// The names that the expressions use.
+/// Returns the names that the test expressions use.
 fn scope() -> Object {
     let fields = [
         ("secret", Value::Secret(Secret::new("hunter2"))),
@@ -50,19 +49,19 @@ fn scope() -> Object {
     fields.into_iter().collect()
 }
 
-/// All files of a directory, with what is in them.
+/// Returns the path and contents of each file in a directory.
 fn files(directory: &str) -> Vec<(PathBuf, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
         .join(directory);
     let mut paths: Vec<PathBuf> = fs::read_dir(&directory)
-        .expect("the directory is there")
-        .map(|entry| entry.expect("it can be listed").path())
+        .expect("the directory exists")
+        .map(|entry| entry.expect("the directory is readable").path())
         .collect();
     paths.sort();
     assert!(!paths.is_empty(), "{} is empty", directory.display());
     let read = |path: PathBuf| {
-        let text = fs::read_to_string(&path).expect("it can be read");
+        let text = fs::read_to_string(&path).expect("the file is readable");
         (path, text)
     };
     paths.into_iter().map(read).collect()
@@ -70,7 +69,7 @@ fn files(directory: &str) -> Vec<(PathBuf, String)> {
 
 fn compare(path: &Path, before: &str, now: &str) {
     if std::env::var_os("GOLDEN_UPDATE").is_some() {
-        fs::write(path, now).expect("it can be written");
+        fs::write(path, now).expect("the file is writable");
         return;
     }
     let (before_lines, now_lines) = (before.lines(), now.lines());
@@ -80,7 +79,7 @@ fn compare(path: &Path, before: &str, now: &str) {
     assert_eq!(now, before, "{}", path.display());
 }
 
-/// What an expression comes to, in a line.
+/// Evaluates an expression and formats the result on one line.
 fn outcome(text: &str, library: &Library) -> String {
     let source = SourceFile::new("t", text);
     let (expr, diagnostics) = syntax::parse_expression(&source);
@@ -96,7 +95,7 @@ fn outcome(text: &str, library: &Library) -> String {
 }
 
 #[test]
-fn expressions_come_to_their_values() {
+fn evaluation_matches_golden_files() {
     let library = Library::new(Arc::new(Machine), "1.2.3");
     for (path, before) in files("evaluation") {
         let mut now = String::new();
@@ -110,7 +109,7 @@ fn expressions_come_to_their_values() {
     }
 }
 
-/// Rewrites the part behind `---` of each case of a file. A case begins with `=== name`.
+/// Regenerates the part after `---` of each case. A case starts with `=== name`.
 fn rewrite(before: &str, expected: impl Fn(&str) -> String) -> String {
     let mut now = String::new();
     for case in before.split("=== ").skip(1) {
@@ -122,7 +121,7 @@ fn rewrite(before: &str, expected: impl Fn(&str) -> String) -> String {
 }
 
 #[test]
-fn sources_are_printed() {
+fn formatting_matches_golden_files() {
     for (path, before) in files("printing") {
         let now = rewrite(&before, |source| {
             let (file, diagnostics) = syntax::parse(&SourceFile::new("t", source));
@@ -137,7 +136,7 @@ fn sources_are_printed() {
 }
 
 #[test]
-fn every_mistake_is_reported_where_it_is() {
+fn errors_match_golden_files() {
     for (path, before) in files("errors") {
         let now = rewrite(&before, |source| {
             let (_, diagnostics) = syntax::parse(&SourceFile::new("t", source));
@@ -155,7 +154,7 @@ fn every_mistake_is_reported_where_it_is() {
 }
 
 #[test]
-fn a_scope_without_names_has_the_library_only() {
+fn empty_scope_has_only_the_library() {
     let library = Library::new(Arc::new(Machine), "");
     let source = SourceFile::new("t", "list");
     let (expr, _) = syntax::parse_expression(&source);

@@ -1,4 +1,4 @@
-//! Mistakes in a file, each reported once and at its place, and the limits of the parser.
+//! Tests parse errors, error recovery and the parser's limits.
 
 use syntax::{EXPRESSION_HEIGHT_MAX, FILE_BYTES_MAX, NESTING_MAX, SourceFile, parse};
 
@@ -16,7 +16,7 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_mistake_is_reported_at_its_place() {
+fn reports_each_error_with_position() {
     let table: &[(&str, &[&str])] = &[
         ("a = 1\n", &[]),
         (
@@ -45,8 +45,7 @@ fn each_mistake_is_reported_at_its_place() {
         (
             "a \"l-l\" {}",
             &[
-                "1:3 a block's label must be an identifier (letters, digits and underscores), but \
-               this is \"l-l\"",
+                "1:3 a block's label must be an identifier (letters, digits and underscores), got \"l-l\"",
             ],
         ),
         (
@@ -68,7 +67,7 @@ fn each_mistake_is_reported_at_its_place() {
         ),
         (
             "a = {b: 2}",
-            &["1:7 illegal character `:`: what has a name gets its value with `=`"],
+            &["1:7 illegal character `:`: use `=` to assign a value"],
         ),
         (
             "a = [\n1,\nb = 2\nc {\nd = e(\n}\nf = 3 3\n",
@@ -111,7 +110,7 @@ fn each_mistake_is_reported_at_its_place() {
         (
             "a = 'x'\nb = 1 1",
             &[
-                "1:5 text needs double quotes, not single quotes",
+                "1:5 strings must use double quotes, not single quotes",
                 "2:7 expected the end of the line, found a number",
             ],
         ),
@@ -139,7 +138,7 @@ fn each_mistake_is_reported_at_its_place() {
 }
 
 #[test]
-fn what_is_well_formed_survives_around_a_mistake() {
+fn valid_statements_survive_error_recovery() {
     let text = "a = 1 1\nb = 2\nc {\n\td = [1 2, 3]\n\te = 4\n}\n";
     let (file, diagnostics) = parse(&SourceFile::new("t", text));
     assert_eq!(diagnostics.len(), 2);

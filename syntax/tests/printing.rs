@@ -1,4 +1,4 @@
-//! Files and what the printer makes of them.
+//! Tests the formatter.
 
 use syntax::{SourceFile, parse, print};
 
@@ -9,14 +9,14 @@ fn printed(text: &str) -> String {
 }
 
 #[test]
-fn files_are_printed_in_the_one_layout() {
+fn formats_files() {
     let table = [
-        // Nothing, and nothing but comments.
+        // Empty files and files with only comments.
         ("", "\n"),
         ("\n\n", "\n"),
         ("// a\n\n\n\n// b\n", "// a\n\n// b\n"),
         ("/* a */ /* b */", "/* a */ /* b */\n"),
-        // Attributes align while nothing breaks the run.
+        // Consecutive attributes are aligned.
         ("a=1\nbbb  =2", "a   = 1\nbbb = 2\n"),
         ("a=1\n\nbbb=2", "a = 1\n\nbbb = 2\n"),
         ("a=1\n// c\nbbb=2", "a = 1\n// c\nbbb = 2\n"),
@@ -25,7 +25,7 @@ fn files_are_printed_in_the_one_layout() {
             "a = 1 // x\nbbb = 22   // y\n",
             "a   = 1  // x\nbbb = 22 // y\n",
         ),
-        // Blocks stand apart.
+        // Blocks are preceded by a blank line.
         (
             "a = 1\nb{}\nc \"l\"{d=1}",
             "a = 1\n\nb { }\n\nc \"l\" {\n\td = 1\n}\n",
@@ -39,7 +39,7 @@ fn files_are_printed_in_the_one_layout() {
             "a { // x\n\t// y\n\tb = 1 // z\n\t// w\n}\n// v\n",
         ),
         ("a {\n\n// only\n\n}", "a {\n\n\t// only\n\n}\n"),
-        // Lists and objects keep their lines.
+        // Lists and objects keep their line breaks.
         ("a = [1,2,  3]", "a = [1, 2, 3]\n"),
         ("a = [1,\n2, 3]", "a = [1,\n\t2, 3]\n"),
         ("a = [1,\n2,\n]", "a = [1,\n\t2,\n]\n"),
@@ -66,7 +66,7 @@ fn files_are_printed_in_the_one_layout() {
         ("a = 1 .b", "a = 1 .b\n"),
         ("a = 1 +\n2", "a = 1 + 2\n"),
         ("a = /* x */ 1 /* y */ + 2", "a = /* x */ 1 /* y */ + 2\n"),
-        // Raw strings stay what they are.
+        // Raw strings are preserved.
         ("a = `x\n  y`\nbbb = 1", "a = `x\n  y`\nbbb = 1\n"),
         ("\u{feff}a=1\r\nb = `x\r\ny`\r\n", "a = 1\nb = `x\r\ny`\n"),
     ];
@@ -78,7 +78,7 @@ fn files_are_printed_in_the_one_layout() {
 
 #[test]
 fn printing_never_changes_a_string() {
-    // Blanks at line ends, tabs between words, tabs below a long name: layout anywhere else.
+    // This whitespace would be reformatted anywhere outside a string.
     let text = "block {\n\ta_long_name = `x  \n\t\ty\tz\t\n\t\t\tw`\n\tb = \"p\tq\"\n\tccccccccccc = [1, `\t\n`]\n}\n";
     let expected = "block {\n\ta_long_name = `x  \n\t\ty\tz\t\n\t\t\tw`\n\tb           = \"p\tq\"\n\tccccccccccc = [1, `\t\n`]\n}\n";
     assert_eq!(printed(text), expected);

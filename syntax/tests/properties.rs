@@ -1,4 +1,4 @@
-//! What holds for every text: nothing panics, spans are inside, and printing keeps the words.
+//! Property tests: nothing panics, spans are valid, and formatting preserves tokens.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use syntax::{
     Evaluator, SourceFile, TokenKind, Value, eval::EmptyScope, lex, parse, parse_expression, print,
 };
 
-/// The words of a text that the printer must keep: all but the commas and line ends, which it may
-/// add, and the comments.
+/// Returns the tokens that formatting must preserve (all except commas and terminators), and the
+/// comments.
 fn words(text: &str) -> (Vec<String>, Vec<String>) {
     let source = SourceFile::new("t", text);
     let (lexed, diagnostics) = lex(&source);
@@ -25,7 +25,7 @@ fn words(text: &str) -> (Vec<String>, Vec<String>) {
     let word = |(index, token): (usize, &&syntax::Token)| {
         let text = source.slice(token.span);
         let next = kept.get(index + 1).map(|token| token.kind);
-        // A key is what is between its quotes, of either kind.
+        // Compare keys without their quotes.
         let key = token.kind == TokenKind::String && next == Some(TokenKind::Assign);
         if key {
             text[1..text.len() - 1].to_owned()
@@ -47,7 +47,7 @@ fn gap() -> impl Strategy<Value = String> {
     ]
 }
 
-/// White space where a line may end.
+/// Generates whitespace that may contain line breaks.
 fn lines() -> impl Strategy<Value = String> {
     prop_oneof![
         6 => Just(String::new()),
@@ -131,7 +131,7 @@ fn body() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    // The same cases each time; the fuzz targets look for new ones.
+    // Use a fixed seed; the fuzz targets explore new inputs.
     #![proptest_config(ProptestConfig {
         cases: 400,
         rng_seed: RngSeed::Fixed(1),
@@ -140,7 +140,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_bytes_are_parsed_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_parse_or_report_errors(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let source = SourceFile::from_bytes("t", &bytes);
         let (_, diagnostics) = parse(&source);
         for diagnostic in &diagnostics {
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn any_words_are_parsed_or_refused(words in proptest::collection::vec(
+    fn arbitrary_tokens_parse_or_report_errors(words in proptest::collection::vec(
         prop_oneof![literal(), Just("\n".to_owned()), "[-+*/%^!=<>&|(){}\\[\\].,]", gap(), lines()], 0..60)
     ) {
         let source = SourceFile::new("t", words.join(" "));
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn printing_keeps_words_and_comments_and_settles(text in body()) {
+    fn formatting_preserves_tokens_and_converges(text in body()) {
         let (file, diagnostics) = parse(&SourceFile::new("t", text.clone()));
         prop_assert!(diagnostics.is_empty(), "{}\n{}", text, diagnostics.render());
         let printed = print(&file);
@@ -173,7 +173,8 @@ proptest! {
         prop_assert!(diagnostics.is_empty(), "{}\n{}", printed, diagnostics.render());
         let twice = print(&again);
         prop_assert_eq!(&words(&twice).0, &words(&printed).0);
-        // A value that the first run joins from two lines is aligned by the second, as in Alloy.
+        // As in Alloy, a value that the first pass joins onto one line is aligned only by the
+        // second.
         if !text.contains("/*") && !text.contains("//") {
             let (again, _) = parse(&SourceFile::new("t", twice.clone()));
             prop_assert_eq!(&print(&again), &twice, "{}", text);
@@ -181,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn any_expression_evaluates_or_says_why_not(text in expression()) {
+    fn arbitrary_expressions_evaluate_or_report_errors(text in expression()) {
         let source = SourceFile::new("t", text);
         let (expr, diagnostics) = parse_expression(&source);
         prop_assert!(diagnostics.is_empty(), "{}\n{}", source.text(), diagnostics.render());

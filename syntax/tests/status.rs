@@ -1,4 +1,4 @@
-//! The status API's form of arguments and exports, and that no secret is in it.
+//! Tests the status API's JSON format and its redaction of secrets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use syntax::{
 };
 
 #[derive(Arguments)]
-#[expect(dead_code, reason = "only the schema is looked at")]
+#[expect(dead_code, reason = "only the schema is used")]
 struct Client {
     #[attr]
     password: Secret,
@@ -23,7 +23,7 @@ struct Client {
 }
 
 #[derive(Arguments)]
-#[expect(dead_code, reason = "only the schema is looked at")]
+#[expect(dead_code, reason = "only the schema is used")]
 struct Example {
     #[attr]
     names: Vec<String>,
@@ -32,7 +32,7 @@ struct Example {
 }
 
 #[test]
-fn arguments_are_shown_with_their_secrets_hidden() {
+fn secret_arguments_are_redacted() {
     let text = "names = [\"a\", null]\nunknown = 1\nclient {\n\tpassword = \"s3cret\"\n\told_passwords = \
                 [\"s3cret\"]\n\theaders = { a = \"b\", c = key }\n\ttimeout = 1 + 1\n}\n";
     let source = SourceFile::new("t", text);

@@ -238,7 +238,7 @@ fn what_is_wrong_with_custom_components_is_said() {
         ),
         (
             "declare \"a\" { }\na \"y\" { b { } }",
-            "has no blocks inside",
+            "cannot contain nested blocks",
         ),
         ("declare \"ab\" { }\nac \"y\" { }", "component name \"ac\""),
         (

@@ -48,7 +48,7 @@ async fn what_cannot_be_honoured_is_refused_with_its_reason() {
     let auth = "auth = otelcol.auth.headers.refused_arguments.handler";
     let cases = [
         ("transport = \"udp\"", "", "", "\"udp\" is not supported"),
-        ("max_recv_msg_size = \"much\"", "", "", "size in bytes"),
+        ("max_recv_msg_size = \"much\"", "", "", "byte size"),
         (auth, "", "", "does not support server authentication"),
         (
             "",

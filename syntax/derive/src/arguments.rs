@@ -38,7 +38,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
             fn from_fields(
                 fields: &mut ::syntax::decode::Fields<'_, '_>,
             ) -> ::std::option::Option<Self> {
-                // A block without fields does not look at them.
+                // Avoid an unused-variable warning for a struct without fields.
                 let _ = &fields;
                 #(let #idents = #decoders;)*
                 let arguments = Self { #(#idents: #idents?),* };
@@ -50,12 +50,13 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     })
 }
 
-/// The functions that look at arguments as a whole.
+/// The functions that check the decoded struct as a whole.
 #[derive(Default)]
 struct Checks {
-    /// `#[arguments(validate = ...)]`: what is wrong with them.
+    /// `#[arguments(validate = ...)]`: returns errors.
     validate: Option<Expr>,
-    /// `#[arguments(warnings = ...)]`: what is taken, and does not do what it says.
+    /// `#[arguments(warnings = ...)]`: returns warnings about values that are accepted but not
+    /// honoured.
     warnings: Option<Expr>,
 }
 
@@ -69,7 +70,7 @@ fn checks(input: &DeriveInput) -> syn::Result<Checks> {
             } else if meta.path.is_ident("warnings") {
                 &mut checks.warnings
             } else {
-                return Err(meta.error("arguments have `validate` and `warnings`"));
+                return Err(meta.error("expected `validate` or `warnings`"));
             };
             *function = Some(meta.value()?.parse()?);
             Ok(())
@@ -78,7 +79,7 @@ fn checks(input: &DeriveInput) -> syn::Result<Checks> {
     Ok(checks)
 }
 
-/// The statement that adds a field to the schema.
+/// Generates the statement that adds a field to the schema.
 fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
     let Named {
         field,
@@ -136,7 +137,7 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
     })
 }
 
-/// The expression that decodes a field: an `Option` of its type.
+/// Generates the expression that decodes a field into an `Option` of its type.
 fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
     let Named {
         field,
@@ -173,7 +174,7 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
     };
     Ok(match (unused, kind) {
         (None, _) => decoded,
-        // What is so anyway may be asked for.
+        // Setting an ignored attribute to its default does not warn.
         (
             Some(why),
             Kind::Attribute {
@@ -195,11 +196,11 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
 }
 
 fn list_element<'a>(named: &Named<'a>) -> syn::Result<&'a Type> {
-    let wrong = || syn::Error::new_spanned(&named.field.ty, "stages are a Vec");
+    let wrong = || syn::Error::new_spanned(&named.field.ty, "a #[stages] field must be a Vec");
     inner(&named.field.ty, "Vec").ok_or_else(wrong)
 }
 
-/// The default as a value of the field's type.
+/// Generates the default as a value of the field's type.
 fn value(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     Ok(match default {
         Default::OfType => quote! { <#ty as ::std::default::Default>::default() },
@@ -210,7 +211,7 @@ fn value(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     })
 }
 
-/// The default as it would be written in a file.
+/// Generates the default as a configuration value, for the reference.
 fn shown(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     if let Default::Value(expr) = default
         && let Some(value) = literal(expr)?
@@ -221,7 +222,8 @@ fn shown(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     Ok(quote! { ::syntax::ToValue::to_value(&{ let value: #ty = #value; value }) })
 }
 
-/// A literal, or an array of literals, as a value of the language; `None` for other expressions.
+/// Converts a literal or an array of literals to a configuration value. Returns `None` for other
+/// expressions.
 fn literal(expr: &Expr) -> syn::Result<Option<TokenStream>> {
     Ok(match expr {
         Expr::Lit(expr) => match &expr.lit {
@@ -229,7 +231,12 @@ fn literal(expr: &Expr) -> syn::Result<Option<TokenStream>> {
             Lit::Bool(value) => Some(quote! { ::syntax::Value::from(#value) }),
             Lit::Int(number) => Some(quote! { ::syntax::Value::from(#number as i64) }),
             Lit::Float(number) => Some(quote! { ::syntax::Value::from(#number as f64) }),
-            other => return Err(syn::Error::new_spanned(other, "no literal of the language")),
+            other => {
+                return Err(syn::Error::new_spanned(
+                    other,
+                    "expected a string, boolean or number",
+                ));
+            }
         },
         Expr::Unary(unary) if matches!(unary.op, UnOp::Neg(_)) => match &*unary.expr {
             Expr::Lit(inner) => match &inner.lit {

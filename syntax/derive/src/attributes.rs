@@ -1,14 +1,14 @@
-//! The attributes on the fields of a struct, read.
+//! Parses the helper attributes on struct fields.
 
 use syn::{
     Attribute, Data, DeriveInput, Expr, Field, Fields, Lit, LitInt, LitStr, Meta, Token, Type,
 };
 
-/// What a field of a struct is.
+/// The role of a struct field.
 pub(crate) enum Kind {
     Attribute {
         default: Option<Default>,
-        /// Whether the value is the path of a file.
+        /// Whether the value is a file path.
         file: bool,
     },
     Block {
@@ -24,31 +24,34 @@ pub(crate) enum Kind {
 
 /// The default of an attribute.
 pub(crate) enum Default {
-    /// `default`: the type's own.
+    /// `default`: uses the type's `Default`.
     OfType,
     /// `default = ...`
     Value(Expr),
 }
 
-/// A field and what its attributes say.
+/// A field with its parsed attributes.
 pub(crate) struct Named<'a> {
     pub(crate) field: &'a Field,
     pub(crate) name: String,
     pub(crate) kind: Kind,
-    /// Why it has no effect, if it has none.
+    /// If the field is ignored, the reason.
     pub(crate) unused: Option<String>,
     pub(crate) doc: String,
 }
 
-/// The fields of a struct.
+/// Parses the fields of a struct.
 pub(crate) fn fields(input: &DeriveInput) -> syn::Result<Vec<Named<'_>>> {
     match &input.data {
         Data::Struct(data) => match &data.fields {
             Fields::Named(fields) => fields.named.iter().map(named).collect(),
             Fields::Unit => Ok(Vec::new()),
-            Fields::Unnamed(_) => Err(syn::Error::new_spanned(input, "the fields need names")),
+            Fields::Unnamed(_) => Err(syn::Error::new_spanned(input, "expected named fields")),
         },
-        _ => Err(syn::Error::new_spanned(input, "this derive is for structs")),
+        _ => Err(syn::Error::new_spanned(
+            input,
+            "this derive supports only structs",
+        )),
     }
 }
 
@@ -78,7 +81,8 @@ fn named(field: &Field) -> syn::Result<Named<'_>> {
         if kind.replace(found).is_some() {
             return Err(syn::Error::new_spanned(
                 attribute,
-                "a field is only one thing",
+                "a field can have only one of #[attr], #[block], #[label], #[squash] and \
+                 #[stages]",
             ));
         }
     }
@@ -112,7 +116,7 @@ fn attr(
                 false => Default::OfType,
             });
         } else {
-            return Err(meta.error("an attribute has `name`, `default`, `unused` and `file`"));
+            return Err(meta.error("expected `name`, `default`, `unused` or `file`"));
         }
         Ok(())
     })?;
@@ -135,7 +139,7 @@ fn block(
         } else if meta.path.is_ident("min") {
             min = meta.value()?.parse::<LitInt>()?.base10_parse()?;
         } else {
-            return Err(meta.error("a block has `name`, `default`, `unused` and `min`"));
+            return Err(meta.error("expected `name`, `default`, `unused` or `min`"));
         }
         Ok(())
     })?;
@@ -146,7 +150,7 @@ fn stages(attribute: &Attribute) -> syn::Result<Kind> {
     let mut prefix = String::new();
     nested(attribute, |meta| {
         if !meta.path.is_ident("prefix") {
-            return Err(meta.error("stages have a `prefix`"));
+            return Err(meta.error("expected `prefix`"));
         }
         prefix = meta.value()?.parse::<LitStr>()?.value();
         Ok(())
@@ -164,7 +168,7 @@ fn nested(
     }
 }
 
-/// The doc comment, its lines joined: an empty line stays one.
+/// Returns the doc comment as one string, keeping its line breaks.
 pub(crate) fn doc(attributes: &[Attribute]) -> String {
     let mut lines = Vec::new();
     for attribute in attributes {

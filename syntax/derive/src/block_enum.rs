@@ -9,7 +9,10 @@ use crate::keyword::snake_case;
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let Data::Enum(data) = &input.data else {
-        return Err(syn::Error::new_spanned(input, "this derive is for enums"));
+        return Err(syn::Error::new_spanned(
+            input,
+            "this derive supports only enums",
+        ));
     };
     let ident = &input.ident;
     let names = data
@@ -69,7 +72,7 @@ fn content(variant: &Variant) -> syn::Result<&Type> {
         Fields::Unnamed(fields) if fields.unnamed.len() == 1 => Ok(&fields.unnamed[0].ty),
         _ => Err(syn::Error::new_spanned(
             variant,
-            "a variant holds the arguments of its block",
+            "each variant must wrap exactly one arguments struct",
         )),
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     {
         return Err(syn::Error::new_spanned(
             other.field,
-            "exports are attributes only",
+            "every field of an exports struct must be an #[attr]",
         ));
     }
     let (ident, doc) = (&input.ident, attributes::doc(&input.attrs));

@@ -6,7 +6,10 @@ use syn::{Data, DeriveInput, Fields, LitStr, Token, punctuated::Punctuated};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let Data::Enum(data) = &input.data else {
-        return Err(syn::Error::new_spanned(input, "this derive is for enums"));
+        return Err(syn::Error::new_spanned(
+            input,
+            "this derive supports only enums",
+        ));
     };
     let (ident, visibility) = (&input.ident, &input.vis);
     let word = match any_case(input)? {
@@ -16,7 +19,10 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (mut variants, mut words, mut arms) = (Vec::new(), Vec::new(), Vec::new());
     for variant in &data.variants {
         if !matches!(variant.fields, Fields::Unit) {
-            return Err(syn::Error::new_spanned(variant, "a keyword has no fields"));
+            return Err(syn::Error::new_spanned(
+                variant,
+                "keyword variants cannot have fields",
+            ));
         }
         let mut names = Vec::new();
         for attribute in variant
@@ -37,7 +43,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     }
     Ok(quote! {
         impl #ident {
-            /// The word as it is written in a file.
+            /// Returns the keyword as it is written in a configuration.
             #visibility const fn as_str(&self) -> &'static str {
                 match self {
                     #(Self::#variants => #words),*
@@ -76,7 +82,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     })
 }
 
-/// Whether the enum has `#[keyword(any_case)]`: capital letters in a file do not matter then.
+/// Whether the enum has `#[keyword(any_case)]`, which makes matching case-insensitive.
 fn any_case(input: &DeriveInput) -> syn::Result<bool> {
     let mut found = false;
     for attribute in &input.attrs {
@@ -86,14 +92,14 @@ fn any_case(input: &DeriveInput) -> syn::Result<bool> {
                     found = true;
                     Ok(())
                 }
-                false => Err(meta.error("an enum of keywords has `any_case`")),
+                false => Err(meta.error("expected `any_case`")),
             })?;
         }
     }
     Ok(found)
 }
 
-/// `TwoWords` as `two_words`.
+/// Converts `TwoWords` to `two_words`.
 pub(crate) fn snake_case(name: &str) -> String {
     let mut out = String::new();
     for (index, ch) in name.chars().enumerate() {

@@ -1,7 +1,7 @@
-//! The derives that make a struct the arguments of a block.
+//! Derive macros for decoding configuration blocks into structs.
 //!
-//! They only list fields: decoding itself, and every message, is in `syntax::decode`, so that
-//! what the derive generates stays a page that one can read with `cargo expand`.
+//! The generated code only lists the fields. Decoding and all messages live in `syntax::decode`,
+//! which keeps the output of `cargo expand` short.
 
 mod arguments;
 mod attributes;
@@ -12,31 +12,33 @@ mod keyword;
 use proc_macro::TokenStream;
 use syn::{DeriveInput, parse_macro_input};
 
-/// Makes a struct the arguments of a block. Each field has one of:
+/// Derives decoding of a block into a struct. Each field has one of these attributes:
 ///
-/// - `#[attr]`, `#[attr(name = "type", default = "10s")]`: an attribute. `Option<T>` may be
-///   missing; a default is a literal as it would stand in a file, or any expression. `file` says
-///   that the value is the path of a file.
-/// - `#[block]`, `#[block(name = "rule", default, min = 1)]`: a block. `Option<T>` may be missing,
-///   `Vec<T>` may be repeated, `default` makes a missing block an empty one.
-/// - `#[label]`: the block's label, a `String`.
-/// - `#[squash]`: the fields of another struct of arguments appear here.
-/// - `#[stages(prefix = "stage")]`: blocks of different names in one list, in source order.
+/// - `#[attr]`, `#[attr(name = "type", default = "10s")]`: an attribute. `Option<T>` makes it
+///   optional. A default is a configuration literal or any Rust expression. `file` marks the value
+///   as a file path.
+/// - `#[block]`, `#[block(name = "rule", default, min = 1)]`: a nested block. `Option<T>` makes it
+///   optional, `Vec<T>` makes it repeatable, and `default` treats a missing block as empty.
+/// - `#[label]`: the block's label, as a `String`.
+/// - `#[squash]`: inlines the fields of another arguments struct.
+/// - `#[stages(prefix = "stage")]`: collects blocks with different names into one list, in source
+///   order.
 ///
-/// `#[arguments(validate = Self::check)]` on the struct names a function that checks the whole.
+/// `#[arguments(validate = Self::check)]` on the struct names a function that validates the decoded
+/// struct.
 #[proc_macro_derive(Arguments, attributes(arguments, attr, block, label, squash, stages))]
 pub fn arguments(input: TokenStream) -> TokenStream {
     finish(arguments::derive(&parse_macro_input!(input as DeriveInput)))
 }
 
-/// Makes an enum without data the words that an attribute can be: `#[keyword("gzip")]`, or the
-/// variant's name in snake case. With `#[keyword(any_case)]` on the enum capital letters do not matter.
+/// Derives decoding of a string into a unit-only enum. A variant matches `#[keyword("gzip")]` or
+/// its name in snake case. `#[keyword(any_case)]` on the enum makes matching case-insensitive.
 #[proc_macro_derive(Keyword, attributes(keyword))]
 pub fn keyword(input: TokenStream) -> TokenStream {
     finish(keyword::derive(&parse_macro_input!(input as DeriveInput)))
 }
 
-/// Makes an enum of structs the blocks of one list: `#[block("json")] Json(Json)`.
+/// Derives decoding of differently named blocks into one enum: `#[block("json")] Json(Json)`.
 #[proc_macro_derive(BlockEnum, attributes(block))]
 pub fn block_enum(input: TokenStream) -> TokenStream {
     finish(block_enum::derive(&parse_macro_input!(
@@ -44,7 +46,7 @@ pub fn block_enum(input: TokenStream) -> TokenStream {
     )))
 }
 
-/// Makes a struct what a component exports: each field is an `#[attr]`.
+/// Derives conversion of a struct to a component's exports. Each field must be an `#[attr]`.
 #[proc_macro_derive(Exports, attributes(attr))]
 pub fn exports(input: TokenStream) -> TokenStream {
     finish(exports::derive(&parse_macro_input!(input as DeriveInput)))

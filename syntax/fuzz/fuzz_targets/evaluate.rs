@@ -1,4 +1,5 @@
-//! Any expression comes to a value or to an error that points at it, within a small budget.
+//! Checks that any expression evaluates to a value or to an error with a valid span, within a small
+//! budget.
 
 #![no_main]
 

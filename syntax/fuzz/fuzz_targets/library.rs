@@ -1,5 +1,5 @@
-//! Any texts through the functions that read a language of their own: a value, or an error that
-//! says why not, within a small budget.
+//! Passes arbitrary strings to the functions that parse their input. Each call must return a value
+//! or a non-empty error, within a small budget.
 
 #![no_main]
 
@@ -11,7 +11,7 @@ use syntax::{Evaluator, Limits, Object, SourceFile, Value, parse_expression};
 
 static LIBRARY: LazyLock<Library> = LazyLock::new(|| Library::new(Arc::new(System), "1.0.0"));
 
-/// `a` and `b` are the halves of the bytes.
+/// `a` and `b` are the two halves of the input.
 const CALLS: [&str; 10] = [
     "encoding.from_yaml(a)",
     "encoding.to_json({a = encoding.from_yaml(a)})",
@@ -35,12 +35,8 @@ fuzz_target!(|bytes: &[u8]| {
         .find(|at| text.is_char_boundary(*at));
     let (a, b) = text.split_at(middle.unwrap_or(0));
     let call = CALLS[usize::from(*choice) % CALLS.len()];
-    // Most take one text: then it is the whole.
-    let a = if call.contains(" b") {
-        a
-    } else {
-        &text
-    };
+    // Calls that do not use `b` get the whole input as `a`.
+    let a = if call.contains(" b") { a } else { &text };
     let scope: Object = [("a", a), ("b", b)]
         .map(|(name, text)| (name.to_owned(), Value::from(text)))
         .into_iter()

@@ -1,4 +1,5 @@
-//! Any bytes: words, a tree, diagnostics that point into the text, and no panic.
+//! Checks that lexing and parsing arbitrary bytes never panics and that all diagnostics have valid
+//! spans.
 
 #![no_main]
 

@@ -1,13 +1,13 @@
-//! What parses is printed as something that parses, with the same words and comments in the same
-//! order: the tree is a fixpoint.
+//! Checks that formatting any valid file produces a valid file with the same tokens and comments in
+//! the same order.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use syntax::{SourceFile, TokenKind, lex, parse, print};
 
-/// All words but commas, line ends and empty labels, which the printer may add or leave out, and
-/// all comments. Keys are without their quotes.
+/// Returns the tokens and comments that formatting must preserve. Commas, terminators, empty labels
+/// and the quotes of keys are excluded.
 fn said(source: &SourceFile) -> (Vec<&str>, Vec<String>) {
     let (lexed, _) = lex(source);
     let layout = [TokenKind::Comma, TokenKind::Terminator, TokenKind::End];

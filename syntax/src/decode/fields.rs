@@ -1,7 +1,7 @@
-//! The statements of a block, sorted by the fields they fill.
+//! Matches the statements of a block to the fields of its schema.
 //!
-//! The derive calls one function here for each field of the struct. What does not fit the schema
-//! is reported when the block is opened, before any expression is evaluated.
+//! The derive macro calls one method here per struct field. Statements that do not match the schema
+//! are reported when the block is opened, before any expression is evaluated.
 
 use std::collections::HashMap;
 
@@ -15,38 +15,38 @@ use crate::suggest;
 use crate::token::TokenKind;
 use crate::value::{FromValue, Step, Value, ValueError};
 
-/// The statements of a block, by name.
+/// The statements of a block, indexed by name.
 pub struct Fields<'f, 'a> {
     decoder: &'f mut Decoder<'a>,
     attributes: HashMap<&'f str, &'f Attribute>,
-    /// In the order of the file.
+    /// The nested blocks, in source order.
     blocks: Vec<(String, &'f Block)>,
-    /// Whether these are all statements of the block.
+    /// `false` if a parse error may have caused statements to be skipped.
     is_complete: bool,
 }
 
-/// What a check says about arguments: which field it is about, if it is one, and a sentence.
+/// A validation error or warning: a message and, optionally, the field it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invalid {
     field: Option<String>,
-    /// An element of the field, which is a list of texts, and the byte of the text that is wrong.
+    /// For a list of strings, the element's index and the byte offset of the error in it.
     place: Option<(usize, usize)>,
     message: String,
-    /// What else is wrong.
+    /// Additional errors.
     others: Vec<Self>,
 }
 
 // === impl Invalid ===
 
 impl Invalid {
-    /// The same about one text of a list, where something is wrong from the byte `offset` on.
+    /// Narrows the location to byte `offset` of one string in a list.
     #[must_use]
     pub fn within(mut self, element: usize, offset: usize) -> Self {
         self.place = Some((element, offset));
         self
     }
 
-    /// The same, and another finding that is reported at its own place.
+    /// Adds another error, which is reported at its own location.
     #[must_use]
     pub fn and(mut self, mut other: Self) -> Self {
         let more = std::mem::take(&mut other.others);
@@ -87,7 +87,7 @@ impl<F: Into<String>, M: Into<String>> From<(F, M)> for Invalid {
 // === impl Fields ===
 
 impl<'f, 'a> Fields<'f, 'a> {
-    /// Sorts the statements of a block and reports those that the schema does not have.
+    /// Indexes the statements of a block and reports those that are not in the schema.
     pub fn open(body: &'f Body, schema: &Schema, decoder: &'f mut Decoder<'a>) -> Self {
         let mut fields = Self {
             decoder,
@@ -105,7 +105,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         fields
     }
 
-    /// Whether anything was wrong with the block.
+    /// Returns whether decoding produced any errors.
     pub fn close(self) -> bool {
         self.decoder.diagnostics.has_errors()
     }
@@ -131,7 +131,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         if let Some(first) = self.attributes.get(name) {
             let line = self.line(first.name.span);
             let message = format!("attribute {name:?} may only be given once");
-            let note = format!("note: it is first given in line {line}");
+            let note = format!("note: first set on line {line}");
             return self.report(attribute.name.span, message, Some(note));
         }
         self.attributes.insert(name, attribute);
@@ -148,7 +148,7 @@ impl<'f, 'a> Fields<'f, 'a> {
             let note = format!("help: write `{name} = ...`");
             return self.report(block.header(), message, Some(note));
         };
-        // Blocks that repeat may be many: no search through those before each.
+        // Skip the duplicate check for repeatable blocks, where it would be quadratic.
         let first = if repeated {
             None
         } else {
@@ -157,7 +157,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         if let Some(first) = first {
             let line = self.line(first.span);
             let message = format!("block {name:?} may only be given once");
-            let note = format!("note: it is first given in line {line}");
+            let note = format!("note: first defined on line {line}");
             return self.report(block.header(), message, Some(note));
         }
         self.blocks.push((name, block));
@@ -177,7 +177,7 @@ impl<'f, 'a> Fields<'f, 'a> {
                 "note: block {:?} has no {kind}s",
                 self.decoder.name
             )),
-            1..=12 => Some(format!("note: there are {}", known.join(", "))),
+            1..=12 => Some(format!("note: expected one of {}", known.join(", "))),
             _ => None,
         });
         let message = format!("unknown {kind} {name:?} in block {:?}", self.decoder.name);
@@ -186,7 +186,7 @@ impl<'f, 'a> Fields<'f, 'a> {
 
     fn missing(&mut self, kind: &str, name: &str) {
         if !self.is_complete {
-            // It may be in what could not be parsed, of which has been told.
+            // It may be in the part that failed to parse, which was already reported.
             return;
         }
         let message = format!(
@@ -196,7 +196,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         self.decoder.error(self.decoder.header, message);
     }
 
-    /// The value of an attribute that must be there.
+    /// Decodes a required attribute.
     pub fn required<T: FromValue>(&mut self, name: &str) -> Option<T> {
         if !self.attributes.contains_key(name) {
             self.missing("attribute", name);
@@ -205,7 +205,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         self.value(name)
     }
 
-    /// The value of an attribute that may be missing or null.
+    /// Decodes an attribute that may be omitted or null.
     pub fn optional<T: FromValue>(&mut self, name: &str) -> Option<Option<T>> {
         match self.attributes.contains_key(name) {
             true => self.value(name),
@@ -213,7 +213,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// The value of an attribute, or its default.
+    /// Decodes an attribute, or returns its default if it is omitted.
     pub fn or_else<T: FromValue>(&mut self, name: &str, default: impl Fn() -> T) -> Option<T> {
         match self.attributes.contains_key(name) {
             true => self.value(name),
@@ -243,12 +243,12 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// Notes the path that an attribute is, or the paths in it, if they are known, for [`Decoder::files`].
+    /// Records the known file paths in an attribute, for [`Decoder::files`].
     pub fn names_file(&mut self, name: &str) {
         let Some(attribute) = self.attributes.get(name) else {
             return;
         };
-        // What is wrong with the expression is said when it is decoded.
+        // Evaluation errors are reported when the attribute is decoded.
         let Ok(value) = self.decoder.evaluator.evaluate(&attribute.value) else {
             return;
         };
@@ -260,7 +260,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         self.decoder.files.extend(paths);
     }
 
-    /// The label of the block, which must be there.
+    /// Returns the block's required label.
     pub fn label(&mut self) -> Option<String> {
         let label = self.decoder.label.map(|label| label.text.clone());
         if label.is_none() {
@@ -270,7 +270,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         label
     }
 
-    /// A block that must be there.
+    /// Decodes a required block.
     pub fn block<T: Arguments>(&mut self, name: &str) -> Option<T> {
         match self.optional_block(name)? {
             Some(block) => Some(block),
@@ -281,7 +281,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// A block that may be missing.
+    /// Decodes an optional block.
     pub fn optional_block<T: Arguments>(&mut self, name: &str) -> Option<Option<T>> {
         match self.named(name).first() {
             Some(block) => self
@@ -291,7 +291,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// A block that, when missing, is as if it were there and empty.
+    /// Decodes a block, treating a missing block as empty.
     pub fn block_or_empty<T: Arguments>(&mut self, name: &str) -> Option<T> {
         if let Some(block) = self.optional_block(name)? {
             return Some(block);
@@ -312,7 +312,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         empty
     }
 
-    /// All blocks of a name.
+    /// Decodes all blocks with this name.
     pub fn blocks<T: Arguments>(&mut self, name: &str, min: usize) -> Option<Vec<T>> {
         let blocks = self.named(name);
         if blocks.len() < min {
@@ -320,7 +320,7 @@ impl<'f, 'a> Fields<'f, 'a> {
             if found == 0 {
                 self.missing("block", name);
             } else {
-                let message = format!("needs at least {min} blocks {name:?}, has {found}");
+                let message = format!("expected at least {min} {name:?} blocks, got {found}");
                 self.decoder.error(self.decoder.header, message);
             }
             return None;
@@ -328,11 +328,11 @@ impl<'f, 'a> Fields<'f, 'a> {
         let decoded = blocks
             .iter()
             .map(|block| self.decode(block, |body, d| T::decode(body, d)));
-        // All of them are decoded, so that all errors are found, before any is asked for.
+        // Decode every block before short-circuiting, so that all errors are reported.
         decoded.collect::<Vec<Option<T>>>().into_iter().collect()
     }
 
-    /// The blocks of a group, in the order of the file.
+    /// Decodes the blocks of a group, in source order.
     pub fn stages<T: BlockEnum>(&mut self, prefix: &str) -> Option<Vec<T>> {
         let variants: HashMap<String, &str> = T::variants()
             .iter()
@@ -350,7 +350,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         decoded.into_iter().collect()
     }
 
-    /// Reports what a validation says.
+    /// Reports the errors of a validation function.
     pub fn validate(&mut self, result: Result<(), impl Into<Invalid>>) -> Option<()> {
         let Err(invalid) = result else {
             return Some(());
@@ -367,7 +367,7 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// Reports what arguments ask for and do not get.
+    /// Reports warnings about values that are accepted but not honoured.
     pub fn warn(&mut self, found: impl IntoIterator<Item = impl Into<Invalid>>) {
         for found in found {
             let (span, message) = self.place(found.into());
@@ -376,14 +376,14 @@ impl<'f, 'a> Fields<'f, 'a> {
         }
     }
 
-    /// Warns of an attribute or a block that has no effect, if it is given.
+    /// Warns if an ignored attribute or block is set.
     pub fn unused(&mut self, name: &str, why: &str) {
         if self.attributes.contains_key(name) || !self.named(name).is_empty() {
             self.warn([(name, format!("has no effect: {why}"))]);
         }
     }
 
-    /// Where a finding points, and its words with the name of the field.
+    /// Returns the span of a validation error and its message, prefixed with the field name.
     fn place(&self, invalid: Invalid) -> (Span, String) {
         let Invalid {
             field,
@@ -431,7 +431,7 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 }
 
-/// The name of a block of a group as it stands in a file.
+/// Returns the full name of a block in a group.
 pub fn stage_name(prefix: &str, name: &str) -> String {
     match prefix {
         "" => name.to_owned(),
@@ -439,12 +439,12 @@ pub fn stage_name(prefix: &str, name: &str) -> String {
     }
 }
 
-/// The default of an attribute, which the derive takes from the source.
+/// Converts a literal default from the derive macro to the field's type.
 pub fn default_of<T: FromValue>(value: Value) -> T {
-    T::from_value(&value).expect("the default in the derive is of the field's type")
+    T::from_value(&value).expect("the default must match the field's type")
 }
 
-/// The part of an expression that an error is about, as far as the expression shows it.
+/// Returns the innermost sub-expression that a conversion error refers to.
 fn locate(expr: &Expr, error: &ValueError) -> Span {
     let mut at = expr;
     for step in error.path() {
@@ -471,7 +471,8 @@ fn locate(expr: &Expr, error: &ValueError) -> Span {
     at.span()
 }
 
-/// The rest of a text in a list from one of its bytes on, as far as the expression shows it.
+/// Returns the span from a byte offset to the end of a string in a list. Falls back to a wider span
+/// if the list or string is not a literal.
 fn locate_text(list: &Expr, element: usize, offset: usize) -> Span {
     let Expr::Array(array) = list else {
         return list.span();
@@ -483,7 +484,7 @@ fn locate_text(list: &Expr, element: usize, offset: usize) -> Span {
     match element {
         Expr::Literal(literal) if literal.kind == TokenKind::String => {
             let skipped = written_length(&literal.text, offset) as u32;
-            // Without the quote behind it, unless nothing else is left.
+            // Exclude the closing quote, unless the span would be empty.
             let start = (span.start + skipped).min(span.end.saturating_sub(1));
             let end = span.end.saturating_sub(1).max(start + 1);
             Span { start, end }

@@ -1,4 +1,4 @@
-//! Comments, and whether one ends its line.
+//! Lexes comments.
 
 use super::Lexer;
 use crate::ast::{Comment, CommentGroup};
@@ -37,7 +37,7 @@ impl Lexer<'_> {
         self.group_line = Some(last_line);
     }
 
-    /// Whether nothing but comments is between here (the start of a comment) and the line's end.
+    /// Whether the rest of the line, starting at a comment, contains only comments.
     fn comment_ends_line(&self) -> bool {
         let mut at = self.offset;
         loop {
@@ -58,7 +58,7 @@ impl Lexer<'_> {
     }
 }
 
-/// The offset behind the comment that begins at `start`; `None` if it is not closed.
+/// Returns the offset after the comment that begins at `start`, or `None` if it is unterminated.
 fn comment_end(text: &str, start: usize) -> Option<usize> {
     let body = start + 2;
     if text[start..].starts_with("//") {

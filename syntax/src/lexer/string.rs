@@ -1,4 +1,4 @@
-//! Strings: in double quotes with escapes, in backticks without.
+//! Lexes quoted strings, which have escapes, and raw strings, which do not.
 
 use super::Lexer;
 use crate::token::TokenKind;
@@ -41,7 +41,7 @@ impl Lexer<'_> {
         TokenKind::String
     }
 
-    /// Reads what follows a backslash.
+    /// Reads the escape sequence after a backslash.
     fn escape(&mut self) {
         let start = self.offset - 1;
         let (digits, base, max) = match self.peek() {
@@ -78,7 +78,7 @@ impl Lexer<'_> {
             self.error(
                 start,
                 self.offset,
-                "the escape sequence is no valid character",
+                "the escape sequence is not a valid Unicode code point",
             );
         }
     }

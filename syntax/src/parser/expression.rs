@@ -1,4 +1,4 @@
-//! Expressions: precedence by climbing, then the chain of accesses, indexes and calls.
+//! Parses expressions by precedence climbing, followed by field accesses, indexes and calls.
 
 use super::{EXPRESSION_HEIGHT_MAX, Parser};
 use crate::ast::{
@@ -29,7 +29,7 @@ impl Parser<'_> {
         self.binary(1)
     }
 
-    /// Operators that bind at least as strongly as `weakest`, from left to right.
+    /// Parses left-associative operators with a precedence of at least `weakest`.
     fn binary(&mut self, weakest: u8) -> Tree {
         let mut left = self.power();
         loop {
@@ -46,7 +46,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `^` binds from right to left, and more weakly than a sign before its left operand.
+    /// `^` is right-associative, and has lower precedence than a sign on its left operand.
     fn power(&mut self) -> Tree {
         let left = self.unary();
         if self.lost || self.kind() != TokenKind::Pow || !self.enter() {
@@ -174,7 +174,7 @@ impl Parser<'_> {
         next.is_some_and(|next| next.kind == TokenKind::LeftCurly)
     }
 
-    /// `name "label" { ... }` where a value should be: read as a block, to say so.
+    /// Parses a block in value position, to report a specific error.
     fn block_as_value(&mut self, tree: Tree) -> Tree {
         let start = tree.expr.span().start;
         if self.kind() == TokenKind::String {
@@ -196,7 +196,7 @@ impl Parser<'_> {
 
     fn primary(&mut self) -> Tree {
         if self.starts_statement() {
-            // The next line is read as what it looks like.
+            // Leave the next line to be parsed as a statement.
             let end = Span::new(self.behind, self.behind);
             self.error(end, "expected a value, found the end of the line");
             return Tree::leaf(Expr::Invalid(end));
@@ -280,7 +280,7 @@ impl Parser<'_> {
         self.grow(height, Expr::Object(ObjectLiteral { fields, span }))
     }
 
-    /// The key of a field and its `=`. An empty quoted key keeps its quotes, as in Alloy.
+    /// Parses a field's key and `=`. An empty quoted key keeps its quotes, as in Alloy.
     fn key(&mut self) -> Option<(Ident, bool)> {
         let token = self.token();
         if !matches!(token.kind, TokenKind::String | TokenKind::Ident) {
@@ -290,7 +290,7 @@ impl Parser<'_> {
         self.take();
         let written = self.source.slice(token.span);
         let quoted = token.kind == TokenKind::String && written.len() > 2;
-        // A string that is not closed has been reported, and may end anywhere.
+        // An unterminated string was already reported and may end at any byte.
         let inner = written.get(1..written.len() - 1).filter(|_| quoted);
         let text = inner.unwrap_or(written);
         let name = Ident {
@@ -304,14 +304,15 @@ impl Parser<'_> {
         Some((name, quoted))
     }
 
-    /// Elements with commas between them, from the opening bracket to the closing one. A mistake
-    /// in one element does not hide those in the next.
+    /// Parses a bracketed, comma-separated list. An error in one element does not hide errors in
+    /// the next.
     fn list(&mut self, until: TokenKind, mut element: impl FnMut(&mut Self)) {
         if !self.enter() {
             return;
         }
         self.take();
-        // A statement inside brackets means that they were not closed; in braces it may be a field.
+        // A statement inside brackets means that they were not closed. Inside braces it may be a
+        // field.
         let unclosed = |parser: &Self| until != TokenKind::RightCurly && parser.starts_statement();
         while self.kind() != until && self.kind() != TokenKind::End && !unclosed(self) {
             element(self);
@@ -329,14 +330,14 @@ impl Parser<'_> {
                 }
                 _ => self.expected(&format!("`,` or {until}")),
             }
-            // What is left of the element is skipped; the next one is read as if all were well.
+            // Skip the rest of this element and resume at the next.
             self.lost = false;
             self.skip(|parser| matches!(parser.kind(), TokenKind::Comma | TokenKind::Terminator));
             if !self.eat(TokenKind::Comma) && !self.eat(TokenKind::Terminator) {
                 break;
             }
             if line_end && unclosed(self) {
-                // That the bracket is not closed has been said.
+                // The unclosed bracket was already reported.
                 self.lost = true;
                 break;
             }

@@ -1,29 +1,30 @@
-//! Alignment by elastic tab stops.
+//! Column alignment with elastic tab stops.
 //!
-//! A line is cells that end with a tab (or a vertical tab); the text behind the last one is not a
-//! cell. Cells of one column in lines that follow each other are as wide as the widest of them and
-//! one blank. A line without cells ends all columns, and so does a form feed.
+//! A line consists of cells, each terminated by a tab or vertical tab, and trailing text. Cells in
+//! the same column of consecutive lines are padded to the widest one plus a space. A line without
+//! cells, or a form feed, ends all columns.
 
 use super::layout::KEEP;
 
-/// A column's width when it is filled with tabs is a multiple of this.
+/// Columns that are padded with tabs are a multiple of this width.
 const TAB_WIDTH: usize = 8;
 
-/// The most bytes of padding in a file. A key of a megabyte above a hundred thousand short ones
-/// would ask for a hundred gigabytes; beyond this nothing is aligned.
+/// Maximum padding per file, beyond which alignment is skipped. Otherwise, a 1 MB key above 100,000
+/// short ones would need 100 GB.
 const PADDING_MAX: usize = 16 << 20;
 
 struct Cell<'a> {
     text: &'a [u8],
-    /// In characters.
+    /// The width in characters.
     width: usize,
-    /// Whether a tab ends it. A column of empty cells that vertical tabs end is dropped.
+    /// Whether the cell ends with a tab. A column of empty cells that end with vertical tabs is
+    /// dropped.
     tab: bool,
-    /// Which column it is in; none for the text behind the last tab.
+    /// The column index, or `None` for the trailing text.
     column: Option<usize>,
 }
 
-/// Cells one above the other.
+/// Vertically adjacent cells.
 struct Column {
     width: usize,
     droppable: bool,
@@ -37,7 +38,7 @@ struct Section<'a> {
     open: Vec<usize>,
 }
 
-/// Replaces the marks of the layout by blanks and tabs; text between [`KEEP`] marks keeps them.
+/// Replaces the layout markers with spaces and tabs, except between [`KEEP`] markers.
 pub(super) fn align(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() * 2);
     let mut padding_left = PADDING_MAX;
@@ -67,7 +68,7 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
     line.push(Cell::new(&text[start..], false));
     section.push(line);
     section.write(&mut out, &mut padding_left);
-    // The last line has no line end.
+    // The last line has no line break.
     out.pop();
     out
 }
@@ -125,7 +126,7 @@ impl<'a> Section<'a> {
             *padding_left -= padding;
         }
         for line in &self.lines {
-            // Empty cells at the start of a line are an indent, which is made of tabs.
+            // Leading empty cells are indentation, which uses tabs.
             let mut indent = true;
             for cell in line {
                 indent &= cell.text.is_empty();

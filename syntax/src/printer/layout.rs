@@ -1,35 +1,35 @@
-//! Words, white space and comments in order, with the marks that alignment needs.
+//! Interleaves tokens, whitespace and comments, with markers for alignment.
 //!
-//! White space waits until the next word is known, since a comment may come in between and then
-//! decides itself how it is set off. Where the next word stands in the source is known for most
-//! words, and otherwise taken to be right behind the last one.
+//! Whitespace is buffered until the next token is known, because an intervening comment determines
+//! its own spacing. If a token's source position is not known, it is assumed to follow the previous
+//! token directly.
 //!
-//! In what comes out a tab or a vertical tab ends a column, a form feed is a line end that also
-//! ends the alignment with the lines before, and text between two [`KEEP`] bytes is left alone.
+//! In the output, a tab or vertical tab ends a column, a form feed is a line break that also ends
+//! alignment, and text between two [`KEEP`] bytes is preserved verbatim.
 
 use crate::ast::{Comment, CommentGroup};
 use crate::source::SourceFile;
 
-/// Marks the start and the end of text without layout; no valid UTF-8 contains this byte.
+/// Delimits verbatim text. This byte never occurs in valid UTF-8.
 pub(super) const KEEP: u8 = 0xFF;
 
-/// The most line ends in a row that are kept of the source: one blank line.
+/// Maximum number of consecutive line breaks to preserve, which allows one blank line.
 const LINE_ENDS_MAX: u32 = 2;
 
-/// White space that waits for the next word.
+/// Whitespace that is buffered until the next token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Space {
     Blank,
     /// The end of a column that is dropped if it is empty in all lines.
     Column,
     Newline,
-    /// A line end that ends the alignment.
+    /// A line break that ends alignment.
     Break,
     Indent,
     Unindent,
 }
 
-/// Where something is in the source.
+/// A source position.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     offset: u32,
@@ -43,11 +43,11 @@ pub(super) struct Layout<'a> {
     indent: usize,
     line_start: bool,
     waiting: Vec<Option<Space>>,
-    /// Where the next word is, as far as is known.
+    /// The known or assumed position of the next token.
     next: Place,
-    /// Where the last word or comment ends.
+    /// The end of the last token or comment.
     last: Place,
-    /// Whether the last word is a number without a fraction, which a dot would give one.
+    /// Whether the last token is an integer, which a following dot would turn into a float.
     after_number: bool,
 }
 
@@ -69,13 +69,13 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Says where the next word is.
+    /// Sets the source position of the next token.
     pub(super) fn at(&mut self, offset: u32) -> &mut Self {
         self.next = self.place(offset);
         self
     }
 
-    /// Adds white space in front of the next word.
+    /// Buffers whitespace before the next token.
     pub(super) fn space(&mut self, space: Space) -> &mut Self {
         self.waiting.push(Some(space));
         self.after_number = false;
@@ -90,24 +90,24 @@ impl<'a> Layout<'a> {
         self.word(text)
     }
 
-    /// Writes a word.
+    /// Writes a token.
     pub(super) fn word(&mut self, text: &str) -> &mut Self {
         self.write_word(text, false)
     }
 
-    /// Writes a word inside of which nothing is layout.
+    /// Writes a token verbatim.
     pub(super) fn kept(&mut self, text: &str) -> &mut Self {
         self.write_word(text, true)
     }
 
-    /// Writes a whole number.
+    /// Writes an integer.
     pub(super) fn number(&mut self, text: &str) -> &mut Self {
         self.word(text);
         self.after_number = true;
         self
     }
 
-    /// Writes the comments that are left.
+    /// Writes the remaining comments and returns the output.
     pub(super) fn finish(mut self) -> Vec<u8> {
         while let Some(group) = self.groups.next() {
             for comment in &group.comments {
@@ -147,20 +147,20 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Sets a comment off from what is in front of it.
+    /// Writes the whitespace before a comment.
     fn before_comment(&mut self, comment: &Comment, next: Option<Place>) {
         if self.out.is_empty() {
             return;
         }
         let line = self.source.line_of(comment.span.start);
         if line == self.last.line {
-            // Behind the last word; between two words of a line without a column of its own.
+            // A trailing comment gets its own column; one between two tokens does not.
             let between = next.is_some_and(|next| next.line == line);
             self.write_space(if between { b' ' } else { b'\t' }, 1);
             return;
         }
-        // On a line of its own: indents take effect, the first other space is the comment's to
-        // replace, and what is behind it waits on.
+        // For a comment on its own line, apply the indentation, drop the first other whitespace,
+        // and keep the rest buffered.
         let indents =
             |space: &Option<Space>| matches!(space, Some(Space::Indent | Space::Unindent));
         if let Some(first) = self.waiting.iter().position(|space| !indents(space)) {
@@ -178,7 +178,7 @@ impl<'a> Layout<'a> {
         self.write(place, &comment.text, true);
     }
 
-    /// Sets the next word off from a comment.
+    /// Writes the whitespace after a comment.
     fn after_comment(&mut self, comment: &Comment, next: Place) {
         let end = comment.span.start + comment.text.len() as u32 - 1;
         if comment.text.starts_with("/*") && next.line == self.source.line_of(end) {
@@ -198,7 +198,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Writes the first so many of the spaces that wait.
+    /// Flushes the first `count` buffered whitespace items.
     fn write_waiting(&mut self, count: usize) {
         let rest = self.waiting.split_off(count);
         for space in std::mem::replace(&mut self.waiting, rest)

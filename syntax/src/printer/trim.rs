@@ -1,4 +1,4 @@
-//! Blanks at the ends of lines, and the marks around kept text, taken away.
+//! Removes trailing whitespace and the markers around verbatim text.
 
 use super::layout::KEEP;
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blanks_go_from_line_ends_except_from_kept_text() {
+    fn trims_trailing_whitespace_except_in_verbatim_text() {
         let text = b"\ta \t\n \n\xFFb \n\t\xFF \nc  d ";
         assert_eq!(trim(text), b"\ta\n\nb \n\t\nc  d");
     }

@@ -1,4 +1,4 @@
-//! The tree in order: which words, and which white space between them.
+//! Walks the syntax tree and emits its tokens and whitespace.
 
 use std::collections::HashSet;
 
@@ -12,7 +12,7 @@ use crate::token::TokenKind;
 struct Walk<'a> {
     source: &'a SourceFile,
     layout: Layout<'a>,
-    /// The strings inside of which nothing may change, by where they start.
+    /// The start offsets of the strings to preserve verbatim.
     kept: &'a HashSet<u32>,
     places: Places,
 }
@@ -36,7 +36,7 @@ impl Walk<'_> {
         for statement in &body.statements {
             let span = statement.span();
             let block = matches!(statement, Statement::Block(_));
-            // A blank line is in front of every block, and where the source has one.
+            // Insert a blank line before every block, and keep those in the source.
             if previous
                 .is_some_and(|last| block || self.line(span.start) > self.line(last.last()) + 1)
             {
@@ -52,7 +52,7 @@ impl Walk<'_> {
                 }
                 Statement::Block(block) => self.block(block),
             }
-            // What spans lines is not aligned with what follows.
+            // A multi-line statement is not aligned with the next one.
             let lines = if self.many_lines(span) {
                 Space::Break
             } else {
@@ -145,7 +145,7 @@ impl Walk<'_> {
                 self.guessed(paren.span.last());
                 self.layout.sign(")");
             }
-            // Only a tree with errors has one; its source is the best that can be shown.
+            // This occurs only after a parse error, so print the source text.
             Expr::Invalid(span) => {
                 self.layout.at(span.start).kept(self.source.slice(*span));
             }
@@ -160,7 +160,7 @@ impl Walk<'_> {
             let span = element.span();
             let own_line = !self.same_line(previous, span.start);
             if own_line {
-                // The indent is in front of the line end, for comments in between.
+                // Indent before the line break, so that intervening comments are indented too.
                 self.layout.space(Space::Indent).space(Space::Break);
             } else if index > 0 {
                 self.layout.space(Space::Blank);
@@ -203,8 +203,8 @@ impl Walk<'_> {
             } else if index > 0 {
                 self.layout.space(Space::Blank);
             }
-            // The key counts here, not the value: a field behind a value of many lines goes to a
-            // line of its own.
+            // Track the key's position, not the value's, so that a field after a multi-line value
+            // starts a new line.
             previous = start + field.name.text.len().saturating_sub(1) as u32;
             let key = self.key(field);
             self.layout.at(start).word(&key);
@@ -220,7 +220,7 @@ impl Walk<'_> {
         self.layout.space(Space::Unindent).at(close).sign("}");
     }
 
-    /// A key as it is written: in double quotes where that leaves it as it is.
+    /// Formats a key. Backticks become double quotes if that needs no escaping.
     fn key(&self, field: &ObjectField) -> String {
         let written = self.source.slice(field.name.span);
         if field.quoted && written.starts_with('`') {
@@ -252,7 +252,7 @@ impl Walk<'_> {
                 self.layout.space(Space::Unindent);
             }
         }
-        // Alloy puts a comma into empty parentheses as well, and then cannot read it back.
+        // Alloy also adds a comma inside empty parentheses, which it then cannot parse.
         if !call.arguments.is_empty() && !self.same_line(previous, call.close) {
             self.layout.sign(",").space(Space::Break);
         }
@@ -260,7 +260,7 @@ impl Walk<'_> {
         self.layout.sign(")");
     }
 
-    /// Says where the next word is, where Alloy does not look.
+    /// Sets a token position that Alloy does not track, in exact mode only.
     fn guessed(&mut self, offset: u32) {
         if self.places == Places::Exact {
             self.layout.at(offset);

@@ -1,4 +1,4 @@
-//! Functions over arrays.
+//! Array functions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) fn coalesce() -> Function {
     })
 }
 
-/// Whether it is the empty value of its type.
+/// Whether a value is the zero value of its type.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -64,7 +64,7 @@ pub(super) fn concat(arguments: &Arguments<'_>) -> Call {
     Ok(Value::array(all))
 }
 
-/// Joins objects of two lists that agree in the given keys; the right one's fields win.
+/// Joins two lists of objects on the given keys. Fields of the right object take precedence.
 fn combine_maps(arguments: &Arguments<'_>) -> Call {
     let (left, right) = (objects(arguments, 0)?, objects(arguments, 1)?);
     let keys = texts(arguments, 2)?;
@@ -83,7 +83,7 @@ fn combine_maps(arguments: &Arguments<'_>) -> Call {
         None => false,
     };
     let all: Vec<usize> = (0..right.len()).collect();
-    // Thousands of targets are joined with thousands: most pairs are never looked at.
+    // Index the right side, because both lists can hold thousands of targets.
     let by_text = by_text(&right, &keys[0]);
     let mut joined = Vec::new();
     for (a, original) in left.iter().zip(array(arguments, 0)?.iter()) {
@@ -105,7 +105,7 @@ fn combine_maps(arguments: &Arguments<'_>) -> Call {
                 let fields = fields.map(|(key, value)| (key.clone(), value.clone()));
                 joined.push(Value::Object(fields.collect()));
             } else if keep_left {
-                // Once for each right object that does not match: Alloy's behaviour.
+                // Like Alloy, emit the left object once for each right object that does not match.
                 joined.push(original.clone());
             }
         }
@@ -113,8 +113,8 @@ fn combine_maps(arguments: &Arguments<'_>) -> Call {
     Ok(Value::array(joined))
 }
 
-/// Where the objects are that have a text in a key; `None` if one has something else there, since
-/// that may equal a text as well.
+/// Indexes objects by the string value of a key. Returns `None` if a value has another type,
+/// because it could still equal a string.
 fn by_text(objects: &[Object], key: &str) -> Option<HashMap<Arc<str>, Vec<usize>>> {
     let mut found: HashMap<Arc<str>, Vec<usize>> = HashMap::new();
     for (index, object) in objects.iter().enumerate() {
@@ -127,7 +127,7 @@ fn by_text(objects: &[Object], key: &str) -> Option<HashMap<Arc<str>, Vec<usize>
     Some(found)
 }
 
-/// Groups objects by the text of a key, in the order in which the texts are first seen.
+/// Groups objects by the string value of a key, in order of first occurrence.
 fn group_by(arguments: &Arguments<'_>) -> Call {
     let list = objects(arguments, 0)?;
     let Value::String(key) = &arguments.values()[1] else {
@@ -172,7 +172,7 @@ fn array<'a>(
     }
 }
 
-/// The elements of an array that are texts and nothing else: here a number becomes none.
+/// Returns an array's strings. Unlike elsewhere, numbers are not converted.
 fn texts(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, FunctionError> {
     let values = array(arguments, index)?.iter().enumerate();
     let text = |(at, value): (usize, &Value)| match value {
@@ -185,7 +185,7 @@ fn texts(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, Funct
     values.map(text).collect()
 }
 
-/// The elements of an array as objects, or as what their capsules can be seen as.
+/// Returns an array's objects, converting capsules that have an object form.
 fn objects(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Object>, FunctionError> {
     let values = array(arguments, index)?.iter().enumerate();
     let object = |(at, value): (usize, &Value)| {

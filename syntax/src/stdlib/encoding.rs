@@ -1,4 +1,4 @@
-//! Functions that decode and encode texts.
+//! Encoding and decoding functions.
 
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
@@ -9,13 +9,13 @@ use super::{Call, json, yaml};
 use crate::function::{Arguments, Function, FunctionError};
 use crate::value::{Object, Secret, Value};
 
-/// Like Go's decoder: bits behind the last byte may be anything.
+/// Like Go's decoder, ignores non-zero trailing bits.
 const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, LENIENT);
 const BASE64_URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, LENIENT);
 
-/// What a query must escape.
+/// Characters to percent-encode in a query string.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -95,7 +95,7 @@ fn from_base64(arguments: &Arguments<'_>, engine: &GeneralPurpose) -> Call {
         .decode(&text)
         .map_err(|error| FunctionError::argument(0, format!("is not base64: {error}")))?;
     let decoded = String::from_utf8(bytes)
-        .map_err(|_| FunctionError::argument(0, "holds bytes that are not UTF-8 text"))?;
+        .map_err(|_| FunctionError::argument(0, "decodes to invalid UTF-8"))?;
     arguments.text(decoded)
 }
 
@@ -127,7 +127,6 @@ fn url_decode(arguments: &Arguments<'_>) -> Call {
     }
     let spaced = text.replace('+', " ");
     let decoded = percent_decode_str(&spaced).decode_utf8();
-    let decoded =
-        decoded.map_err(|_| FunctionError::argument(0, "holds bytes that are not UTF-8 text"))?;
+    let decoded = decoded.map_err(|_| FunctionError::argument(0, "decodes to invalid UTF-8"))?;
     arguments.text(decoded.into_owned())
 }

@@ -1,7 +1,7 @@
-//! `string.format`: Go's `Sprintf`, with its verbs, flags, widths, argument indexes, and its way to
-//! show a mistake inside of the text instead of failing.
+//! `string.format`, an implementation of Go's `Sprintf` with verbs, flags, widths and argument
+//! indexes. As in Go, errors are printed inline.
 //!
-//! A secret among the arguments makes the whole result a secret. (Alloy prints it.)
+//! If any argument is a secret, the result is a secret. Alloy would reveal it.
 
 mod number;
 mod printer;
@@ -15,7 +15,7 @@ use crate::value::{Number, Secret, Value};
 /// The largest width or precision, as in Go.
 const WIDTH_MAX: i64 = 1_000_000;
 
-/// An argument, as Go would have it.
+/// An argument with its Go type.
 #[derive(Clone, Debug)]
 pub enum Argument {
     /// `nil`
@@ -36,9 +36,9 @@ pub enum Argument {
     List(Vec<Self>),
     /// `map[string]interface {}`, sorted by key.
     Map(Vec<(String, Self)>),
-    /// A value of a type with another name.
+    /// A value of a named type.
     Named(&'static str, Box<Self>),
-    /// What Go would show the inside of; here it is its type's name.
+    /// A value whose internals Go would print. Only its type name is printed here.
     Opaque(&'static str),
 }
 
@@ -57,19 +57,19 @@ pub(super) fn format(arguments: &Arguments<'_>) -> Call {
     }
 }
 
-/// A format with its arguments in their places.
+/// Formats the arguments like Go's `Sprintf`.
 ///
 /// # Errors
-/// If the text gets longer than so many bytes.
+/// Fails if the output exceeds `bytes_max`.
 pub fn sprintf(format: &str, arguments: Vec<Argument>, bytes_max: usize) -> Result<String, String> {
     let text = Sprintf::new(format, arguments, bytes_max).run();
     text.map_err(|error| error.message)
 }
 
-/// An argument by `%v`.
+/// Formats an argument with `%v`.
 pub fn sprint(argument: &Argument) -> String {
     let mut printer = Printer::new(usize::MAX);
-    // Only a text that is too long is an error.
+    // The only error is the size limit, which is disabled here.
     let _ = printer.print(argument, 'v', 0);
     String::from_utf8_lossy(&printer.out).into_owned()
 }
@@ -78,11 +78,11 @@ struct Sprintf<'a> {
     format: &'a [u8],
     at: usize,
     arguments: Vec<Argument>,
-    /// The argument that is next.
+    /// The index of the next argument.
     argument: usize,
-    /// Whether the last argument index was a good one.
+    /// Whether the last explicit argument index was valid.
     good_index: bool,
-    /// Whether there was an argument index at all.
+    /// Whether the format uses any explicit argument index.
     reordered: bool,
     printer: Printer,
 }
@@ -176,11 +176,11 @@ impl<'a> Sprintf<'a> {
         if !self.reordered && self.argument < self.arguments.len() {
             self.extra();
         }
-        // Every piece is UTF-8, or cut at a character.
+        // All pieces are valid UTF-8 and are truncated at character boundaries.
         Ok(String::from_utf8_lossy(&self.printer.out).into_owned())
     }
 
-    /// Reads and prints what follows a `%`; false at the end of the format.
+    /// Parses and prints the directive after a `%`. Returns `false` at the end of the format.
     fn directive(&mut self) -> Result<bool, FunctionError> {
         self.good_index = true;
         self.printer.flags = self.flags();
@@ -245,7 +245,7 @@ impl<'a> Sprintf<'a> {
         flags
     }
 
-    /// What follows the dot of a precision; whether it ends with an argument index.
+    /// Parses the precision after a dot. Returns whether it ends with an argument index.
     fn precision(&mut self, after_index: bool) -> bool {
         if after_index {
             self.good_index = false;
@@ -265,7 +265,7 @@ impl<'a> Sprintf<'a> {
         false
     }
 
-    /// Reads `[n]`, which makes the n-th argument the next; false if there is none.
+    /// Parses `[n]`, which selects the nth argument. Returns `false` if there is no index.
     fn index(&mut self) -> bool {
         if self.format.get(self.at) != Some(&b'[') {
             return false;
@@ -292,13 +292,13 @@ impl<'a> Sprintf<'a> {
             }
             None => {
                 self.good_index = false;
-                // Go takes an index that is a number, but not that of an argument, for one.
+                // Go treats an out-of-range number as an index too.
                 number.is_some()
             }
         }
     }
 
-    /// A width or precision that an argument gives.
+    /// Reads a width or precision from the next argument.
     fn star(&mut self) -> Option<i64> {
         let argument = self.arguments.get(self.argument)?;
         self.argument += 1;

@@ -1,4 +1,4 @@
-//! JSON into values and back.
+//! Converts between JSON and values.
 
 mod reader;
 
@@ -8,14 +8,14 @@ pub(super) use reader::{Numbers, parse};
 
 use crate::value::{Number, Value};
 
-/// A value as JSON.
+/// A value encoded as JSON.
 pub(super) struct Printed {
     pub(super) text: String,
-    /// Whether there is a secret in it.
+    /// Whether the value contains a secret.
     pub(super) secret: bool,
 }
 
-/// Prints a value as Go's encoder does: keys sorted, and `<`, `>` and `&` escaped.
+/// Encodes a value like Go's encoder, with sorted keys and with `<`, `>` and `&` escaped.
 pub(super) fn print(value: &Value, bytes_max: usize) -> Result<Printed, String> {
     let mut printed = Printed {
         text: String::new(),
@@ -25,7 +25,7 @@ pub(super) fn print(value: &Value, bytes_max: usize) -> Result<Printed, String> 
     Ok(printed)
 }
 
-/// How deep a value may be nested. What comes from a source or from JSON is never deeper.
+/// Maximum nesting depth. Values from a configuration or from JSON never exceed it.
 const DEPTH_MAX: usize = 256;
 
 fn write(
@@ -83,7 +83,12 @@ fn write(
                 }
                 printed.text.push('}');
             }
-            None => return Err(format!("holds {}, which JSON cannot", other.describe())),
+            None => {
+                return Err(format!(
+                    "contains {}, which cannot be encoded as JSON",
+                    other.describe()
+                ));
+            }
         },
     }
     Ok(())
@@ -91,10 +96,10 @@ fn write(
 
 fn float(out: &mut String, value: f64) -> Result<(), String> {
     if !value.is_finite() {
-        return Err(format!("holds {value}, which JSON cannot"));
+        return Err(format!("contains {value}, which cannot be encoded as JSON"));
     }
     let magnitude = value.abs();
-    // Go switches to an exponent where JavaScript does.
+    // Go uses exponent notation at the same thresholds as JavaScript.
     if magnitude != 0.0 && !(1e-6..1e21).contains(&magnitude) {
         let text = format!("{value:e}");
         match text.split_once("e-") {
@@ -119,7 +124,7 @@ fn string(out: &mut String, text: &str) {
             '\u{8}' => out.push_str("\\b"),
             '\u{c}' => out.push_str("\\f"),
             '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\u{1f}' => {
-                // Writing to a string cannot fail.
+                // Writing to a `String` cannot fail.
                 let _ = write!(out, "\\u{:04x}", ch as u32);
             }
             ch => out.push(ch),

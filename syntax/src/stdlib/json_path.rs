@@ -1,8 +1,8 @@
-//! `json_path`: JSONPath in the dialect that Alloy's users write.
+//! `json_path`: the JSONPath dialect that Alloy supports.
 //!
-//! A path may begin with `$`, with a dot or with neither; names in brackets are quoted either way;
-//! there are unions, slices with steps, descent, and filters. What a path does not find is simply
-//! not in the list. The fields of an object come in the order of the text.
+//! A path may start with `$`, a dot or a name, and bracketed names may use either kind of quote.
+//! Unions, slices with steps, recursive descent and filters are supported. A path that matches
+//! nothing returns an empty list. Object fields are returned in document order.
 
 mod filter;
 mod parser;
@@ -15,12 +15,12 @@ use filter::Filter;
 /// One step of a path.
 #[derive(Debug)]
 enum Step {
-    /// `$`: the whole text.
+    /// `$`: the document root.
     Root,
-    /// `@`: where the path starts.
+    /// `@`: the current element.
     Here,
     Child(String),
-    /// Counted from the end if negative.
+    /// An array index. Negative values count from the end.
     Nth(i64),
     Wildcard,
     Descent,
@@ -33,7 +33,7 @@ enum Step {
     Filter(Box<Filter>),
 }
 
-/// A path at work on a text.
+/// The state of a path evaluation.
 struct Search<'a, 'b> {
     root: &'a Value,
     budget: &'b Budget,
@@ -57,7 +57,7 @@ pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
 }
 
 impl<'a> Search<'a, '_> {
-    /// All that a path finds from a place on.
+    /// Returns all matches of a path, starting at `from`.
     fn get(&self, from: &'a Value, steps: &[Step]) -> Found<'a> {
         let mut found = Vec::new();
         if !steps.is_empty() {
@@ -86,7 +86,7 @@ impl<'a> Search<'a, '_> {
                 Ok(())
             }
             Step::Descent => {
-                // What is inside comes first.
+                // Visit the descendants first.
                 for child in children(at).filter(|child| is_container(child)) {
                     self.step(child, steps, found)?;
                 }
@@ -103,7 +103,7 @@ impl<'a> Search<'a, '_> {
         }
     }
 
-    /// All that is inside, level by level of each branch.
+    /// Collects all descendants: the children first, then the descendants of each child.
     fn everything(&self, at: &'a Value, found: &mut Vec<&'a Value>) -> Result<(), String> {
         for child in children(at) {
             self.budget.take_steps(1)?;
@@ -115,7 +115,7 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// What a single step leads to.
+    /// Returns the matches of a single step.
     fn matches(&self, at: &'a Value, step: &Step) -> Found<'a> {
         Ok(match step {
             Step::Child(name) => match at {
@@ -162,7 +162,7 @@ fn children<'a>(at: &'a Value) -> Box<dyn Iterator<Item = &'a Value> + 'a> {
     }
 }
 
-/// The elements of a list, and of anything else none.
+/// Returns the elements of an array, or nothing for other values.
 fn list(at: &Value) -> &[Value] {
     match at {
         Value::Array(list) => list,
@@ -183,7 +183,7 @@ fn nth(length: usize, index: i64) -> Option<usize> {
     usize::try_from(index).ok()
 }
 
-/// The indexes of a slice of a list.
+/// Returns the indexes that a slice selects.
 fn slice(
     length: usize,
     start: i64,
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_find_what_they_name() {
+    fn paths_select_expected_values() {
         let table = [
             ("$.store.color", r#""red""#),
             (".store.color", r#""red""#),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_choose() {
+    fn filters_select_matching_elements() {
         let table = [
             ("[?(@.price < 10)]", "A C"),
             ("[?@.price<10]", "A C"),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_none_is_refused_where_it_goes_wrong() {
+    fn rejects_invalid_paths() {
         let deep = format!("$[?({}1)]", "(".repeat(1000));
         let high = format!("$[?(1{})]", " + 1".repeat(100_000));
         let long = "$..".repeat(100_000);
@@ -335,7 +335,7 @@ mod tests {
         ];
         for path in wrong.into_iter().chain([deep.as_str(), &high, &long]) {
             let error = found(path).expect_err(path);
-            assert!(error.contains("is no JSON path"), "{error}");
+            assert!(error.contains("is not a valid JSONPath"), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Functions over paths of files. They look at the text only, never at a disk.
+//! File path functions. They are purely lexical and never access the file system.
 
 use crate::function::Function;
 use crate::value::Value;
@@ -12,7 +12,7 @@ pub(super) fn namespace() -> Value {
     super::namespace([("path_join", join)])
 }
 
-/// Joins the parts that are not empty with slashes and resolves `.`, `..` and double slashes.
+/// Joins the non-empty parts with slashes and resolves `.`, `..` and repeated slashes.
 fn join(parts: &[String]) -> String {
     let parts: Vec<&str> = parts
         .iter()
@@ -30,7 +30,7 @@ fn join(parts: &[String]) -> String {
             "" | "." => {}
             ".." => match kept.last() {
                 Some(last) if *last != ".." => drop(kept.pop()),
-                // There is nothing above the root.
+                // `..` at the root is ignored.
                 None if rooted => {}
                 _ => kept.push(".."),
             },

@@ -1,4 +1,4 @@
-//! Functions over texts.
+//! String functions.
 
 use super::{Call, format};
 use crate::function::{Arguments, Function, FunctionError};
@@ -91,10 +91,10 @@ fn split(arguments: &Arguments<'_>) -> Call {
     Ok(Value::array(text.split(&separator).map(Value::from)))
 }
 
-/// Refuses to make a text that the budget has no room for, before it is made.
+/// Checks the budget before a string of this length is allocated.
 fn room_for(arguments: &Arguments<'_>, length: usize) -> Result<(), FunctionError> {
     match length > arguments.budget().text_left() {
-        // Taking it fails, and names the limit.
+        // Charging the budget fails with the limit's error message.
         true => arguments
             .budget()
             .take_text(length)
@@ -103,10 +103,10 @@ fn room_for(arguments: &Arguments<'_>, length: usize) -> Result<(), FunctionErro
     }
 }
 
-/// One character becomes one, as in Go: what needs two stays as it is.
+/// Maps one character to one, as Go does. A character whose uppercase form is longer is unchanged.
 fn upper(ch: char) -> char {
     match ch {
-        // The Greek letters with an iota below have one for themselves.
+        // Greek letters with an iota subscript have single-character title-case forms.
         '\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}' => {
             char::from_u32(ch as u32 + 8).unwrap_or(ch)
         }

@@ -1,8 +1,8 @@
-//! YAML into values, as Alloy's library decodes it.
+//! Decodes YAML into values, as Alloy's library does.
 //!
-//! Only the first document of a text is read. Anchors, aliases and merge keys work; a key that
-//! occurs twice is an error. The keys of an object are texts here, whatever they look like: `8080:`
-//! is the field `"8080"`. (Alloy makes an object with such a key one that nothing can look into.)
+//! Only the first document is read. Anchors, aliases and merge keys are supported, and duplicate
+//! keys are errors. Keys are always strings, so `8080:` is the field `"8080"`. In Alloy, an object
+//! with such a key is inaccessible.
 
 mod compose;
 mod scalar;
@@ -15,11 +15,11 @@ use compose::{Content, Document, Node, NodeId};
 use super::DATA_NESTING_MAX;
 use crate::value::{Object, Value};
 
-/// How many values a text may decode to. What aliases repeat counts each time, since whatever
-/// walks the value will walk it again: a text of a few lines can stand for billions of values.
+/// Maximum number of decoded values. Each use of an alias counts in full, because a few lines of
+/// aliases can expand to billions of values.
 const NODES_MAX: usize = 1_000_000;
 
-/// A value, and how much is in it.
+/// A decoded value with its size and depth.
 #[derive(Clone)]
 struct Decoded {
     value: Value,
@@ -29,29 +29,30 @@ struct Decoded {
 
 struct Decoder<'a> {
     document: &'a Document,
-    /// What was decoded so far, for aliases.
+    /// The decoded anchors, for resolving aliases.
     known: HashMap<NodeId, Decoded>,
-    /// What is being decoded: an alias of it would never end.
+    /// The nodes being decoded, for detecting alias cycles.
     open: HashSet<NodeId>,
     nodes: usize,
-    /// Whether scalars are wanted as they are written.
+    /// Whether to decode scalars as their source strings.
     texts: bool,
 }
 
 type Fields = indexmap::IndexMap<String, Decoded>;
 
-/// Decodes the first document of a text; null if there is none.
+/// Decodes the first document, or returns null if there is none.
 ///
 /// # Errors
-/// Says what is wrong with the text, and where.
+/// Returns a message with the line number of the error.
 pub fn parse(text: &str) -> Result<Value, String> {
     decode(text, false)
 }
 
-/// The same with all scalars but null as texts, as they are written: `1.10` is `"1.10"`.
+/// Like [`parse`], but keeps all scalars except null as their source strings, so `1.10` is
+/// `"1.10"`.
 ///
 /// # Errors
-/// Says what is wrong with the text, and where.
+/// Returns a message with the line number of the error.
 pub fn parse_texts(text: &str) -> Result<Value, String> {
     decode(text, true)
 }
@@ -84,7 +85,7 @@ impl<'a> Decoder<'a> {
                 let is_binary = scalar.tag.as_deref() == Some("!!binary");
                 let value = match value {
                     Value::Null => value,
-                    // A date, too, is as it is written.
+                    // Timestamps also keep their source form.
                     _ if self.texts && !is_binary => Value::from(scalar.text.as_str()),
                     value => value,
                 };
@@ -107,7 +108,7 @@ impl<'a> Decoder<'a> {
             Content::Alias(_) => Decoded::new(Value::Null, []),
         };
         self.open.remove(&id);
-        // Aliases may stack what is flat in the text.
+        // Aliases can create deep nesting from a flat document.
         if decoded.depth + depth > DATA_NESTING_MAX {
             return Err(too_deep(node));
         }
@@ -119,7 +120,7 @@ impl<'a> Decoder<'a> {
 
     fn alias(&mut self, target: NodeId, node: &Node, depth: usize) -> Result<Decoded, String> {
         if self.open.contains(&target) {
-            return Err(node.wrong("the alias is inside of its own anchor"));
+            return Err(node.wrong("the alias refers to an anchor that contains it"));
         }
         let Some(known) = self.known.get(&target).cloned() else {
             return self.decode(target, depth);
@@ -131,7 +132,7 @@ impl<'a> Decoder<'a> {
         Ok(known)
     }
 
-    /// The fields of a mapping: its own, and then those of its merge key that it does not have.
+    /// Decodes a mapping: its own fields, followed by the merged fields that it does not override.
     fn mapping(&mut self, pairs: &[(NodeId, NodeId)], depth: usize) -> Result<Fields, String> {
         self.refuse_twice(pairs)?;
         let mut fields = Fields::new();
@@ -157,7 +158,9 @@ impl<'a> Decoder<'a> {
             let node = self.document.node(*key);
             if let Some(line) = seen.insert(node.identity(), node.line) {
                 let (_, text) = node.identity();
-                return Err(node.wrong(&format!("the key {text:?} is in line {line} already")));
+                return Err(node.wrong(&format!(
+                    "duplicate key {text:?}, first defined on line {line}"
+                )));
             }
         }
         Ok(())
@@ -174,7 +177,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Adds the fields of a map, or of each map of a list. What is there already stays.
+    /// Merges a map or a list of maps, without overwriting existing fields.
     fn merge(
         &mut self,
         id: NodeId,
@@ -215,7 +218,7 @@ impl<'a> Decoder<'a> {
         self.nodes = self.nodes.saturating_add(nodes);
         if self.nodes > NODES_MAX {
             return Err(node.wrong(&format!(
-                "the text stands for too many values (limit: YAML values, {NODES_MAX})"
+                "the document expands to too many values (limit: YAML values, {NODES_MAX})"
             )));
         }
         Ok(())
@@ -224,7 +227,7 @@ impl<'a> Decoder<'a> {
 
 fn too_deep(node: &Node) -> String {
     node.wrong(&format!(
-        "it is nested too deeply (limit: nesting, {DATA_NESTING_MAX} levels)"
+        "nested too deeply (limit: nesting, {DATA_NESTING_MAX} levels)"
     ))
 }
 
@@ -302,18 +305,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_refused_at_its_line() {
+    fn invalid_yaml_is_reported_with_line() {
         let table = [
             ("a: 1\nb: *x", "line 2: "),
-            ("a: 1\na: 2", "line 2: the key \"a\" is in line 1 already"),
+            (
+                "a: 1\na: 2",
+                "line 2: duplicate key \"a\", first defined on line 1",
+            ),
             (
                 "a: &x [*x]",
-                "line 1: the alias is inside of its own anchor",
+                "line 1: the alias refers to an anchor that contains it",
             ),
             ("a: &x\n  <<: *x", "merges a map into itself"),
             ("[a, b]: c", "line 1: a list or a map cannot be a key"),
             ("<<: 1", "needs a map"),
-            ("a: !!int x", "line 1: \"x\" is no !!int"),
+            ("a: !!int x", "line 1: \"x\" is not a valid !!int"),
             ("a: {", "is not YAML"),
             ("a:\n\tb: 1", "is not YAML"),
         ];
@@ -337,7 +343,7 @@ mod tests {
         let flow = "[".repeat(1000);
         let block = "- ".repeat(1000);
         let maps = "? ".repeat(1000);
-        // Flat in the text, deep by its aliases.
+        // This document is flat, but its aliases nest deeply.
         let mut stacked = "a0: &a0 x\n".to_owned();
         for level in 1..1000 {
             stacked += &format!("a{level}: &a{level} [*a{}]\n", level - 1);

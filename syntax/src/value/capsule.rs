@@ -1,4 +1,4 @@
-//! Live handles in the language: a consumer to forward to, an authentication handler.
+//! Capsules: opaque handles to runtime objects, such as consumers and authentication handlers.
 
 use std::any::Any;
 use std::fmt;
@@ -6,24 +6,24 @@ use std::sync::Arc;
 
 use super::Object;
 
-/// What a capsule may hold.
+/// A type that a capsule can hold.
 pub trait CapsuleValue: Any + Send + Sync + fmt::Debug {
-    /// The name of the type, as messages and references show it: `otelcol.Consumer`.
+    /// Returns the type name for messages and the reference, such as `otelcol.Consumer`.
     fn type_name(&self) -> &'static str;
 
-    /// Whether both are the same handle, or stand for the same thing.
+    /// Whether both handles refer to the same thing.
     fn equals(&self, other: &dyn CapsuleValue) -> bool;
 
     /// For downcasting.
     fn as_any(&self) -> &dyn Any;
 
-    /// The object that it can be seen as, if there is one: then its fields can be accessed.
+    /// Returns the value's object form, if it has one. This allows field access.
     fn to_object(&self) -> Option<Object> {
         None
     }
 }
 
-/// A live handle as a value.
+/// An opaque handle as a value.
 #[derive(Clone)]
 pub struct Capsule {
     value: Arc<dyn CapsuleValue>,
@@ -32,37 +32,37 @@ pub struct Capsule {
 // === impl Capsule ===
 
 impl Capsule {
-    /// Makes a capsule.
+    /// Creates a capsule.
     pub fn new(value: Arc<dyn CapsuleValue>) -> Self {
         Self { value }
     }
 
-    /// What is inside, if it is of that type.
+    /// Returns the inner value if it has type `T`.
     pub fn downcast_ref<T: CapsuleValue>(&self) -> Option<&T> {
         self.value.as_any().downcast_ref()
     }
 
-    /// What is inside.
+    /// Returns the inner value.
     pub fn value(&self) -> &Arc<dyn CapsuleValue> {
         &self.value
     }
 
-    /// The name of the type inside.
+    /// Returns the inner value's type name.
     pub fn type_name(&self) -> &'static str {
         self.value.type_name()
     }
 
-    /// A handle of which only the type is known, as when a configuration is checked.
+    /// Creates a placeholder of which only the type is known, for validation.
     pub(crate) fn unknown(type_name: &'static str) -> Self {
         Self::new(Arc::new(UnknownHandle(type_name)))
     }
 
-    /// Whether nothing but its type is known.
+    /// Whether this is a placeholder.
     pub(crate) fn is_unknown(&self) -> bool {
         self.downcast_ref::<UnknownHandle>().is_some()
     }
 
-    /// The object it can be seen as.
+    /// Returns the inner value's object form, if any.
     pub fn to_object(&self) -> Option<Object> {
         self.value.to_object()
     }
@@ -80,7 +80,7 @@ impl fmt::Debug for Capsule {
     }
 }
 
-/// Stands for a handle that does not exist yet, by the name of its type.
+/// A placeholder for a handle that does not exist yet, with its type name.
 #[derive(Debug)]
 struct UnknownHandle(&'static str);
 

@@ -1,4 +1,4 @@
-//! Lists, objects and values that may be missing, into Rust types and back.
+//! Converts lists, objects and optional values to and from Rust types.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -100,7 +100,7 @@ impl FromValue for Object {
     }
 }
 
-/// The fields of an object, each converted.
+/// Converts each field of an object.
 fn fields<T: FromValue, M: FromIterator<(String, T)>>(value: &Value) -> Result<M, ValueError> {
     let object = Object::from_value(value)?;
     let field = |(name, value): (&String, &Value)| match T::from_value(value) {
@@ -110,7 +110,7 @@ fn fields<T: FromValue, M: FromIterator<(String, T)>>(value: &Value) -> Result<M
     all(object.iter().map(field))
 }
 
-/// All of them, or what is wrong with one: a mistake rather than what is only unknown.
+/// Collects the results. A real error takes precedence over an unknown value.
 fn all<T, C: FromIterator<T>>(
     results: impl Iterator<Item = Result<T, ValueError>>,
 ) -> Result<C, ValueError> {
@@ -231,7 +231,7 @@ impl<T: ToValue> ToValue for BTreeMap<String, T> {
 }
 
 impl<T: ToValue, S> ToValue for HashMap<String, T, S> {
-    /// Sorted by key, so that the same map is always the same value.
+    /// Sorts by key, so that equal maps produce identical values.
     fn to_value(&self) -> Value {
         let sorted: BTreeMap<&String, &T> = self.iter().collect();
         Value::object(

@@ -1,7 +1,7 @@
-//! Values into Rust types and back.
+//! Converts values to and from Rust types.
 //!
-//! Conversion happens here only, where a value is assigned: numbers and texts become each other,
-//! null becomes the empty value of any type. Operators convert nothing.
+//! Implicit conversion happens only here, on assignment: numbers and strings convert to each other,
+//! and null converts to any type's zero value. Operators never convert.
 
 use std::fmt;
 
@@ -10,41 +10,41 @@ use crate::suggest;
 
 /// A type that an argument can have.
 pub trait FromValue: Sized {
-    /// Makes it of a value.
+    /// Converts a value to this type.
     ///
     /// # Errors
-    /// Says what is wrong with the value, or that it is unknown.
+    /// Fails if the value is invalid or unknown.
     fn from_value(value: &Value) -> Result<Self, ValueError>;
 
     /// The name of the type in the reference: `string`, `list(number)`.
     fn type_name() -> String;
 
-    /// The words that it can be, if those are all.
+    /// Returns the allowed values, if the type is an enumeration.
     fn keywords() -> &'static [&'static str] {
         &[]
     }
 
-    /// The value as it may be shown: where this type is a secret, it is hidden.
+    /// Returns the value for display, redacting the parts that this type treats as secret.
     fn shown(value: &Value) -> Value {
         value.clone()
     }
 }
 
-/// A type that a value can be made of.
+/// A type that can be converted to a value.
 pub trait ToValue {
-    /// Makes a value of it.
+    /// Converts `self` to a value.
     fn to_value(&self) -> Value;
 }
 
-/// Why a value cannot be converted.
+/// An error from converting a value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValueError {
-    /// Where inside of the value it is: `[0].name`.
+    /// The path to the invalid part of the value, such as `[0].name`.
     path: Vec<Step>,
     reason: Reason,
 }
 
-/// A step into a value.
+/// One segment of a path into a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Element(usize),
@@ -60,8 +60,8 @@ enum Reason {
 // === impl ValueError ===
 
 impl ValueError {
-    /// An error with a message, which follows the expression that it is about: "should be a
-    /// number, got string".
+    /// Creates an error. The message follows the expression's text, as in "should be number, got
+    /// string".
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             path: Vec::new(),
@@ -69,7 +69,7 @@ impl ValueError {
         }
     }
 
-    /// The error for a value of the wrong type.
+    /// Creates a type mismatch error.
     pub fn expected(wanted: &str, value: &Value) -> Self {
         match value {
             Value::Unknown => Self::unknown(),
@@ -77,7 +77,7 @@ impl ValueError {
         }
     }
 
-    /// The error, which is no mistake, for a value that is not known.
+    /// Creates the marker for an unknown value, which is not reported.
     pub(crate) fn unknown() -> Self {
         Self {
             path: Vec::new(),
@@ -85,7 +85,7 @@ impl ValueError {
         }
     }
 
-    /// The error for a word that is none of those there are.
+    /// Creates an error for a string that is not one of the allowed values.
     pub fn not_one_of(word: &str, words: &[&str]) -> Self {
         let listed: Vec<String> = words.iter().map(|word| format!("{word:?}")).collect();
         let help = suggest::nearest(word, words.iter().copied());
@@ -98,12 +98,12 @@ impl ValueError {
         ))
     }
 
-    /// Whether the value is only unknown, which is no mistake.
+    /// Whether the value is merely unknown rather than invalid.
     pub fn is_unknown(&self) -> bool {
         self.reason == Reason::Unknown
     }
 
-    /// The message, without the place.
+    /// Returns the message without the path.
     pub fn message(&self) -> &str {
         match &self.reason {
             Reason::Unknown => "is not known",
@@ -111,14 +111,14 @@ impl ValueError {
         }
     }
 
-    /// Says that the error is in an element of a list.
+    /// Prepends a list index to the error's path.
     #[must_use]
     pub fn in_element(mut self, index: usize) -> Self {
         self.path.insert(0, Step::Element(index));
         self
     }
 
-    /// Says that the error is in a field.
+    /// Prepends a field name to the error's path.
     #[must_use]
     pub fn in_field(mut self, name: &str) -> Self {
         self.path.insert(0, Step::Field(name.to_owned()));
@@ -147,10 +147,10 @@ impl fmt::Display for ValueError {
 
 impl std::error::Error for ValueError {}
 
-/// Takes a handle of a known type out of a capsule: what `FromValue` of a handle calls.
+/// Extracts a handle of type `T` from a capsule. Use it to implement `FromValue` for handles.
 ///
 /// # Errors
-/// Names the type that was wanted if the value holds another.
+/// Fails if the value is not a capsule of that type.
 pub fn from_capsule<'a, T: CapsuleValue>(
     value: &'a Value,
     wanted: &str,

@@ -1,20 +1,20 @@
-//! Numbers: three kinds, as in Alloy, so that the same sums come out.
+//! Numbers. There are three kinds, as in Alloy, so that arithmetic gives the same results.
 
 use std::fmt;
 
-/// A number. An operation on two kinds is done in the later of them, in the order of the variants.
+/// A number. An operation on mixed kinds uses the kind that is declared later.
 #[derive(Clone, Copy, Debug)]
 pub enum Number {
-    /// A whole number that is not negative; what does not fit an `Int`, and numbers read from
-    /// texts.
+    /// An unsigned integer. Used for values that overflow `Int` and for numbers parsed from
+    /// strings.
     Uint(u64),
-    /// A whole number.
+    /// A signed integer.
     Int(i64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Float(f64),
 }
 
-/// Two numbers brought to one kind.
+/// Two numbers converted to the same kind.
 pub(super) enum Pair {
     Uint(u64, u64),
     Int(i64, i64),
@@ -24,7 +24,7 @@ pub(super) enum Pair {
 // === impl Number ===
 
 impl Number {
-    /// As a signed number: a fraction is cut off, and what does not fit wraps as in Go.
+    /// Converts to `i64`. Fractions are truncated, and integer overflow wraps as in Go.
     pub fn to_i64(self) -> i64 {
         match self {
             Self::Uint(value) => value as i64,
@@ -33,7 +33,7 @@ impl Number {
         }
     }
 
-    /// As an unsigned number: a fraction is cut off, and what does not fit wraps as in Go.
+    /// Converts to `u64`. Fractions are truncated, and integer overflow wraps as in Go.
     pub fn to_u64(self) -> u64 {
         match self {
             Self::Uint(value) => value,
@@ -42,7 +42,7 @@ impl Number {
         }
     }
 
-    /// As a float.
+    /// Converts to `f64`.
     pub fn to_f64(self) -> f64 {
         match self {
             Self::Uint(value) => value as f64,
@@ -51,12 +51,12 @@ impl Number {
         }
     }
 
-    /// As a whole number of any sign, with a fraction cut off; `None` if it has no such value.
+    /// Converts to `i128`, truncating any fraction. Returns `None` if the value is out of range.
     pub(super) fn whole(self) -> Option<i128> {
         match self {
             Self::Uint(value) => Some(value.into()),
             Self::Int(value) => Some(value.into()),
-            // Every integer type ends well within this.
+            // This bound exceeds the range of every supported integer type.
             Self::Float(value) if value.abs() < 1e30 => Some(value as i128),
             Self::Float(_) => None,
         }
@@ -90,7 +90,7 @@ impl PartialEq for Number {
 }
 
 impl fmt::Display for Number {
-    /// The shortest text that reads back as the same number, never with an exponent.
+    /// Formats the shortest representation that round-trips, without an exponent.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Uint(value) => write!(f, "{value}"),

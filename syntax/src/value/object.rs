@@ -1,4 +1,4 @@
-//! Values by name.
+//! The object type.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use indexmap::IndexMap;
 
 use super::Value;
 
-/// Values by name, in the order in which they were written.
+/// A map from names to values that preserves insertion order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Object {
     fields: Arc<IndexMap<String, Value>>,
@@ -35,17 +35,17 @@ impl Object {
         self.fields.values()
     }
 
-    /// How many fields there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.fields.len()
     }
 
-    /// Whether there are none.
+    /// Whether the object has no fields.
     pub fn is_empty(&self) -> bool {
         self.fields.is_empty()
     }
 
-    /// Sets a field; other holders of this object do not see it.
+    /// Sets a field. Clones of this object are not affected.
     pub fn insert(&mut self, name: impl Into<String>, value: Value) {
         Arc::make_mut(&mut self.fields).insert(name.into(), value);
     }

@@ -1,13 +1,13 @@
-//! What operators do to values.
+//! Unary and binary operators.
 //!
-//! The rules are Alloy's, with their corners: both sides of `&&` and `||` are evaluated, whole
-//! numbers wrap around, and a whole number to the power of a negative one is itself.
+//! The rules match Alloy's, including its quirks: `&&` and `||` do not short-circuit, integers wrap
+//! on overflow, and an integer raised to a negative power is unchanged.
 
 use super::number::Pair;
 use super::{Number, OptionalSecret, Secret, Value};
 use crate::token::TokenKind;
 
-/// Which operand is wrong, and why.
+/// An invalid operand.
 #[derive(Debug, PartialEq)]
 pub(crate) struct OperandError {
     pub(crate) right: bool,
@@ -113,7 +113,8 @@ fn wanted(operator: TokenKind) -> &'static str {
     }
 }
 
-/// Brings a secret and a text to one type: whatever touches a secret becomes one.
+/// Converts a secret and a string to a common type. Anything combined with a secret becomes a
+/// secret.
 fn unify(left: &Value, right: &Value) -> (Value, Value) {
     use Value::{OptionalSecret as Optional, String as Text};
     let secret = |text: &str| Value::Secret(Secret::new(text));
@@ -169,7 +170,7 @@ fn compare(operator: TokenKind, order: Option<std::cmp::Ordering>) -> bool {
 
 fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value, &'static str> {
     if matches!(operator, TokenKind::Div | TokenKind::Mod) && right.is_zero() {
-        return Err("is zero, and nothing can be divided by zero");
+        return Err("is zero (division by zero)");
     }
     Ok(match left.pair(right) {
         Pair::Uint(a, b) => match operator {
@@ -187,7 +188,7 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
             TokenKind::Mul => a.wrapping_mul(b).into(),
             TokenKind::Div => a.wrapping_div(b).into(),
             TokenKind::Mod => a.wrapping_rem(b).into(),
-            // Wrapping multiplication is the same for both signs.
+            // Wrapping multiplication gives the same bits for signed and unsigned integers.
             TokenKind::Pow if b >= 0 => (power(a as u64, b as u64) as i64).into(),
             TokenKind::Pow if a == 1 => 1i64.into(),
             TokenKind::Pow => a.into(),
@@ -205,7 +206,7 @@ fn arithmetic(left: Number, operator: TokenKind, right: Number) -> Result<Value,
     })
 }
 
-/// By squaring: an exponent may be any number.
+/// Uses exponentiation by squaring, because the exponent can be arbitrarily large.
 fn power(mut base: u64, mut exponent: u64) -> u64 {
     let mut result = 1u64;
     while exponent > 0 {

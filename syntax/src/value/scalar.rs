@@ -1,4 +1,4 @@
-//! Texts, booleans, numbers and secrets into Rust types and back.
+//! Converts strings, booleans, numbers and secrets to and from Rust types.
 
 use super::{FromValue, Number, OptionalSecret, Secret, ToValue, Value, ValueError};
 
@@ -23,8 +23,8 @@ impl FromValue for String {
             Value::Number(number) => Ok(number.to_string()),
             Value::OptionalSecret(secret) if !secret.is_secret => Ok(secret.expose().to_owned()),
             Value::Secret(_) | Value::OptionalSecret(_) => Err(ValueError::new(
-                "is a secret, which may not become a plain string (convert.nonsensitive does it \
-                 on purpose)",
+                "is a secret and cannot be used as a plain string; use convert.nonsensitive to \
+                 reveal it",
             )),
             other => Err(ValueError::expected("string", other)),
         }
@@ -77,7 +77,8 @@ impl FromValue for OptionalSecret {
         match value {
             Value::Null => Ok(Self::default()),
             Value::String(text) => Ok(Self::plain(&**text)),
-            // As for a plain text: headers and the like are given as numbers, too.
+            // Numbers are accepted as for plain strings, because header values are often written
+            // that way.
             Value::Number(number) => Ok(Self::plain(number.to_string())),
             Value::Secret(secret) => Ok(Self::secret(secret.expose())),
             Value::OptionalSecret(secret) => Ok(secret.clone()),
@@ -115,7 +116,7 @@ impl FromValue for Number {
         } else {
             text.parse().ok().map(Self::Uint)
         };
-        number.ok_or_else(|| ValueError::new("should be number, got a string that is none"))
+        number.ok_or_else(|| ValueError::new("should be number, got a non-numeric string"))
     }
 
     fn type_name() -> String {
@@ -143,7 +144,7 @@ macro_rules! whole_numbers {
             fn to_value(&self) -> Value {
                 match i64::try_from(*self) {
                     Ok(value) => value.into(),
-                    // Only what is beyond the signed numbers comes here.
+                    // Only values above `i64::MAX` reach this arm.
                     Err(_) => (*self as u64).into(),
                 }
             }

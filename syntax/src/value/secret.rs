@@ -1,29 +1,29 @@
-//! Texts that are never shown.
+//! Secret strings.
 
 use std::fmt;
 
-/// A text that is never shown: not by `Debug`, not in messages, not on the status page. There is
-/// no `Display`, so that it cannot slip into a format string.
+/// A string that is never displayed by `Debug`, in messages or on the status page. It does not
+/// implement `Display`, so it cannot end up in a format string.
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Secret(String);
 
-/// A text that may be a secret, such as the content of a file.
+/// A string that may be a secret, such as the content of a file.
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OptionalSecret {
     text: String,
-    /// Whether it must not be shown.
+    /// Whether the string must be redacted.
     pub is_secret: bool,
 }
 
 // === impl Secret ===
 
 impl Secret {
-    /// Makes a secret of a text.
+    /// Wraps a string as a secret.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for the one place that must have it.
+    /// Returns the secret's contents. Call this only where they are actually used.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -50,7 +50,7 @@ impl From<String> for Secret {
 // === impl OptionalSecret ===
 
 impl OptionalSecret {
-    /// A text that may be shown.
+    /// Creates a non-secret value.
     pub fn plain(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -58,7 +58,7 @@ impl OptionalSecret {
         }
     }
 
-    /// A text that must not be shown.
+    /// Creates a secret value.
     pub fn secret(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -66,7 +66,7 @@ impl OptionalSecret {
         }
     }
 
-    /// The text itself, secret or not.
+    /// Returns the contents, even if they are secret.
     pub fn expose(&self) -> &str {
         &self.text
     }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn secrets_are_redacted() {
         let values = [
             format!("{:?}", Secret::new("s3cret")),
             format!("{:?}", OptionalSecret::secret("s3cret")),

@@ -1,4 +1,4 @@
-//! A value as text in the language's own form, for messages and for the status page.
+//! Formats values in configuration syntax, for messages and the status page.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use super::Value;
 use crate::lexer::is_identifier;
 use crate::literal::quote;
 
-/// How many levels are shown; a value is data from outside and may be deep.
+/// Maximum nesting depth to print, because external data can be deeply nested.
 const DEPTH_MAX: usize = 32;
 
 pub(super) fn value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> fmt::Result {

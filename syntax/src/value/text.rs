@@ -1,4 +1,4 @@
-//! Go's text forms of quantities as Rust types: durations, byte sizes.
+//! Converts duration and byte size strings to and from Rust types.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Numbers as Go's verbs write them.
+//! Formats numbers like Go's `fmt` verbs.
 
 use super::printer::Flags;
 use crate::literal::{quote, quote_ascii};
@@ -12,7 +12,7 @@ pub(super) enum Base {
     UpperHex,
 }
 
-/// A whole number with its sign, its prefix and its leading zeros.
+/// Formats an integer with its sign, prefix and leading zeros.
 pub(super) fn integer(
     flags: &Flags,
     magnitude: u64,
@@ -49,13 +49,13 @@ pub(super) fn integer(
         Base::UpperHex => "0X",
         _ => "",
     };
-    // With both `#` and `O` a leading zero is a digit, as Go has it.
+    // With `%#O`, Go adds a leading zero digit after the prefix.
     let octal = verb == 'O' && flags.sharp && zeros.is_empty() && !digits.starts_with('0');
     let octal = if octal { "0" } else { "" };
     format!("{sign}{prefix}{octal}{zeros}{digits}")
 }
 
-/// The character of a code; the replacement character if there is none.
+/// Converts a code point to a character, or to the replacement character if it is invalid.
 pub(super) fn character(code: u64) -> char {
     u32::try_from(code)
         .ok()
@@ -97,8 +97,8 @@ pub(super) fn unicode(flags: &Flags, code: u64) -> String {
     }
 }
 
-/// A number with a fraction, by `b`, `e`, `E`, `f`, `g`, `G`, `x` or `X`. Without a precision it has as many
-/// digits as it needs to read back as the same number.
+/// Formats a float with `b`, `e`, `E`, `f`, `g`, `G`, `x` or `X`. Without a precision, it uses the
+/// fewest digits that round-trip.
 pub(super) fn float(flags: &Flags, value: f64, verb: char, precision: Option<usize>) -> String {
     let negative = value.is_sign_negative() && !value.is_nan();
     let sign = match flags {
@@ -108,7 +108,7 @@ pub(super) fn float(flags: &Flags, value: f64, verb: char, precision: Option<usi
         _ => "",
     };
     if !value.is_finite() {
-        // Go shows the sign of infinity always.
+        // Go always prints the sign of infinity.
         return match (value.is_nan(), sign) {
             (true, sign) => format!("{sign}NaN"),
             (false, "") => "Inf".to_owned(),
@@ -156,21 +156,21 @@ fn scientific(magnitude: f64, precision: Option<usize>) -> String {
     format!("{digits}{zeros}e{sign}{exponent:0>2}")
 }
 
-/// The bits of a float behind the point, where it has a one in front of it.
+/// Number of mantissa bits, excluding the implicit leading one.
 const FRACTION_BITS: u32 = 52;
 
-/// The whole number and the power of two that a float is made of.
+/// Splits a float into an integer mantissa and a binary exponent.
 fn parts(magnitude: f64) -> (u64, i32) {
     let bits = magnitude.to_bits();
     let fraction = bits & ((1 << FRACTION_BITS) - 1);
-    // The smallest floats have no one in front of the point.
+    // Subnormal floats have no implicit leading one.
     match (bits >> FRACTION_BITS) as i32 {
         0 => (fraction, -1074),
         exponent => (fraction | 1 << FRACTION_BITS, exponent - 1075),
     }
 }
 
-/// `4503599627370496p-52`: a whole number and a power of two.
+/// Formats a decimal mantissa and a binary exponent, such as `4503599627370496p-52`.
 fn binary(magnitude: f64) -> String {
     let (whole, exponent) = parts(magnitude);
     format!("{whole}p{exponent:+}")
@@ -188,7 +188,7 @@ fn hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
         exponent += FRACTION_BITS as i32 - shift as i32;
     }
     if let Some(dropped) = precision.filter(|digits| *digits < DIGITS) {
-        // To the nearest, and in the middle to the even one.
+        // Round half to even.
         let bits = 4 * (DIGITS - dropped) as u32;
         let (kept, rest, half) = (whole >> bits, whole & ((1 << bits) - 1), 1 << (bits - 1));
         let up = rest > half || rest == half && kept & 1 == 1;
@@ -215,16 +215,17 @@ fn hexadecimal(magnitude: f64, precision: Option<usize>) -> String {
     )
 }
 
-/// The most digits that a float has behind its point; all others are zeros.
+/// Maximum number of fractional digits of a float. All further digits are zero.
 const FRACTION_DIGITS_MAX: usize = 1_100;
 
-/// A precision as far as there are digits, and the zeros behind them.
+/// Splits a precision into significant digits and zero padding.
 fn within_digits(precision: usize) -> (usize, String) {
     let shown = precision.min(FRACTION_DIGITS_MAX);
     (shown, "0".repeat(precision - shown))
 }
 
-/// An exponent where it is below -4 or too large for the digits, without trailing zeros.
+/// Formats `%g`: uses an exponent if it is below -4 or exceeds the precision, and omits trailing
+/// zeros.
 fn general(magnitude: f64, precision: Option<usize>) -> String {
     let digits_max = precision.map(|precision| precision.max(1));
     let text = match digits_max {
@@ -247,7 +248,7 @@ fn general(magnitude: f64, precision: Option<usize>) -> String {
     format!("{magnitude:.decimals$}")
 }
 
-/// With `#` there is always a point, and `g` keeps its trailing zeros.
+/// Applies the `#` flag: always print a decimal point, and keep the trailing zeros of `%g`.
 fn sharpened(text: &str, verb: char, precision: Option<usize>) -> String {
     let exponent = if matches!(verb, 'x' | 'X') { 'p' } else { 'e' };
     let (digits, exponent) = match text.find(exponent) {
@@ -264,7 +265,7 @@ fn sharpened(text: &str, verb: char, precision: Option<usize>) -> String {
         .bytes()
         .filter(|b| *b != b'.')
         .count();
-    // A lone zero in front of the point counts as a digit.
+    // A single zero before the point counts as a digit.
     let seen = if digits == "0" { 1 } else { seen };
     if !digits.contains('.') {
         digits.push('.');

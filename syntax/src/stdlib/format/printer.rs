@@ -1,10 +1,10 @@
-//! One argument by one verb.
+//! Formats one argument with one verb.
 
 use super::Argument;
 use super::number::{Base, character, float, integer, quoted_character, unicode};
 use crate::literal::{quote, quote_ascii};
 
-/// What stands between the percent sign and the verb.
+/// The flags, width and precision of a directive.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flags {
     pub(super) sharp: bool,
@@ -21,14 +21,14 @@ pub(super) struct Flags {
 pub(super) struct Printer {
     pub(super) out: Vec<u8>,
     pub(super) flags: Flags,
-    /// How many bytes the text may have.
+    /// Maximum output size in bytes.
     room: usize,
 }
 
 // === impl Flags ===
 
 impl Flags {
-    /// With `v`, `#` asks for Go's syntax and `+` for the names of fields, which nothing has.
+    /// For `%v`, `#` selects Go syntax, and `+` is ignored because there are no structs.
     pub(super) fn for_verb(&mut self, verb: char) {
         if matches!(verb, 'v' | 'w') {
             self.sharp_v = std::mem::take(&mut self.sharp);
@@ -48,11 +48,11 @@ impl Printer {
         }
     }
 
-    /// Fails when the text is too long. What is written between two calls has a bound.
+    /// Fails if the output is too long. The output written between two checks is bounded.
     pub(super) fn check(&self) -> Result<(), String> {
         match self.out.len() > self.room {
             true => Err(format!(
-                "the text gets too long (limit: text, {} bytes left)",
+                "the formatted string is too long (limit: text, {} bytes left)",
                 self.room
             )),
             false => Ok(()),
@@ -63,17 +63,17 @@ impl Printer {
         self.out.extend_from_slice(text);
     }
 
-    /// Shows a mistake: `%!d(MISSING)`.
+    /// Writes an inline error, such as `%!d(MISSING)`.
     pub(super) fn complain(&mut self, verb: char, what: &str) {
         self.text(format!("%!{verb}({what})").as_bytes());
     }
 
-    /// Shows a value with its type: `int=5`.
+    /// Writes a value with its type, such as `int=5`.
     pub(super) fn typed(&mut self, argument: &Argument) {
         self.text(argument.type_name().as_bytes());
         if !matches!(argument, Argument::Nil) {
             self.text(b"=");
-            // If it gets too long here, the next check says so.
+            // The next check reports an exceeded limit.
             let _ = self.print(argument, 'v', 0);
         }
     }
@@ -88,7 +88,7 @@ impl Printer {
         match argument {
             Argument::Nil if depth == 0 && matches!(verb, 'v' | 'T') => self.padded("<nil>"),
             _ if depth == 0 && verb == 'T' => self.string(argument.type_name()),
-            // The verb for errors, of which there are none: said once, for the whole.
+            // `%w` applies only to errors, so it is reported once for the whole collection.
             Argument::List(_) | Argument::Map(_) if verb == 'w' => self.bad(argument, verb),
             Argument::Nil if depth > 0 && self.flags.sharp_v => self.text(b"interface {}(nil)"),
             Argument::Nil if depth > 0 => self.text(b"<nil>"),
@@ -122,7 +122,7 @@ impl Printer {
     }
 
     fn integer(&mut self, argument: &Argument, magnitude: u64, negative: bool, verb: char) {
-        // What a character is made of, where a negative number is none.
+        // A negative number is an invalid code point.
         let code = if negative { u64::MAX } else { magnitude };
         let base = match verb {
             'v' | 'd' => Base::Decimal,
@@ -163,7 +163,7 @@ impl Printer {
         let finite = value.is_finite();
         let zeros = self.flags.zero && !self.flags.minus && finite;
         match self.flags.width {
-            // The sign is in front of the zeros.
+            // The sign precedes the zero padding.
             Some(width) if zeros && text.starts_with(['+', '-', ' ']) && width > text.len() => {
                 self.text(&text.as_bytes()[..1]);
                 self.out
@@ -275,7 +275,7 @@ impl Printer {
         end.map_or(text, |(at, _)| &text[..at])
     }
 
-    /// Fills up to the width; zeros only on the left.
+    /// Pads to the width. Zeros are used only on the left.
     fn padded(&mut self, text: &str) {
         let missing = self
             .flags
@@ -300,7 +300,7 @@ impl Printer {
         }
     }
 
-    /// The same for what has its zeros already.
+    /// Pads a number that already has its leading zeros.
     fn padded_number(&mut self, text: String) {
         let zero = std::mem::take(&mut self.flags.zero);
         self.padded(&text);

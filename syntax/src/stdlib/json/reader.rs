@@ -1,7 +1,7 @@
-//! JSON as text into values.
+//! Parses JSON into values.
 //!
-//! Alloy reads JSON with two libraries, and they differ in what they make of numbers. Both are
-//! lenient where a text has half of a surrogate pair: it becomes the replacement character.
+//! Alloy uses two JSON libraries, which handle numbers differently. Both replace an unpaired
+//! surrogate with the replacement character.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use indexmap::IndexMap;
 use crate::stdlib::DATA_NESTING_MAX;
 use crate::value::{Number, Object, Value};
 
-/// The most digits behind the point that `json_path` still reads as a number.
+/// Maximum number of fractional digits that `json_path` parses as a number.
 const FRACTION_DIGITS_MAX: usize = 17;
 
 /// The largest exponent that `json_path` still reads as a number.
 const EXPONENT_MAX: u64 = 1022;
 
-/// What numbers become.
+/// How numbers are parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Numbers {
-    /// Floats, as `from_json` has it. What is too large for one is an error.
+    /// As floats, like `from_json`. Overflow is an error.
     Floats,
-    /// Whole numbers and floats, as `json_path` has it. What is too large for either is a text,
-    /// so that a long identifier keeps all of its digits.
+    /// As integers or floats, like `json_path`. A number that fits neither becomes a string, so a
+    /// long ID keeps all its digits.
     Exact,
 }
 
@@ -33,7 +33,7 @@ struct Reader<'a> {
     nesting: usize,
 }
 
-/// Reads a text that is one value. An empty text is null for `json_path`.
+/// Parses a single JSON value. For `json_path`, empty input is null.
 pub(in super::super) fn parse(text: &str, numbers: Numbers) -> Result<Value, String> {
     let mut reader = Reader {
         text,
@@ -99,7 +99,7 @@ impl Reader<'_> {
         Ok(Value::Array(Arc::new(values)))
     }
 
-    /// Elements with commas between, from the opening bracket to the closing one.
+    /// Parses a bracketed, comma-separated list.
     fn list(
         &mut self,
         close: u8,
@@ -162,7 +162,7 @@ impl Reader<'_> {
             Some(b'r') => '\r',
             Some(b't') => '\t',
             Some(b'u') => return self.unicode(),
-            _ => return Err(self.expected("an escape that JSON has")),
+            _ => return Err(self.expected("a valid escape sequence")),
         };
         self.at += 2;
         Ok(ch)
@@ -183,7 +183,7 @@ impl Reader<'_> {
         Ok(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
-    /// The code of a `\uXXXX` that stands here.
+    /// Returns the code unit of the `\uXXXX` escape at the current position.
     fn code(&self) -> Option<u32> {
         let digits = self.text.get(self.at..self.at + 6)?.strip_prefix("\\u")?;
         let plain = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -219,7 +219,7 @@ impl Reader<'_> {
         if self.numbers == Numbers::Floats {
             return match float.is_finite() {
                 true => Ok(float.into()),
-                false => Err(format!("holds the number {text}, which is too large")),
+                false => Err(format!("contains the number {text}, which is too large")),
             };
         }
         let int = self.text[start..whole].parse::<i64>();
@@ -254,7 +254,7 @@ impl Reader<'_> {
         found
     }
 
-    /// The error for what stands here.
+    /// Returns a syntax error at the current position.
     fn expected(&self, wanted: &str) -> String {
         let before = &self.text[..self.at];
         let line = before.matches('\n').count() + 1;
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_dialects_read_what_is_json() {
+    fn both_number_modes_parse_valid_json() {
         let table = [
             ("null", "null", "null"),
             (" [1, 2.5,\n-3] ", "[1, 2.5, -3]", "[1, 2.5, -3]"),
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused_at_its_place() {
+    fn invalid_json_is_reported_with_position() {
         let table = [
             ("[1,]", "expected a value, found ']' at line 1, column 4"),
             (
@@ -329,7 +329,7 @@ mod tests {
             ("1e", "expected a digit"),
             ("\"a", "expected `\"`, found the end of the text"),
             ("\"\t\"", "an escape for a control character"),
-            ("\"\\q\"", "an escape that JSON has"),
+            ("\"\\q\"", "a valid escape sequence"),
             ("\"\\u+123\"", "four hexadecimal digits"),
             ("nul", "expected a value, found 'n'"),
             ("[[", "expected a value, found the end of the text"),

@@ -1,7 +1,7 @@
-//! The condition of a filter.
+//! Evaluates JSONPath filter conditions.
 //!
-//! A path that finds something is true by itself, whatever it finds; in a comparison it stands for
-//! what it finds. One that finds several things matches if any of them does.
+//! A bare path is true if it matches anything. In a comparison, it stands for the matched value. If
+//! it has several matches, the condition holds if it holds for any of them.
 
 use regex::{Regex, RegexBuilder};
 
@@ -11,13 +11,13 @@ use crate::{
     value::{Number, Value},
 };
 
-/// The largest compiled regular expression, in bytes.
+/// Maximum size of a compiled regular expression, in bytes.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// What compiling one costs, in steps of the evaluation.
+/// The cost of compiling a regular expression, in evaluation steps.
 const REGEX_STEPS: usize = 1_000;
 
-/// A filter with several paths that find several things tries all combinations, up to this many.
+/// Maximum number of combinations tried when several paths each have several matches.
 const COMBINATIONS_MAX: usize = 10_000;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) enum Expression {
     Binary(Box<Self>, Operator, Box<Self>),
     Length(Box<Self>),
     Count(Box<Self>),
-    /// Whether a text matches as a whole (`match`) or somewhere (`search`).
+    /// A regular expression test: a full match for `match`, a partial match for `search`.
     Match {
         text: Box<Self>,
         pattern: Box<Self>,
@@ -65,16 +65,16 @@ pub(super) enum Operator {
     Regex,
 }
 
-/// What an expression comes to.
+/// The result of an expression.
 #[derive(Clone, Debug, PartialEq)]
 enum Outcome<'a> {
     Value(Value),
-    /// Found by a path.
+    /// A value that a path matched.
     Found(&'a Value),
     Nothing,
 }
 
-/// Which of the things that its paths found are tried now.
+/// Selects one combination of the paths' matches.
 struct Choice {
     left: usize,
     total: usize,
@@ -83,7 +83,7 @@ struct Choice {
 // === impl Operator ===
 
 impl Operator {
-    /// Longer ones before their beginnings.
+    /// Longer operators precede their prefixes.
     pub(super) const ALL: [(&'static str, Self); 18] = [
         ("==", Self::Equal),
         ("!=", Self::NotEqual),
@@ -105,7 +105,7 @@ impl Operator {
         ("exists", Self::Has),
     ];
 
-    /// How strongly it binds. `&&` and `||` bind alike.
+    /// Returns the precedence. `&&` and `||` have the same.
     pub(super) fn strength(self) -> u8 {
         match self {
             Self::Or | Self::And => 0,
@@ -122,10 +122,10 @@ impl Expression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
         regex(pattern)
             .map(Self::Regex)
-            .ok_or_else(|| format!("is no JSON path: {pattern:?} is no regular expression"))
+            .ok_or_else(|| format!("is not a valid JSONPath: invalid regular expression {pattern:?}"))
     }
 
-    /// A call of a function; `None` if there is no such function.
+    /// Builds a function call. Returns `None` for an unknown function.
     pub(super) fn call(name: &str, left: Self, right: Option<Self>) -> Option<Self> {
         let left = Box::new(left);
         Some(match (name, right) {
@@ -155,7 +155,7 @@ impl Filter {
         Self { condition }
     }
 
-    /// Whether the filter lets an element through.
+    /// Whether an element passes the filter.
     pub(super) fn matches<'a>(
         &self,
         search: &Search<'a, '_>,
@@ -234,7 +234,7 @@ fn eval<'a>(
                 .get(chosen)
                 .map_or(Outcome::Nothing, |value| Outcome::Found(value))
         }
-        // In parentheses a path is what it finds.
+        // A parenthesised path evaluates to its value, not to its existence.
         Expression::Group(inner) => match part(inner)? {
             Outcome::Found(value) => Outcome::Value(value.clone()),
             other => other,
@@ -302,7 +302,7 @@ fn count(count: usize) -> Value {
     Value::from(count as i64)
 }
 
-/// A text as a regular expression; none if it is not one.
+/// Compiles a string value as a regular expression. Returns `None` if it is invalid.
 fn compiled(
     pattern: Option<&Value>,
     search: &Search<'_, '_>,

@@ -1,16 +1,16 @@
-//! A path as text into steps.
+//! Parses JSONPath expressions.
 
 use super::Step;
 use super::filter::{Expression, Filter, Operator};
 use crate::value::Value;
 
-/// How deep the parentheses of a filter may nest.
+/// Maximum nesting depth of parentheses in a filter.
 const NESTING_MAX: usize = 32;
 
-/// How many steps a path may have. Each may recurse at the same place.
+/// Maximum number of steps in a path. Each step may add a level of recursion.
 const STEPS_MAX: usize = 100;
 
-/// How many operators all filters of a path may have: each makes the tree one level higher.
+/// Maximum number of operators in a path's filters. Each adds a level to the tree.
 const OPERATORS_MAX: usize = 200;
 
 pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
@@ -58,7 +58,7 @@ impl Parser<'_> {
             steps.push(step);
             if steps.len() > STEPS_MAX {
                 return Err(format!(
-                    "is no JSON path: it has more than {STEPS_MAX} steps"
+                    "is not a valid JSONPath: it has more than {STEPS_MAX} steps"
                 ));
             }
         }
@@ -114,7 +114,7 @@ impl Parser<'_> {
         Ok(step)
     }
 
-    /// One or more names and indexes with commas between.
+    /// Parses comma-separated names and indexes.
     fn union(&mut self, child: fn(String) -> Step) -> Result<Step, String> {
         let mut steps = Vec::new();
         loop {
@@ -134,7 +134,7 @@ impl Parser<'_> {
         })
     }
 
-    /// What follows the start of a slice, from its colon on.
+    /// Parses the rest of a slice, from its first colon.
     fn slice(&mut self, start: i64) -> Result<Step, String> {
         let mut parts = [None, None];
         for part in &mut parts {
@@ -208,7 +208,7 @@ impl Parser<'_> {
     fn filter(&mut self) -> Result<Filter, String> {
         let expression = self.binary(0)?;
         self.blanks();
-        // Parentheses around the whole mean nothing.
+        // Parentheses around the whole condition are ignored.
         let mut inner = expression;
         while let Expression::Group(group) = inner {
             inner = *group;
@@ -216,14 +216,14 @@ impl Parser<'_> {
         Ok(Filter::new(inner))
     }
 
-    /// Operators that bind at least as strongly as `weakest`, from left to right.
+    /// Parses left-associative operators with a precedence of at least `weakest`.
     fn binary(&mut self, weakest: u8) -> Result<Expression, String> {
         let mut left = self.operand()?;
         while let Some(operator) = self.operator(weakest) {
             self.operators += 1;
             if self.operators > OPERATORS_MAX {
                 return Err(format!(
-                    "is no JSON path: it has more than {OPERATORS_MAX} operators"
+                    "is not a valid JSONPath: it has more than {OPERATORS_MAX} operators"
                 ));
             }
             let right = self.binary(operator.strength() + 1)?;
@@ -253,7 +253,7 @@ impl Parser<'_> {
         let operand = match self.peek() {
             Some('!') => {
                 self.at += 1;
-                // It negates all that follows, not only the next operand.
+                // `!` negates the whole remaining expression, not only the next operand.
                 Expression::Not(Box::new(self.binary(0)?))
             }
             Some('-' | '0'..='9') => self.number()?,
@@ -387,13 +387,13 @@ impl Parser<'_> {
     fn wrong(&self) -> String {
         let column = self.path[..self.at].chars().count() + 1;
         match self.at >= self.path.len() {
-            true => "is no JSON path: it ends too early".to_owned(),
-            false => format!("is no JSON path: it goes wrong at character {column}"),
+            true => "is not a valid JSONPath: unexpected end of input".to_owned(),
+            false => format!("is not a valid JSONPath: syntax error at character {column}"),
         }
     }
 }
 
-/// What a name without quotes is made of; a minus is not.
+/// Whether a character is allowed in an unquoted name. A hyphen is not.
 fn is_name(ch: char) -> bool {
     ch.is_ascii_alphanumeric() || "#%:;?^_{|}~".contains(ch) || !ch.is_ascii()
 }

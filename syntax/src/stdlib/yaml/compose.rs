@@ -1,4 +1,4 @@
-//! The events of the parser as a tree of nodes.
+//! Builds a node tree from the YAML parser's events.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -7,13 +7,13 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
 use super::DATA_NESTING_MAX;
 
-/// What the parser says of more than 255 brackets in each other.
+/// The parser's error for more than 255 nested brackets.
 const TOO_MANY_BRACKETS: &str = "recursion limit exceeded";
 
-/// A node by where it is in [`Document::nodes`].
+/// An index into [`Document::nodes`].
 pub(super) type NodeId = usize;
 
-/// The first document of a text.
+/// The first document in the input.
 pub(super) struct Document {
     nodes: Vec<Node>,
     pub(super) root: NodeId,
@@ -21,9 +21,9 @@ pub(super) struct Document {
 
 pub(super) struct Node {
     pub(super) content: Content,
-    /// Whether an alias may refer to it.
+    /// Whether the node has an anchor.
     pub(super) anchored: bool,
-    /// Counted from 1.
+    /// The one-based line number.
     pub(super) line: usize,
 }
 
@@ -34,25 +34,25 @@ pub(super) enum Content {
     Alias(NodeId),
 }
 
-/// A text, and what tells its type.
+/// A scalar's text and the information that determines its type.
 pub(super) struct Scalar {
     pub(super) text: String,
-    /// In its short form, `!!int`, if one is written.
+    /// The explicit tag in short form, such as `!!int`.
     pub(super) tag: Option<String>,
-    /// Without quotes and no block of text.
+    /// Whether the scalar is neither quoted nor a block scalar.
     pub(super) plain: bool,
 }
 
 struct Composer<'a> {
     parser: Parser<'a, StrInput<'a>>,
     nodes: Vec<Node>,
-    /// By the number that the parser gives an anchor.
+    /// Anchored nodes by the parser's anchor ID.
     anchors: HashMap<usize, NodeId>,
-    /// The last node, if it is a block of text.
+    /// The last node, if it is a block scalar.
     last_block: Option<NodeId>,
 }
 
-/// Reads the first document; none if the text has no content.
+/// Reads the first document. Returns `None` for empty input.
 pub(super) fn document(text: &str) -> Result<Option<Document>, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let text = text.trim_end_matches(' ');
@@ -62,14 +62,14 @@ pub(super) fn document(text: &str) -> Result<Option<Document>, String> {
         anchors: HashMap::new(),
         last_block: None,
     };
-    // The start of the stream, and of the document.
+    // Skip the stream start and document start events.
     composer.next()?;
     if matches!(composer.next()?.0, Event::StreamEnd) {
         return Ok(None);
     }
     let first = composer.next()?;
     let root = composer.node(first, 0)?;
-    // What is wrong right behind the document is an error still.
+    // Report a syntax error that directly follows the document.
     composer.next()?;
     composer.end_block(text);
     Ok(Some(Document {
@@ -92,18 +92,19 @@ impl<'a> Composer<'a> {
                 }
                 Err(format!("is not YAML: line {line}: {}", error.info()))
             }
-            None => Err("is not YAML: it ends too early".to_owned()),
+            None => Err("is not YAML: unexpected end of input".to_owned()),
         }
     }
 
-    /// A block of text at the very end has a line end only if the text has one. The parser adds it.
+    /// Removes the line break that the parser appends to a final block scalar when the input does
+    /// not end with one.
     fn end_block(&mut self, text: &str) {
         let last_line = text.rsplit('\n').next().unwrap_or_default().trim_start();
         let last = matches!(self.parser.next_event(), Some(Ok((Event::StreamEnd, _))));
         let block = self.last_block.filter(|_| last && !last_line.is_empty());
         if let Some(Content::Scalar(scalar)) = block.map(|id| &mut self.nodes[id].content) {
             let ended = scalar.text.strip_suffix('\n');
-            // A comment may come behind the block.
+            // The last line may be a comment after the block scalar.
             if ended.is_some_and(|content| content.ends_with(last_line)) {
                 scalar.text.pop();
             }
@@ -141,7 +142,7 @@ impl<'a> Composer<'a> {
         Ok(id)
     }
 
-    /// Makes a node whose content is yet to come, so that an alias inside of it finds it.
+    /// Allocates a node before its content is parsed, so that nested aliases can resolve to it.
     fn place(&mut self, anchor: usize, line: usize) -> NodeId {
         let id = self.nodes.len();
         self.last_block = None;
@@ -184,7 +185,7 @@ impl<'a> Composer<'a> {
 }
 
 fn no_anchor(line: usize) -> String {
-    format!("is not YAML: line {line}: there is no anchor of this name")
+    format!("is not YAML: line {line}: unknown anchor")
 }
 
 fn full(tag: &Tag) -> String {
@@ -194,7 +195,7 @@ fn full(tag: &Tag) -> String {
 fn within(depth: usize, line: usize) -> Result<(), String> {
     match depth > DATA_NESTING_MAX {
         true => Err(format!(
-            "is not YAML that can be read: line {line}: it is nested too deeply (limit: nesting, \
+            "cannot be decoded as YAML: line {line}: nested too deeply (limit: nesting, \
              {DATA_NESTING_MAX} levels)"
         )),
         false => Ok(()),
@@ -208,7 +209,7 @@ impl Document {
         &self.nodes[id]
     }
 
-    /// The node itself, or the one that it is an alias of, which is never an alias.
+    /// Resolves an alias to its target, which is never an alias itself.
     pub(super) fn target_id(&self, id: NodeId) -> NodeId {
         match self.nodes[id].content {
             Content::Alias(target) => target,
@@ -235,7 +236,7 @@ impl Node {
         }
     }
 
-    /// What makes two keys of a map the same one: their kind and their text.
+    /// Returns the kind and text, which determine whether two keys are duplicates.
     pub(super) fn identity(&self) -> (u8, Cow<'_, str>) {
         match &self.content {
             Content::Scalar(scalar) => (0, Cow::Borrowed(&scalar.text)),
@@ -245,12 +246,9 @@ impl Node {
         }
     }
 
-    /// A message about it.
+    /// Formats an error with the node's line number.
     pub(super) fn wrong(&self, what: &str) -> String {
-        format!(
-            "is not YAML that can be decoded: line {}: {what}",
-            self.line
-        )
+        format!("cannot be decoded as YAML: line {}: {what}", self.line)
     }
 }
 
@@ -258,7 +256,7 @@ impl Node {
 
 impl Scalar {
     pub(super) fn new(text: String, tag: Option<String>, plain: bool) -> Self {
-        // The tag `!` says nothing.
+        // The non-specific tag `!` is ignored.
         let tag = tag.filter(|tag| !tag.is_empty() && tag != "!");
         let short = |tag: String| match tag.strip_prefix("tag:yaml.org,2002:") {
             Some(name) => format!("!!{name}"),

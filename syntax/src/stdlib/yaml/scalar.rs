@@ -1,5 +1,5 @@
-//! The type of a scalar: YAML 1.2's, with the octal numbers and underscores of 1.1. `yes` and `on`
-//! are texts.
+//! Resolves scalar types by YAML 1.2's rules, plus YAML 1.1's octal numbers and underscores. `yes`
+//! and `on` are strings.
 
 use base64::Engine;
 
@@ -18,18 +18,18 @@ pub(super) fn resolve(scalar: &Scalar) -> Result<Value, String> {
         Some("!!binary") => return binary(text),
         Some("!!timestamp") => untagged(text, true),
         Some("!!bool" | "!!int" | "!!float" | "!!null") => untagged(text, false),
-        // A tag of somebody's own.
+        // A custom tag.
         Some(_) => return Ok(text.into()),
     };
     let tag = scalar.tag.as_deref().unwrap_or_default();
     match found {
         (kind, value) if kind == tag => Ok(value),
         ("!!int", Value::Number(Number::Int(int))) if tag == "!!float" => Ok((int as f64).into()),
-        _ => Err(format!("{text:?} is no {tag}")),
+        _ => Err(format!("{text:?} is not a valid {tag}")),
     }
 }
 
-/// The kind and the value of a text without quotes and tag.
+/// Resolves the tag and value of a plain, untagged scalar.
 fn untagged(text: &str, times: bool) -> (&'static str, Value) {
     match text {
         "true" | "True" | "TRUE" => return ("!!bool", true.into()),
@@ -60,7 +60,7 @@ fn untagged(text: &str, times: bool) -> (&'static str, Value) {
     )
 }
 
-/// A whole number in any of Go's bases; a leading zero means octal.
+/// Parses an integer in any base that Go supports. A leading zero means octal.
 fn whole(text: &str) -> Option<Number> {
     let (sign, magnitude) = match text.as_bytes().first()? {
         b'-' => ("-", &text[1..]),
@@ -75,7 +75,7 @@ fn whole(text: &str) -> Option<Number> {
         _ if magnitude.len() > 1 && magnitude.starts_with('0') => (&magnitude[1..], 8),
         _ => (magnitude, 10),
     };
-    // The standard library would take another sign here.
+    // `from_str_radix` would accept a second sign.
     if !digits.starts_with(|ch: char| ch.is_ascii_alphanumeric()) {
         return None;
     }
@@ -90,7 +90,7 @@ fn whole(text: &str) -> Option<Number> {
     })
 }
 
-/// Digits with a point or an exponent; none if that is more than a float holds.
+/// Parses a float. Returns `None` on overflow.
 fn float(text: &str) -> Option<Number> {
     let plain = |ch: char| ch.is_ascii_digit() || matches!(ch, '.' | 'e' | 'E' | '+' | '-');
     let value = text.parse::<f64>().ok()?;
@@ -101,10 +101,10 @@ fn binary(text: &str) -> Result<Value, String> {
     let text = text.replace(['\n', '\r'], "");
     let bytes = BASE64
         .decode(text)
-        .map_err(|_| "the !!binary value is no base64".to_owned())?;
+        .map_err(|_| "the !!binary value is not valid base64".to_owned())?;
     let text = String::from_utf8(bytes);
     text.map(Value::from)
-        .map_err(|_| "the !!binary value holds bytes that are not UTF-8 text".to_owned())
+        .map_err(|_| "the !!binary value decodes to invalid UTF-8".to_owned())
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_scalars_have_the_type_that_they_look_like() {
+    fn plain_scalar_types_are_inferred() {
         let table = [
             ("", "null"),
             ("~", "null"),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_obeyed_or_refused() {
+    fn explicit_tags_are_enforced() {
         let table = [
             ("1", "!!str", Some("\"1\"")),
             ("1", "tag:yaml.org,2002:str", Some("\"1\"")),

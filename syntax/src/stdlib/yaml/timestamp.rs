@@ -1,11 +1,11 @@
-//! Dates and times: what YAML takes for one becomes a text in RFC 3339's form.
+//! Normalises YAML timestamps to RFC 3339 strings.
 
-/// Reads a year of four digits, a month and a day, and maybe a time.
+/// Parses a date with a four-digit year and an optional time.
 struct Reader<'a> {
     rest: &'a str,
 }
 
-/// The text in RFC 3339's form; none if it is no date, or none that exists.
+/// Returns the timestamp in RFC 3339 format, or `None` if it is not a valid date.
 pub(super) fn normal(text: &str) -> Option<String> {
     let mut reader = Reader { rest: text };
     let year = reader.number(4, 4)?;
@@ -57,7 +57,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Takes as many digits as there are, up to a number of them.
+    /// Parses between `digits_min` and `digits_max` digits.
     fn number(&mut self, digits_min: usize, digits_max: usize) -> Option<u32> {
         let bytes = self.rest.bytes().take(digits_max);
         let digits = bytes.take_while(u8::is_ascii_digit).count();
@@ -66,7 +66,7 @@ impl Reader<'_> {
         number.parse().ok().filter(|_| digits >= digits_min)
     }
 
-    /// Behind a point, to the nanosecond and without zeros at the end.
+    /// Parses fractional seconds, truncated to nanoseconds and without trailing zeros.
     fn fraction(&mut self) -> String {
         let digits = self.rest.strip_prefix(['.', ',']).unwrap_or_default();
         let count = digits.bytes().take_while(u8::is_ascii_digit).count();
@@ -105,7 +105,7 @@ mod tests {
     use super::normal;
 
     #[test]
-    fn dates_get_one_form() {
+    fn timestamps_are_normalised() {
         let table = [
             ("2001-12-14", Some("2001-12-14T00:00:00Z")),
             ("2002-1-1", Some("2002-01-01T00:00:00Z")),
