@@ -27,8 +27,8 @@ pub trait Arguments: Sized {
     fn decode(body: &Body, decoder: &mut Decoder<'_>) -> Option<Self> {
         let mut fields = Fields::open(body, Self::schema(), decoder);
         let arguments = Self::from_fields(&mut fields);
-        let wrong = fields.close();
-        arguments.filter(|_| !wrong)
+        let invalid = fields.close();
+        arguments.filter(|_| !invalid)
     }
 }
 

@@ -22,13 +22,13 @@ const UNITS: [(&str, u64); 8] = [
 /// # Errors
 /// Returns a message that reads as a predicate of the value, such as "is not a valid duration".
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || {
+    let invalid = || {
         format!("is not a valid duration: {text:?}; expected a value such as \"30s\" or \"1h15m\"")
     };
     let unsigned = text.strip_prefix('+').unwrap_or(text);
     let (negative, unsigned) = match unsigned.strip_prefix('-') {
         Some(rest) if unsigned.len() == text.len() => (true, rest),
-        Some(_) => return Err(wrong()),
+        Some(_) => return Err(invalid()),
         None => (false, unsigned),
     };
     if unsigned == "0" {
@@ -37,7 +37,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     let mut rest = unsigned;
     let mut nanos = 0u128;
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(invalid());
     }
     while !rest.is_empty() {
         let number_end = rest.find(|ch: char| !ch.is_ascii_digit() && ch != '.');
@@ -58,7 +58,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
                      or h"
                 )
             })?;
-        nanos += part(number, scale.1).ok_or_else(wrong)?;
+        nanos += part(number, scale.1).ok_or_else(invalid)?;
         if nanos > NANOS_MAX {
             return Err(format!("is too long for a duration: {text:?}"));
         }

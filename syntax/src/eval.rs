@@ -284,7 +284,7 @@ impl Evaluation<'_> {
         };
         let steps = values.iter().map(elements).sum::<usize>();
         self.budget
-            .take_steps(steps.saturating_add(looking_at(&values)))
+            .take_steps(steps.saturating_add(scan_cost(&values)))
             .map_err(|message| self.error(call.function.span(), message))?;
         function.call(&values, &self.budget).map_err(|error| {
             match error.argument.and_then(|index| call.arguments.get(index)) {
@@ -309,7 +309,7 @@ impl Evaluation<'_> {
         let left = self.expr(&binary.left)?;
         let right = self.expr(&binary.right)?;
         self.budget
-            .take_steps(looking_at([&left, &right]))
+            .take_steps(scan_cost([&left, &right]))
             .map_err(|message| self.error(binary.operator_span, message))?;
         let result = value::binary(&left, binary.operator, &right).map_err(|error| {
             let span = if error.right {
@@ -356,7 +356,7 @@ impl Evaluation<'_> {
 }
 
 /// Returns the step cost of scanning these values.
-fn looking_at<'a>(values: impl IntoIterator<Item = &'a Value>) -> usize {
+fn scan_cost<'a>(values: impl IntoIterator<Item = &'a Value>) -> usize {
     values.into_iter().map(weight).sum::<usize>() / VALUES_PER_STEP
 }
 

@@ -42,7 +42,7 @@ pub fn lex(source: &SourceFile) -> (Lexed, Diagnostics) {
     if lexer.text.starts_with(BYTE_ORDER_MARK) {
         lexer.offset = BYTE_ORDER_MARK.len_utf8();
     }
-    lexer.refuse_everywhere();
+    lexer.report_forbidden_characters();
     lexer.run();
     (
         Lexed {
@@ -77,7 +77,7 @@ struct Lexer<'a> {
 impl Lexer<'_> {
     fn run(&mut self) {
         loop {
-            self.skip_blanks();
+            self.skip_whitespace();
             let start = self.offset;
             let Some(ch) = self.peek() else {
                 if std::mem::take(&mut self.terminator_due) {
@@ -90,7 +90,7 @@ impl Lexer<'_> {
                 self.comment_or_terminator(start);
                 continue;
             }
-            let kind = self.word(ch);
+            let kind = self.next_token(ch);
             self.push(kind, start);
             self.terminator_due = match kind {
                 // An illegal token does not change the state, except for a single-quoted string,
@@ -102,7 +102,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while let Some(ch) = self.peek() {
             match ch {
                 ' ' | '\t' | '\r' => self.offset += 1,
@@ -119,7 +119,7 @@ impl Lexer<'_> {
     }
 
     /// Reads one token that is neither a comment nor a terminator.
-    fn word(&mut self, ch: char) -> TokenKind {
+    fn next_token(&mut self, ch: char) -> TokenKind {
         if is_letter(ch) {
             return self.identifier();
         }
@@ -162,14 +162,14 @@ impl Lexer<'_> {
             ',' => TokenKind::Comma,
             '.' => TokenKind::Dot,
             _ => {
-                self.refuse(start, ch);
+                self.report_illegal(start, ch);
                 TokenKind::Illegal
             }
         }
     }
 
     /// Reports characters that are illegal everywhere, even in strings and comments.
-    fn refuse_everywhere(&mut self) {
+    fn report_forbidden_characters(&mut self) {
         if let Some(at) = self.source.invalid_at() {
             let at = at as usize;
             let end = at + char::REPLACEMENT_CHARACTER.len_utf8();
@@ -188,7 +188,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn refuse(&mut self, start: usize, ch: char) {
+    fn report_illegal(&mut self, start: usize, ch: char) {
         let message = match ch {
             '\0' | BYTE_ORDER_MARK => return,
             char::REPLACEMENT_CHARACTER if self.source.invalid_at().is_some() => return,

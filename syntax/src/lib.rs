@@ -35,6 +35,7 @@ pub mod ast;
 pub mod decode;
 mod diagnostic;
 mod duration;
+mod env_variables;
 pub mod eval;
 mod function;
 pub mod go;
@@ -54,12 +55,12 @@ pub mod stdlib;
 mod suggest;
 mod token;
 pub mod value;
-mod walk;
 
 pub use corten_syntax_derive::{Arguments, BlockEnum, Exports, Keyword};
 pub use decode::{Arguments, BlockEnum, Decoder, Exports, decode};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity};
 pub use duration::{format as format_duration, parse as parse_duration};
+pub use env_variables::variables;
 pub use eval::{Evaluator, Scope};
 pub use function::{Arguments as CallArguments, Budget, Function, FunctionError, Limits};
 pub use lexer::{Lexed, is_identifier, lex};
@@ -76,4 +77,3 @@ pub use value::{
     Capsule, CapsuleValue, FromValue, Number, Object, OptionalSecret, Secret, ToValue, Value,
     ValueError,
 };
-pub use walk::variables;

@@ -67,26 +67,26 @@ struct Parser<'a> {
     tokens: VecDeque<Token>,
     diagnostics: Diagnostics,
     /// Set after an error, and cleared once the parser has resynchronised.
-    lost: bool,
+    recovering: bool,
     /// The line of the last error. Further errors on that line are probably follow-on errors.
     error_line: u32,
     nesting: usize,
     /// The end offset of the last consumed token.
-    behind: u32,
+    previous_end: u32,
 }
 
 impl<'a> Parser<'a> {
     fn new(source: &'a SourceFile, tokens: Vec<Token>, diagnostics: Diagnostics) -> Self {
         let tokens = VecDeque::from(tokens);
-        let (lost, error_line, nesting, behind) = (false, 0, 0, 0);
+        let (recovering, error_line, nesting, previous_end) = (false, 0, 0, 0);
         Self {
             source,
             tokens,
             diagnostics,
-            lost,
+            recovering,
             error_line,
             nesting,
-            behind,
+            previous_end,
         }
     }
 
@@ -102,10 +102,10 @@ impl<'a> Parser<'a> {
         while self.kind() != until && self.kind() != TokenKind::End {
             statements.extend(self.statement());
             let is_last = self.kind() == until;
-            if !is_last && !self.lost && self.kind() != TokenKind::Terminator {
+            if !is_last && !self.recovering && self.kind() != TokenKind::Terminator {
                 self.expected("the end of the line");
             }
-            is_complete &= !self.lost;
+            is_complete &= !self.recovering;
             if is_last {
                 break;
             }
@@ -113,11 +113,11 @@ impl<'a> Parser<'a> {
             let ended = self.eat(TokenKind::Terminator) || self.starts_statement();
             if !ended && self.kind() != until {
                 // Skip an unmatched closing bracket.
-                self.take();
+                self.advance();
                 self.eat(TokenKind::Terminator);
             }
         }
-        self.lost = false;
+        self.recovering = false;
         Body {
             statements,
             is_complete,
@@ -138,7 +138,7 @@ impl<'a> Parser<'a> {
         };
         match self.kind() {
             TokenKind::Assign => {
-                self.take();
+                self.advance();
                 self.attribute(name, label.as_ref())
                     .map(Statement::Attribute)
             }
@@ -158,19 +158,19 @@ impl<'a> Parser<'a> {
     }
 
     fn label(&mut self) -> Label {
-        let token = self.take();
+        let token = self.advance();
         let literal = self.source.slice(token.span);
         let text = literal.get(1..literal.len() - 1).unwrap_or("").to_owned();
         if !literal.starts_with('"') {
             self.error(token.span, "a block's label needs double quotes");
-            self.lost = false;
+            self.recovering = false;
         } else if !text.is_empty() && !is_identifier(&text) {
             let message = format!(
                 "a block's label must be an identifier (letters, digits and underscores), got \
                  {literal}"
             );
             self.error(token.span, message);
-            self.lost = false;
+            self.recovering = false;
         }
         Label {
             text,
@@ -182,10 +182,10 @@ impl<'a> Parser<'a> {
         if name.parts.len() > 1 {
             let message = format!("the attribute name `{}` may not have dots", name.dotted());
             self.error(name.span(), message);
-            self.lost = false;
+            self.recovering = false;
         } else if let Some(label) = label {
             self.error(label.span, "an attribute takes no label");
-            self.lost = false;
+            self.recovering = false;
         }
         let value = self.expression();
         let name = name.parts.into_iter().next()?;
@@ -196,19 +196,19 @@ impl<'a> Parser<'a> {
         if !self.enter() {
             return None;
         }
-        let open = self.take().span;
+        let open = self.advance().span;
         let mut body = self.body(TokenKind::RightCurly);
         body.span.start = open.start;
         if self.kind() == TokenKind::RightCurly {
-            self.take();
+            self.advance();
         } else {
             let at = self.source.position(open.start);
             let note = format!("the block `{}` starts on line {}", name.dotted(), at.line);
             self.expected_with("`}`", Some(note));
         }
         self.leave();
-        body.span.end = self.behind;
-        let span = Span::new(name.span().start, self.behind);
+        body.span.end = self.previous_end;
+        let span = Span::new(name.span().start, self.previous_end);
         Some(Block {
             name,
             label,
@@ -222,7 +222,7 @@ impl<'a> Parser<'a> {
             self.expected(wanted);
             return None;
         }
-        let span = self.take().span;
+        let span = self.advance().span;
         Some(Ident {
             text: self.source.slice(span).to_owned(),
             span,
@@ -232,9 +232,9 @@ impl<'a> Parser<'a> {
     /// Skips to the end of the statement: a terminator, a line that looks like a new statement, or
     /// the enclosing closing bracket.
     fn recover(&mut self) {
-        let lost = std::mem::take(&mut self.lost);
+        let recovering = std::mem::take(&mut self.recovering);
         self.skip(|parser| {
-            parser.kind() == TokenKind::Terminator || (lost && parser.starts_statement())
+            parser.kind() == TokenKind::Terminator || (recovering && parser.starts_statement())
         });
     }
 
@@ -250,7 +250,7 @@ impl<'a> Parser<'a> {
         let start = self.token().span.start;
         named
             && kind(0) == Some(TokenKind::Ident)
-            && self.source.line_of(start) > self.source.line_of(self.behind)
+            && self.source.line_of(start) > self.source.line_of(self.previous_end)
     }
 
     /// Skips balanced brackets until `found` matches or an enclosing bracket closes.
@@ -269,7 +269,7 @@ impl<'a> Parser<'a> {
                 }
                 _ => {}
             }
-            self.take();
+            self.advance();
         }
     }
 
@@ -284,7 +284,7 @@ impl<'a> Parser<'a> {
             span,
             format!("nested too deeply (limit: nesting, {NESTING_MAX} levels)"),
         );
-        self.give_up();
+        self.skip_to_end();
         false
     }
 
@@ -292,7 +292,7 @@ impl<'a> Parser<'a> {
         self.nesting -= 1;
     }
 
-    fn give_up(&mut self) {
+    fn skip_to_end(&mut self) {
         let end = self.source.text().len() as u32;
         self.tokens = [Token {
             kind: TokenKind::End,
@@ -300,7 +300,7 @@ impl<'a> Parser<'a> {
         }]
         .into();
         self.error_line = self.source.line_of(end);
-        self.lost = true;
+        self.recovering = true;
     }
 
     fn token(&self) -> Token {
@@ -314,12 +314,12 @@ impl<'a> Parser<'a> {
         self.token().kind
     }
 
-    fn take(&mut self) -> Token {
+    fn advance(&mut self) -> Token {
         let token = self.token();
         if token.kind != TokenKind::End {
             self.tokens.pop_front();
             // A terminator belongs to the line that it ends.
-            self.behind = match token.kind {
+            self.previous_end = match token.kind {
                 TokenKind::Terminator => token.span.start,
                 _ => token.span.end,
             };
@@ -330,7 +330,7 @@ impl<'a> Parser<'a> {
     fn eat(&mut self, kind: TokenKind) -> bool {
         let found = self.kind() == kind;
         if found {
-            self.take();
+            self.advance();
         }
         found
     }
@@ -343,7 +343,7 @@ impl<'a> Parser<'a> {
         let token = self.token();
         if token.kind == TokenKind::Illegal {
             // The lexer already reported it.
-            self.lost = true;
+            self.recovering = true;
             return;
         }
         let found = match token.kind {
@@ -366,8 +366,8 @@ impl<'a> Parser<'a> {
 
     fn error(&mut self, span: Span, message: impl Into<String>) {
         let line = self.source.line_of(span.start);
-        let echo = self.lost || self.error_line == line;
-        self.lost = true;
+        let echo = self.recovering || self.error_line == line;
+        self.recovering = true;
         if echo {
             return;
         }
@@ -381,7 +381,7 @@ impl<'a> Parser<'a> {
             );
             self.diagnostics
                 .push(Diagnostic::error(self.source, span, message));
-            self.give_up();
+            self.skip_to_end();
         }
     }
 }

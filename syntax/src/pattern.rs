@@ -32,7 +32,7 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-fn wrong<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
+fn syntax_error<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
     let part = part.to_owned();
     Err(PatternError { what, part })
 }
@@ -55,18 +55,18 @@ pub fn translate(source: &str) -> Result<String, PatternError> {
     }
     match translator.groups.len() {
         1 => Ok(translator.out),
-        _ => wrong("missing closing )", source),
+        _ => syntax_error("missing closing )", source),
     }
 }
 
 /// Escapes a string so that it matches literally, like Go's `QuoteMeta`.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(letter) {
+    for character in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(character) {
             out.push('\\');
         }
-        out.push(letter);
+        out.push(character);
     }
     out
 }
@@ -113,8 +113,8 @@ impl<'s> Translator<'s> {
         self.group().add(1);
     }
 
-    fn literal(&mut self, letter: char) {
-        literal(letter, &mut self.out);
+    fn literal(&mut self, character: char) {
+        literal(character, &mut self.out);
         self.atom();
     }
 
@@ -129,7 +129,7 @@ impl<'s> Translator<'s> {
             }
             ')' => {
                 let Some(mut group) = self.groups.pop().filter(|_| !self.groups.is_empty()) else {
-                    return wrong("unexpected )", self.source);
+                    return syntax_error("unexpected )", self.source);
                 };
                 group.end();
                 self.out.push(')');
@@ -149,20 +149,20 @@ impl<'s> Translator<'s> {
             }
             '{' => match counts(before) {
                 None => self.literal('{'),
-                Some((counts, behind)) => {
-                    let text = &before[..before.len() - behind.len()];
+                Some((counts, after)) => {
+                    let text = &before[..before.len() - after.len()];
                     let Counts { min, max } = counts;
                     let is_ordered = max.is_none_or(|max| min <= max);
                     if min.max(max.unwrap_or(0)) > COPIES_MAX || !is_ordered {
-                        return wrong("invalid repeat count", text);
+                        return syntax_error("invalid repeat count", text);
                     }
-                    self.rest = behind;
+                    self.rest = after;
                     self.out.push_str(text);
                     return self.repeat(before, repeated, Some(counts));
                 }
             },
             '\\' => return self.escape(before),
-            letter => self.literal(letter),
+            character => self.literal(character),
         }
         Ok(())
     }
@@ -174,17 +174,17 @@ impl<'s> Translator<'s> {
         repeated: Option<&'s str>,
         counts: Option<Counts>,
     ) -> Result<(), PatternError> {
-        if let Some(behind) = self.rest.strip_prefix('?') {
-            self.rest = behind;
+        if let Some(after) = self.rest.strip_prefix('?') {
+            self.rest = after;
             self.out.push('?');
         }
         let text = |from: &'s str, rest: &str| &from[..from.len() - rest.len()];
         if let Some(first) = repeated {
-            return wrong("invalid nested repetition operator", text(first, self.rest));
+            return syntax_error("invalid nested repetition operator", text(first, self.rest));
         }
         let rest = self.rest;
         let Some(copies) = &mut self.group().last else {
-            return wrong(
+            return syntax_error(
                 "missing argument to repetition operator",
                 text(before, rest),
             );
@@ -192,7 +192,7 @@ impl<'s> Translator<'s> {
         if let Some(Counts { min, max }) = counts {
             *copies *= max.unwrap_or(min);
             if *copies > COPIES_MAX {
-                return wrong("invalid repeat count", text(before, rest));
+                return syntax_error("invalid repeat count", text(before, rest));
             }
         }
         self.repeated = Some(before);
@@ -208,16 +208,16 @@ impl<'s> Translator<'s> {
         };
         let named = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<'));
         if let Some(named) = named {
-            let Some((name, behind)) = named.split_once('>') else {
-                return wrong("invalid named capture", before);
+            let Some((name, after)) = named.split_once('>') else {
+                return syntax_error("invalid named capture", before);
             };
-            let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+            let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
             if name.is_empty() || !name.chars().all(is_name) || self.names.contains(&name) {
-                let text = &before[..before.len() - behind.len()];
-                return wrong("invalid named capture", text);
+                let text = &before[..before.len() - after.len()];
+                return syntax_error("invalid named capture", text);
             }
             self.names.push(name);
-            self.rest = behind;
+            self.rest = after;
             let _ = write!(self.out, "(?P<{name}>");
             self.groups.push(Group::default());
             return Ok(());
@@ -265,7 +265,7 @@ impl<'s> Translator<'s> {
             }
         }
         let text = &before[..before.len() - self.rest.len()];
-        wrong("invalid or unsupported Perl syntax", text)
+        syntax_error("invalid or unsupported Perl syntax", text)
     }
 
     /// Handles the escape sequence at the start of `before`.
@@ -277,9 +277,9 @@ impl<'s> Translator<'s> {
             Some('z') => r"\z",
             Some('Q') => {
                 let quoted = &self.rest[1..];
-                let (quoted, behind) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-                quoted.chars().for_each(|letter| self.literal(letter));
-                self.rest = behind;
+                let (quoted, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+                quoted.chars().for_each(|character| self.literal(character));
+                self.rest = after;
                 return Ok(());
             }
             _ => "",
@@ -287,13 +287,13 @@ impl<'s> Translator<'s> {
         if !anchored.is_empty() {
             self.out.push_str(anchored);
             self.rest = &self.rest[1..];
-        } else if let Some((class, behind)) = short_class(before)? {
+        } else if let Some((class, after)) = short_class(before)? {
             let _ = write!(self.out, "[{class}]");
-            self.rest = behind;
+            self.rest = after;
         } else {
-            let (letter, behind) = escaped(before)?;
-            self.rest = behind;
-            code(letter, &mut self.out);
+            let (character, after) = escaped(before)?;
+            self.rest = after;
+            code(character, &mut self.out);
         }
         self.atom();
         Ok(())
@@ -302,21 +302,23 @@ impl<'s> Translator<'s> {
 
 /// Consumes the next character of a non-empty string.
 fn next(rest: &mut &str) -> char {
-    let mut letters = rest.chars();
-    let first = letters.next().unwrap_or_default();
-    *rest = letters.as_str();
+    let mut characters = rest.chars();
+    let first = characters.next().unwrap_or_default();
+    *rest = characters.as_str();
     first
 }
 
 /// Writes a character so that it matches literally in any context.
-fn literal(letter: char, out: &mut String) {
-    code(u32::from(letter), out);
+fn literal(character: char, out: &mut String) {
+    code(u32::from(character), out);
 }
 
 /// Writes a code point as a literal. A surrogate matches nothing.
 fn code(code: u32, out: &mut String) {
     match char::from_u32(code) {
-        Some(letter) if letter.is_ascii_alphanumeric() || !letter.is_ascii() => out.push(letter),
+        Some(character) if character.is_ascii_alphanumeric() || !character.is_ascii() => {
+            out.push(character)
+        }
         Some(_) => {
             let _ = write!(out, r"\x{{{code:X}}}");
         }
@@ -335,8 +337,8 @@ struct Counts {
 /// a literal.
 fn counts(text: &str) -> Option<(Counts, &str)> {
     let inner = text.strip_prefix('{')?;
-    let end = inner.find(|letter: char| !letter.is_ascii_digit() && letter != ',')?;
-    let (inner, behind) = (&inner[..end], inner[end..].strip_prefix('}')?);
+    let end = inner.find(|character: char| !character.is_ascii_digit() && character != ',')?;
+    let (inner, after) = (&inner[..end], inner[end..].strip_prefix('}')?);
     let number = |text: &str| {
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.is_empty();
         let is_plain = is_number && (text.len() == 1 || !text.starts_with('0'));
@@ -348,7 +350,7 @@ fn counts(text: &str) -> Option<(Counts, &str)> {
         Some((min, "")) => (number(min)?, None),
         Some((min, max)) => (number(min)?, Some(number(max)?)),
     };
-    Some((Counts { min, max }, behind))
+    Some((Counts { min, max }, after))
 }
 
 /// Translates a class escape such as `\d` for use inside brackets, and returns the remaining input.
@@ -362,22 +364,22 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
         's' => r"\t\n\f\r\x{20}",
         'S' => r"[^\t\n\f\r\x{20}]",
         kind @ ('p' | 'P') if !rest.is_empty() => {
-            let letter = next(&mut rest);
-            let mut name = letter.to_string();
-            if letter == '{' {
-                let Some((inner, behind)) = rest.split_once('}') else {
-                    return wrong("invalid character class range", text);
+            let character = next(&mut rest);
+            let mut name = character.to_string();
+            if character == '{' {
+                let Some((inner, after)) = rest.split_once('}') else {
+                    return syntax_error("invalid character class range", text);
                 };
-                (name, rest) = (inner.to_owned(), behind);
+                (name, rest) = (inner.to_owned(), after);
             }
             let (name, is_turned) = match name.strip_prefix('^') {
                 Some(name) => (name.to_owned(), true),
                 None => (name, false),
             };
-            let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+            let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
             if name.is_empty() || !name.chars().all(is_name) {
                 let text = &text[..text.len() - rest.len()];
-                return wrong("invalid character class range", text);
+                return syntax_error("invalid character class range", text);
             }
             let kind = if (kind == 'P') == is_turned { 'p' } else { 'P' };
             return Ok(Some((format!(r"\{kind}{{{name}}}"), rest)));
@@ -391,10 +393,10 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
 fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
     let mut rest = &text[1..];
     if rest.is_empty() {
-        return wrong("trailing backslash at end of expression", "");
+        return syntax_error("trailing backslash at end of expression", "");
     }
-    let letter = next(&mut rest);
-    let found = match letter {
+    let character = next(&mut rest);
+    let found = match character {
         'a' => Some(7),
         'f' => Some(12),
         'n' => Some(10),
@@ -402,8 +404,8 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
         't' => Some(9),
         'v' => Some(11),
         'x' => match rest.strip_prefix('{') {
-            Some(inner) => inner.split_once('}').and_then(|(digits, behind)| {
-                rest = behind;
+            Some(inner) => inner.split_once('}').and_then(|(digits, after)| {
+                rest = after;
                 hex(digits)
             }),
             None => rest.get(..2).and_then(|digits| {
@@ -412,19 +414,21 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
             }),
         },
         // A single digit would be a backreference, which RE2 does not support.
-        '0'..='7' if letter == '0' || rest.starts_with(|next| matches!(next, '0'..='7')) => {
+        '0'..='7' if character == '0' || rest.starts_with(|next| matches!(next, '0'..='7')) => {
             let more = rest.bytes().take(2);
             let more = more.take_while(|byte| matches!(byte, b'0'..=b'7')).count();
             let digits = &text[1..2 + more];
             rest = &rest[more..];
             u32::from_str_radix(digits, 8).ok()
         }
-        letter if letter.is_ascii() && !letter.is_ascii_alphanumeric() => Some(u32::from(letter)),
+        character if character.is_ascii() && !character.is_ascii_alphanumeric() => {
+            Some(u32::from(character))
+        }
         _ => None,
     };
     match found {
         Some(code) => Ok((code, rest)),
-        None => wrong("invalid escape sequence", &text[..text.len() - rest.len()]),
+        None => syntax_error("invalid escape sequence", &text[..text.len() - rest.len()]),
     }
 }
 
@@ -437,55 +441,55 @@ fn hex(digits: &str) -> Option<u32> {
 
 /// Translates the bracketed class at the start of `text` and returns the remaining input.
 fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
-    let unclosed = || wrong("missing closing ]", text);
+    let unclosed = || syntax_error("missing closing ]", text);
     out.push('[');
     let mut rest = &text[1..];
-    if let Some(behind) = rest.strip_prefix('^') {
+    if let Some(after) = rest.strip_prefix('^') {
         out.push('^');
-        rest = behind;
+        rest = after;
     }
     let mut is_first = true;
     loop {
-        if let Some(behind) = rest.strip_prefix(']').filter(|_| !is_first) {
+        if let Some(after) = rest.strip_prefix(']').filter(|_| !is_first) {
             out.push(']');
-            return Ok(behind);
+            return Ok(after);
         }
         is_first = false;
-        if let Some((name, behind)) = rest
+        if let Some((name, after)) = rest
             .strip_prefix("[:")
             .and_then(|name| name.split_once(":]"))
         {
             if !CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-                return wrong("invalid character class range", &format!("[:{name}:]"));
+                return syntax_error("invalid character class range", &format!("[:{name}:]"));
             }
             let _ = write!(out, "[:{name}:]");
-            rest = behind;
+            rest = after;
             continue;
         }
         if rest.starts_with('\\')
-            && let Some((class, behind)) = short_class(rest)?
+            && let Some((class, after)) = short_class(rest)?
         {
             out.push_str(&class);
-            rest = behind;
+            rest = after;
             continue;
         }
         let range = rest;
-        let Some((low, behind)) = class_letter(rest)? else {
+        let Some((low, after)) = class_character(rest)? else {
             return unclosed();
         };
-        rest = behind;
+        rest = after;
         let end = rest.strip_prefix('-').filter(|end| !end.starts_with(']'));
         let Some(end) = end.filter(|end| !end.is_empty()) else {
             member(low, low, out);
             continue;
         };
-        let Some((high, behind)) = class_letter(end)? else {
+        let Some((high, after)) = class_character(end)? else {
             return unclosed();
         };
-        rest = behind;
+        rest = after;
         if high < low {
             let range = &range[..range.len() - rest.len()];
-            return wrong("invalid character class range", range);
+            return syntax_error("invalid character class range", range);
         }
         member(low, high, out);
     }
@@ -493,13 +497,13 @@ fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
 
 /// Parses one character in a class. Returns its code point and the remaining input, or `None` at
 /// the end.
-fn class_letter(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
+fn class_character(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
     if text.starts_with('\\') {
         return escaped(text).map(Some);
     }
-    let mut letters = text.chars();
-    let letter = letters.next();
-    Ok(letter.map(|letter| (u32::from(letter), letters.as_str())))
+    let mut characters = text.chars();
+    let character = characters.next();
+    Ok(character.map(|character| (u32::from(character), characters.as_str())))
 }
 
 /// The surrogate code points, which are not characters.

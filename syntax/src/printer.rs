@@ -27,9 +27,9 @@ use crate::token::{Token, TokenKind};
 
 /// Formats a file, which must have parsed without errors.
 pub fn print(file: &File) -> String {
-    for places in [Places::Guessed, Places::Exact] {
-        let printed = settled(file, places);
-        if says_the_same(&file.source, &SourceFile::new("", printed.as_str())) {
+    for mode in [PositionMode::Guessed, PositionMode::Exact] {
+        let printed = render_preserving_strings(file, mode);
+        if is_equivalent(&file.source, &SourceFile::new("", printed.as_str())) {
             return printed;
         }
     }
@@ -38,18 +38,18 @@ pub fn print(file: &File) -> String {
 
 /// How token positions are determined when comments are placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Places {
+enum PositionMode {
     /// Like Alloy: parentheses and field names are assumed to follow the previous token directly.
     Guessed,
     Exact,
 }
 
 /// Formats repeatedly, preserving more strings each time, until no string is altered.
-fn settled(file: &File, places: Places) -> String {
+fn render_preserving_strings(file: &File, mode: PositionMode) -> String {
     let mut kept = HashSet::new();
     let strings = strings(&file.body);
     loop {
-        let mut text = render(file, &kept, places);
+        let mut text = render(file, &kept, mode);
         text.push('\n');
         let changed = changed(&strings, &text);
         // This terminates because a preserved string cannot change.
@@ -60,8 +60,8 @@ fn settled(file: &File, places: Places) -> String {
     }
 }
 
-fn render(file: &File, kept: &HashSet<u32>, places: Places) -> String {
-    let laid_out = walk::file(file, kept, places);
+fn render(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> String {
+    let laid_out = walk::file(file, kept, mode);
     let aligned = columns::align(&laid_out);
     let trimmed = trim::trim(&aligned);
     // The `KEEP` markers were the only invalid UTF-8, and they have been removed.
@@ -70,7 +70,7 @@ fn render(file: &File, kept: &HashSet<u32>, places: Places) -> String {
 
 /// Whether the output parses and has the same tokens and comments in the same order, ignoring
 /// commas and terminators.
-fn says_the_same(source: &SourceFile, printed: &SourceFile) -> bool {
+fn is_equivalent(source: &SourceFile, printed: &SourceFile) -> bool {
     let (_, errors) = parser::parse(printed);
     let ((before, _), (after, _)) = (lexer::lex(source), lexer::lex(printed));
     let comments = |lexed: &lexer::Lexed| {
@@ -85,7 +85,7 @@ fn says_the_same(source: &SourceFile, printed: &SourceFile) -> bool {
 }
 
 fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item = &'a str> {
-    let spoken = |kind: TokenKind| {
+    let significant = |kind: TokenKind| {
         !matches!(
             kind,
             TokenKind::Comma | TokenKind::Terminator | TokenKind::End
@@ -98,7 +98,7 @@ fn words<'a>(source: &'a SourceFile, tokens: &'a [Token]) -> impl Iterator<Item 
             // A key's quotes may change, and an empty label is removed.
             (TokenKind::String, Some(TokenKind::Assign)) => text.get(1..text.len() - 1),
             (TokenKind::String, Some(TokenKind::LeftCurly)) if text.len() == 2 => None,
-            (kind, _) => Some(text).filter(|_| spoken(kind)),
+            (kind, _) => Some(text).filter(|_| significant(kind)),
         }
     };
     (0..tokens.len()).filter_map(move |at| word(&tokens[at..tokens.len().min(at + 2)]))

@@ -25,25 +25,25 @@ impl FromStr for ByteSize {
     /// units are powers of 1024, so `MB` equals `MiB`. Unlike in Alloy, a bare number means bytes,
     /// the final `B` is optional, and units are case-insensitive.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
+        let invalid =
             || format!("is not a valid byte size: {text:?}; expected a value such as \"5MiB\"");
         let too_large = || format!("is too large for a byte size: {text:?}");
         let trimmed = text.trim();
         let mut rest = trimmed.strip_prefix('+').unwrap_or(trimmed);
         let mut bytes = 0u64;
         if rest.is_empty() {
-            return Err(wrong());
+            return Err(invalid());
         }
         while !rest.is_empty() {
             let digit = |ch: char| ch.is_ascii_digit() || ch == '.';
             let number_end = rest.find(|ch| !digit(ch)).unwrap_or(rest.len());
             let (number, tail) = rest.split_at(number_end);
             let (unit, tail) = tail.split_at(tail.find(digit).unwrap_or(tail.len()));
-            let scale = scale(unit.trim()).ok_or_else(wrong)?;
+            let scale = scale(unit.trim()).ok_or_else(invalid)?;
             let part = match number.parse::<u64>() {
                 Ok(whole) => whole.checked_mul(scale).ok_or_else(too_large)?,
                 Err(_) => {
-                    let part = number.parse::<f64>().map_err(|_| wrong())? * scale as f64;
+                    let part = number.parse::<f64>().map_err(|_| invalid())? * scale as f64;
                     // No real size is this large, and a float would be inexact.
                     let fits = part < (1u64 << 63) as f64;
                     fits.then_some(part as u64).ok_or_else(too_large)?

@@ -7,12 +7,12 @@
 mod capsule;
 mod collection;
 mod convert;
+mod display;
 mod number;
 mod object;
 mod operator;
 mod scalar;
 mod secret;
-mod show;
 mod text;
 
 use std::fmt;
@@ -158,7 +158,7 @@ impl PartialEq for Value {
 impl fmt::Display for Value {
     /// Formats the value in configuration syntax, with secrets redacted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        show::value(f, self, 0)
+        display::value(f, self, 0)
     }
 }
 

@@ -95,7 +95,7 @@ fn check(table: &[(&str, &str)]) {
     }
 }
 
-fn refuse(table: &[(&str, &str)]) {
+fn check_errors(table: &[(&str, &str)]) {
     for (text, expected) in table {
         let error = eval(text).expect_err(text);
         assert_eq!(error, *expected, "{text}");
@@ -133,7 +133,7 @@ fn operator_precedence_and_types() {
         ("\"a\" + \"b\"", "\"ab\""),
         ("010 + 08", "16"),
     ]);
-    refuse(&[
+    check_errors(&[
         (
             "1 + \"a\"",
             "\"a\": \"a\" should be number, as on the left, got string",
@@ -144,10 +144,7 @@ fn operator_precedence_and_types() {
         ),
         ("1 && true", "1: 1 should be bool for `&&`, got number"),
         ("1 / 0", "0: 0 is zero (division by zero)"),
-        (
-            "1 % 0.0",
-            "0.0: 0.0 is zero (division by zero)",
-        ),
+        ("1 % 0.0", "0.0: 0.0 is zero (division by zero)"),
         (
             "[] < []",
             "[]: [] should be number or string for `<`, got array",
@@ -180,7 +177,7 @@ fn field_access_and_indexing() {
         ("target.job", "\"api\""),
         ("target[\"none\"]", "null"),
     ]);
-    refuse(&[
+    check_errors(&[
         (
             "list[2]",
             "2: index 2 is out of range of the array, which has 2 elements",
@@ -249,7 +246,7 @@ fn unknown_values_propagate() {
         ("[1, unknown]", "[1, (unknown)]"),
         ("string.join([\"a\", unknown], \",\")", "(unknown)"),
     ]);
-    refuse(&[(
+    check_errors(&[(
         "string.join(unknown)",
         "string.join(unknown): string.join takes 2 arguments, got 1",
     )]);
@@ -354,7 +351,7 @@ fn standard_library_matches_alloy() {
             "\"%!d(string=x) %!s(MISSING)%%!(EXTRA int=1)\"",
         ),
     ]);
-    refuse(&[
+    check_errors(&[
         ("array.concat([1], 2)", "2: 2 should be array, got number"),
         (
             "array.combine_maps([], [], [1])",

@@ -196,8 +196,8 @@ fn decode(named: &Named<'_>) -> syn::Result<TokenStream> {
 }
 
 fn list_element<'a>(named: &Named<'a>) -> syn::Result<&'a Type> {
-    let wrong = || syn::Error::new_spanned(&named.field.ty, "a #[stages] field must be a Vec");
-    inner(&named.field.ty, "Vec").ok_or_else(wrong)
+    let invalid = || syn::Error::new_spanned(&named.field.ty, "a #[stages] field must be a Vec");
+    inner(&named.field.ty, "Vec").ok_or_else(invalid)
 }
 
 /// Generates the default as a value of the field's type.

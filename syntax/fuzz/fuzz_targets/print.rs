@@ -8,24 +8,24 @@ use syntax::{SourceFile, TokenKind, lex, parse, print};
 
 /// Returns the tokens and comments that formatting must preserve. Commas, terminators, empty labels
 /// and the quotes of keys are excluded.
-fn said(source: &SourceFile) -> (Vec<&str>, Vec<String>) {
+fn significant_tokens(source: &SourceFile) -> (Vec<&str>, Vec<String>) {
     let (lexed, _) = lex(source);
     let layout = [TokenKind::Comma, TokenKind::Terminator, TokenKind::End];
-    let spoken = lexed
+    let significant = lexed
         .tokens
         .iter()
         .filter(|token| !layout.contains(&token.kind));
-    let spoken: Vec<_> = spoken.collect();
+    let significant: Vec<_> = significant.collect();
     let word = |at: usize| {
-        let text = source.slice(spoken[at].span);
-        let next = spoken.get(at + 1).map(|next| next.kind);
-        match (spoken[at].kind, next) {
+        let text = source.slice(significant[at].span);
+        let next = significant.get(at + 1).map(|next| next.kind);
+        match (significant[at].kind, next) {
             (TokenKind::String, Some(TokenKind::Assign)) => Some(&text[1..text.len() - 1]),
             (TokenKind::String, Some(TokenKind::LeftCurly)) if text.len() == 2 => None,
             _ => Some(text),
         }
     };
-    let words = (0..spoken.len()).filter_map(word).collect();
+    let words = (0..significant.len()).filter_map(word).collect();
     let comments = lexed.comments.iter().flat_map(|group| &group.comments);
     (
         words,
@@ -47,7 +47,16 @@ fuzz_target!(|bytes: &[u8]| {
         "{text}\n{}",
         diagnostics.render()
     );
-    assert_eq!(said(&source), said(&printed), "{text}");
+    assert_eq!(
+        significant_tokens(&source),
+        significant_tokens(&printed),
+        "{text}"
+    );
     let twice = SourceFile::new("twice", print(&again));
-    assert_eq!(said(&printed), said(&twice), "{}", twice.text());
+    assert_eq!(
+        significant_tokens(&printed),
+        significant_tokens(&twice),
+        "{}",
+        twice.text()
+    );
 });

@@ -355,11 +355,11 @@ impl<'f, 'a> Fields<'f, 'a> {
         let Err(invalid) = result else {
             return Some(());
         };
-        self.refuse(invalid.into());
+        self.report_invalid(invalid.into());
         None
     }
 
-    fn refuse(&mut self, mut invalid: Invalid) {
+    fn report_invalid(&mut self, mut invalid: Invalid) {
         let others = std::mem::take(&mut invalid.others);
         for invalid in [invalid].into_iter().chain(others) {
             let (span, message) = self.place(invalid);

@@ -30,17 +30,17 @@ impl Parser<'_> {
     }
 
     /// Parses left-associative operators with a precedence of at least `weakest`.
-    fn binary(&mut self, weakest: u8) -> Tree {
+    fn binary(&mut self, min_precedence: u8) -> Tree {
         let mut left = self.power();
         loop {
             let operator = self.kind();
             let strength = operator
                 .precedence()
-                .filter(|strength| *strength >= weakest);
-            let Some(strength) = strength.filter(|_| !self.lost) else {
+                .filter(|strength| *strength >= min_precedence);
+            let Some(strength) = strength.filter(|_| !self.recovering) else {
                 return left;
             };
-            let operator_span = self.take().span;
+            let operator_span = self.advance().span;
             let right = self.binary(strength + 1);
             left = self.join(left, operator, operator_span, right);
         }
@@ -49,10 +49,10 @@ impl Parser<'_> {
     /// `^` is right-associative, and has lower precedence than a sign on its left operand.
     fn power(&mut self) -> Tree {
         let left = self.unary();
-        if self.lost || self.kind() != TokenKind::Pow || !self.enter() {
+        if self.recovering || self.kind() != TokenKind::Pow || !self.enter() {
             return left;
         }
-        let operator_span = self.take().span;
+        let operator_span = self.advance().span;
         let right = self.power();
         self.leave();
         self.join(left, TokenKind::Pow, operator_span, right)
@@ -80,7 +80,7 @@ impl Parser<'_> {
         if !self.enter() {
             return self.invalid();
         }
-        let operator_span = self.take().span;
+        let operator_span = self.advance().span;
         let operand = self.unary();
         self.leave();
         let height = operand.height;
@@ -97,7 +97,7 @@ impl Parser<'_> {
 
     fn chain(&mut self) -> Tree {
         let mut tree = self.primary();
-        while !self.lost {
+        while !self.recovering {
             tree = match self.kind() {
                 TokenKind::Dot => self.access(tree),
                 TokenKind::LeftBracket => self.index(tree),
@@ -111,7 +111,7 @@ impl Parser<'_> {
     }
 
     fn access(&mut self, tree: Tree) -> Tree {
-        self.take();
+        self.advance();
         let height = tree.height;
         let Some(name) = self.identifier("the name of a field after `.`") else {
             return self.invalid();
@@ -129,13 +129,13 @@ impl Parser<'_> {
         if !self.enter() {
             return self.invalid();
         }
-        let open = self.take().span.start;
+        let open = self.advance().span.start;
         let index = self.tree();
         self.close(TokenKind::RightBracket);
         self.leave();
         let height = tree.height.max(index.height);
         let (value, index) = (Box::new(tree.expr), Box::new(index.expr));
-        let close = self.behind.saturating_sub(1);
+        let close = self.previous_end.saturating_sub(1);
         self.grow(
             height,
             Expr::Index(Index {
@@ -157,7 +157,7 @@ impl Parser<'_> {
             arguments.push(argument.expr);
         });
         let function = Box::new(tree.expr);
-        let close = self.behind.saturating_sub(1);
+        let close = self.previous_end.saturating_sub(1);
         self.grow(
             height,
             Expr::Call(Call {
@@ -178,17 +178,17 @@ impl Parser<'_> {
     fn block_as_value(&mut self, tree: Tree) -> Tree {
         let start = tree.expr.span().start;
         if self.kind() == TokenKind::String {
-            self.take();
+            self.advance();
         }
         if !self.enter() {
             return self.invalid();
         }
-        self.take();
+        self.advance();
         self.body(TokenKind::RightCurly);
         self.close(TokenKind::RightCurly);
         self.leave();
-        let span = Span::new(start, self.behind);
-        if !self.lost {
+        let span = Span::new(start, self.previous_end);
+        if !self.recovering {
             self.error(span, "a block cannot be used as a value");
         }
         Tree::leaf(Expr::Invalid(span))
@@ -197,7 +197,7 @@ impl Parser<'_> {
     fn primary(&mut self) -> Tree {
         if self.starts_statement() {
             // Leave the next line to be parsed as a statement.
-            let end = Span::new(self.behind, self.behind);
+            let end = Span::new(self.previous_end, self.previous_end);
             self.error(end, "expected a value, found the end of the line");
             return Tree::leaf(Expr::Invalid(end));
         }
@@ -205,7 +205,7 @@ impl Parser<'_> {
         let kind = token.kind;
         match kind {
             TokenKind::Ident => {
-                let span = self.take().span;
+                let span = self.advance().span;
                 Tree::leaf(Expr::Ident(Ident {
                     text: self.source.slice(span).to_owned(),
                     span,
@@ -216,7 +216,7 @@ impl Parser<'_> {
             | TokenKind::Float
             | TokenKind::Bool
             | TokenKind::Null => {
-                let span = self.take().span;
+                let span = self.advance().span;
                 let text = self.source.slice(span).to_owned();
                 Tree::leaf(Expr::Literal(Literal { kind, text, span }))
             }
@@ -234,11 +234,11 @@ impl Parser<'_> {
         if !self.enter() {
             return self.invalid();
         }
-        let start = self.take().span.start;
+        let start = self.advance().span.start;
         let inner = self.tree();
         self.close(TokenKind::RightParen);
         self.leave();
-        let span = Span::new(start, self.behind);
+        let span = Span::new(start, self.previous_end);
         self.grow(
             inner.height,
             Expr::Paren(Paren {
@@ -257,7 +257,7 @@ impl Parser<'_> {
             height = height.max(element.height);
             elements.push(element.expr);
         });
-        let span = Span::new(start, self.behind);
+        let span = Span::new(start, self.previous_end);
         self.grow(height, Expr::Array(Array { elements, span }))
     }
 
@@ -276,7 +276,7 @@ impl Parser<'_> {
                 });
             }
         });
-        let span = Span::new(start, self.behind);
+        let span = Span::new(start, self.previous_end);
         self.grow(height, Expr::Object(ObjectLiteral { fields, span }))
     }
 
@@ -287,7 +287,7 @@ impl Parser<'_> {
             self.expected("the name of a field");
             return None;
         }
-        self.take();
+        self.advance();
         let written = self.source.slice(token.span);
         let quoted = token.kind == TokenKind::String && written.len() > 2;
         // An unterminated string was already reported and may end at any byte.
@@ -310,7 +310,7 @@ impl Parser<'_> {
         if !self.enter() {
             return;
         }
-        self.take();
+        self.advance();
         // A statement inside brackets means that they were not closed. Inside braces it may be a
         // field.
         let unclosed = |parser: &Self| until != TokenKind::RightCurly && parser.starts_statement();
@@ -331,14 +331,14 @@ impl Parser<'_> {
                 _ => self.expected(&format!("`,` or {until}")),
             }
             // Skip the rest of this element and resume at the next.
-            self.lost = false;
+            self.recovering = false;
             self.skip(|parser| matches!(parser.kind(), TokenKind::Comma | TokenKind::Terminator));
             if !self.eat(TokenKind::Comma) && !self.eat(TokenKind::Terminator) {
                 break;
             }
             if line_end && unclosed(self) {
                 // The unclosed bracket was already reported.
-                self.lost = true;
+                self.recovering = true;
                 break;
             }
         }
@@ -364,7 +364,7 @@ impl Parser<'_> {
                  {EXPRESSION_HEIGHT_MAX})"
             );
             self.error(expr.span(), message);
-            self.give_up();
+            self.skip_to_end();
             return self.invalid();
         }
         Tree { expr, height }

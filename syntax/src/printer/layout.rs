@@ -31,7 +31,7 @@ pub(super) enum Space {
 
 /// A source position.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct SourcePosition {
     offset: u32,
     line: u32,
 }
@@ -44,9 +44,9 @@ pub(super) struct Layout<'a> {
     line_start: bool,
     waiting: Vec<Option<Space>>,
     /// The known or assumed position of the next token.
-    next: Place,
+    next: SourcePosition,
     /// The end of the last token or comment.
-    last: Place,
+    last: SourcePosition,
     /// Whether the last token is an integer, which a following dot would turn into a float.
     after_number: bool,
 }
@@ -55,7 +55,7 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub(super) fn new(source: &'a SourceFile, comments: &'a [CommentGroup]) -> Self {
-        let start = Place { offset: 0, line: 1 };
+        let start = SourcePosition { offset: 0, line: 1 };
         Self {
             source,
             groups: comments.iter().peekable(),
@@ -133,7 +133,7 @@ impl<'a> Layout<'a> {
         self
     }
 
-    fn comments_before(&mut self, next: Place) {
+    fn comments_before(&mut self, next: SourcePosition) {
         let mut last_comment = None;
         while let Some(group) = self.groups.next_if(|group| starts_by(group, next)) {
             for comment in &group.comments {
@@ -148,7 +148,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Writes the whitespace before a comment.
-    fn before_comment(&mut self, comment: &Comment, next: Option<Place>) {
+    fn before_comment(&mut self, comment: &Comment, next: Option<SourcePosition>) {
         if self.out.is_empty() {
             return;
         }
@@ -179,7 +179,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Writes the whitespace after a comment.
-    fn after_comment(&mut self, comment: &Comment, next: Place) {
+    fn after_comment(&mut self, comment: &Comment, next: SourcePosition) {
         let end = comment.span.start + comment.text.len() as u32 - 1;
         if comment.text.starts_with("/*") && next.line == self.source.line_of(end) {
             self.write_space(b' ', 1);
@@ -222,7 +222,7 @@ impl<'a> Layout<'a> {
         self.line_start = matches!(byte, b'\n' | b'\x0c');
     }
 
-    fn write(&mut self, place: Place, text: &str, keep: bool) {
+    fn write(&mut self, place: SourcePosition, text: &str, keep: bool) {
         self.write_indent();
         if keep {
             self.out.push(KEEP);
@@ -236,7 +236,7 @@ impl<'a> Layout<'a> {
             .bytes()
             .filter(|byte| matches!(byte, b'\n' | b'\x0c'))
             .count() as u32;
-        self.last = Place {
+        self.last = SourcePosition {
             offset: place.offset + text.len() as u32,
             line: place.line + lines,
         };
@@ -249,15 +249,15 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn place(&self, offset: u32) -> Place {
-        Place {
+    fn place(&self, offset: u32) -> SourcePosition {
+        SourcePosition {
             offset,
             line: self.source.line_of(offset),
         }
     }
 }
 
-fn starts_by(group: &CommentGroup, next: Place) -> bool {
+fn starts_by(group: &CommentGroup, next: SourcePosition) -> bool {
     group
         .comments
         .first()

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::Places;
+use super::PositionMode;
 use super::layout::{Layout, Space};
 use crate::ast::{Array, Block, Body, Call, Expr, File, ObjectField, ObjectLiteral, Statement};
 use crate::literal::quote;
@@ -14,17 +14,17 @@ struct Walk<'a> {
     layout: Layout<'a>,
     /// The start offsets of the strings to preserve verbatim.
     kept: &'a HashSet<u32>,
-    places: Places,
+    mode: PositionMode,
 }
 
-pub(super) fn file(file: &File, kept: &HashSet<u32>, places: Places) -> Vec<u8> {
+pub(super) fn file(file: &File, kept: &HashSet<u32>, mode: PositionMode) -> Vec<u8> {
     let layout = Layout::new(&file.source, &file.comments);
     let source = &file.source;
     let mut walk = Walk {
         source,
         layout,
         kept,
-        places,
+        mode,
     };
     walk.statements(&file.body);
     walk.layout.finish()
@@ -262,7 +262,7 @@ impl Walk<'_> {
 
     /// Sets a token position that Alloy does not track, in exact mode only.
     fn guessed(&mut self, offset: u32) {
-        if self.places == Places::Exact {
+        if self.mode == PositionMode::Exact {
             self.layout.at(offset);
         }
     }

@@ -216,7 +216,7 @@ impl<'a> Sprintf<'a> {
         if verb == '%' {
             self.printer.text(b"%");
         } else if !self.good_index {
-            self.printer.complain(verb, "BADINDEX");
+            self.printer.inline_error(verb, "BADINDEX");
         } else if let Some(argument) = self.arguments.get(self.argument) {
             self.printer.flags.for_verb(verb);
             self.printer
@@ -224,7 +224,7 @@ impl<'a> Sprintf<'a> {
                 .map_err(FunctionError::new)?;
             self.argument += 1;
         } else {
-            self.printer.complain(verb, "MISSING");
+            self.printer.inline_error(verb, "MISSING");
         }
         Ok(true)
     }

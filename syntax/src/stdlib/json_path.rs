@@ -39,7 +39,7 @@ struct Search<'a, 'b> {
     budget: &'b Budget,
 }
 
-type Found<'a> = Result<Vec<&'a Value>, String>;
+type Matches<'a> = Result<Vec<&'a Value>, String>;
 
 pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
     let text: String = arguments.get(0)?;
@@ -58,7 +58,7 @@ pub(super) fn json_path(arguments: &Arguments<'_>) -> Call {
 
 impl<'a> Search<'a, '_> {
     /// Returns all matches of a path, starting at `from`.
-    fn get(&self, from: &'a Value, steps: &[Step]) -> Found<'a> {
+    fn get(&self, from: &'a Value, steps: &[Step]) -> Matches<'a> {
         let mut found = Vec::new();
         if !steps.is_empty() {
             self.step(from, steps, &mut found)?;
@@ -116,7 +116,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Returns the matches of a single step.
-    fn matches(&self, at: &'a Value, step: &Step) -> Found<'a> {
+    fn matches(&self, at: &'a Value, step: &Step) -> Matches<'a> {
         Ok(match step {
             Step::Child(name) => match at {
                 Value::Object(fields) => fields.get(name).into_iter().collect(),
@@ -323,7 +323,7 @@ mod tests {
         let deep = format!("$[?({}1)]", "(".repeat(1000));
         let high = format!("$[?(1{})]", " + 1".repeat(100_000));
         let long = "$..".repeat(100_000);
-        let wrong = [
+        let syntax_error = [
             "$.",
             "$[",
             "$[x]",
@@ -333,7 +333,10 @@ mod tests {
             "$[?(@.a ? 1)]",
             "$[1:",
         ];
-        for path in wrong.into_iter().chain([deep.as_str(), &high, &long]) {
+        for path in syntax_error
+            .into_iter()
+            .chain([deep.as_str(), &high, &long])
+        {
             let error = found(path).expect_err(path);
             assert!(error.contains("is not a valid JSONPath"), "{error}");
         }

@@ -63,7 +63,7 @@ fn join(arguments: &Arguments<'_>) -> Call {
     let separator: String = arguments.get(1)?;
     let length = parts.iter().map(String::len).sum::<usize>();
     let length = length.saturating_add(separator.len().saturating_mul(parts.len()));
-    room_for(arguments, length)?;
+    check_budget(arguments, length)?;
     arguments.text(parts.join(&separator))
 }
 
@@ -71,7 +71,7 @@ fn replace(arguments: &Arguments<'_>) -> Call {
     let text: String = arguments.get(0)?;
     let (old, new): (String, String) = (arguments.get(1)?, arguments.get(2)?);
     let found = text.matches(old.as_str()).count();
-    room_for(
+    check_budget(
         arguments,
         text.len().saturating_add(found.saturating_mul(new.len())),
     )?;
@@ -92,7 +92,7 @@ fn split(arguments: &Arguments<'_>) -> Call {
 }
 
 /// Checks the budget before a string of this length is allocated.
-fn room_for(arguments: &Arguments<'_>, length: usize) -> Result<(), FunctionError> {
+fn check_budget(arguments: &Arguments<'_>, length: usize) -> Result<(), FunctionError> {
     match length > arguments.budget().text_left() {
         // Charging the budget fails with the limit's error message.
         true => arguments

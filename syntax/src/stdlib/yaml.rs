@@ -81,7 +81,7 @@ impl<'a> Decoder<'a> {
         self.open.insert(id);
         let decoded = match &node.content {
             Content::Scalar(scalar) => {
-                let value = scalar::resolve(scalar).map_err(|error| node.wrong(&error))?;
+                let value = scalar::resolve(scalar).map_err(|error| node.error(&error))?;
                 let is_binary = scalar.tag.as_deref() == Some("!!binary");
                 let value = match value {
                     Value::Null => value,
@@ -120,7 +120,7 @@ impl<'a> Decoder<'a> {
 
     fn alias(&mut self, target: NodeId, node: &Node, depth: usize) -> Result<Decoded, String> {
         if self.open.contains(&target) {
-            return Err(node.wrong("the alias refers to an anchor that contains it"));
+            return Err(node.error("the alias refers to an anchor that contains it"));
         }
         let Some(known) = self.known.get(&target).cloned() else {
             return self.decode(target, depth);
@@ -134,7 +134,7 @@ impl<'a> Decoder<'a> {
 
     /// Decodes a mapping: its own fields, followed by the merged fields that it does not override.
     fn mapping(&mut self, pairs: &[(NodeId, NodeId)], depth: usize) -> Result<Fields, String> {
-        self.refuse_twice(pairs)?;
+        self.reject_duplicate_keys(pairs)?;
         let mut fields = Fields::new();
         let mut merge = None;
         for (key, value) in pairs {
@@ -152,13 +152,13 @@ impl<'a> Decoder<'a> {
         Ok(fields)
     }
 
-    fn refuse_twice(&self, pairs: &[(NodeId, NodeId)]) -> Result<(), String> {
+    fn reject_duplicate_keys(&self, pairs: &[(NodeId, NodeId)]) -> Result<(), String> {
         let mut seen = HashMap::new();
         for (key, _) in pairs {
             let node = self.document.node(*key);
             if let Some(line) = seen.insert(node.identity(), node.line) {
                 let (_, text) = node.identity();
-                return Err(node.wrong(&format!(
+                return Err(node.error(&format!(
                     "duplicate key {text:?}, first defined on line {line}"
                 )));
             }
@@ -173,7 +173,7 @@ impl<'a> Decoder<'a> {
                 self.count(1, node)?;
                 Ok(scalar.text.clone())
             }
-            _ => Err(node.wrong("a list or a map cannot be a key")),
+            _ => Err(node.error("a list or a map cannot be a key")),
         }
     }
 
@@ -193,12 +193,12 @@ impl<'a> Decoder<'a> {
         }
         let target = self.document.target(id);
         let Content::Mapping(pairs) = &target.content else {
-            return Err(node.wrong("a merge key (`<<`) needs a map, or a list of maps"));
+            return Err(node.error("a merge key (`<<`) needs a map, or a list of maps"));
         };
         self.enter(node, depth)?;
         let target_id = self.document.target_id(id);
         if !self.open.insert(target_id) {
-            return Err(node.wrong("a merge key (`<<`) merges a map into itself"));
+            return Err(node.error("a merge key (`<<`) merges a map into itself"));
         }
         for (key, field) in self.mapping(pairs, depth)? {
             fields.entry(key).or_insert(field);
@@ -217,7 +217,7 @@ impl<'a> Decoder<'a> {
     fn count(&mut self, nodes: usize, node: &Node) -> Result<(), String> {
         self.nodes = self.nodes.saturating_add(nodes);
         if self.nodes > NODES_MAX {
-            return Err(node.wrong(&format!(
+            return Err(node.error(&format!(
                 "the document expands to too many values (limit: YAML values, {NODES_MAX})"
             )));
         }
@@ -226,7 +226,7 @@ impl<'a> Decoder<'a> {
 }
 
 fn too_deep(node: &Node) -> String {
-    node.wrong(&format!(
+    node.error(&format!(
         "nested too deeply (limit: nesting, {DATA_NESTING_MAX} levels)"
     ))
 }

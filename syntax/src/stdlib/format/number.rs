@@ -130,7 +130,7 @@ pub(super) fn float(flags: &Flags, value: f64, verb: char, precision: Option<usi
         _ => general(magnitude, precision),
     };
     let digits = if flags.sharp && verb != 'b' {
-        sharpened(&digits, verb, precision)
+        alternate_form(&digits, verb, precision)
     } else {
         digits
     };
@@ -249,7 +249,7 @@ fn general(magnitude: f64, precision: Option<usize>) -> String {
 }
 
 /// Applies the `#` flag: always print a decimal point, and keep the trailing zeros of `%g`.
-fn sharpened(text: &str, verb: char, precision: Option<usize>) -> String {
+fn alternate_form(text: &str, verb: char, precision: Option<usize>) -> String {
     let exponent = if matches!(verb, 'x' | 'X') { 'p' } else { 'e' };
     let (digits, exponent) = match text.find(exponent) {
         Some(at) => text.split_at(at),

@@ -64,7 +64,7 @@ impl Printer {
     }
 
     /// Writes an inline error, such as `%!d(MISSING)`.
-    pub(super) fn complain(&mut self, verb: char, what: &str) {
+    pub(super) fn inline_error(&mut self, verb: char, what: &str) {
         self.text(format!("%!{verb}({what})").as_bytes());
     }
 

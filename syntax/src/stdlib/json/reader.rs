@@ -44,12 +44,12 @@ pub(in super::super) fn parse(text: &str, numbers: Numbers) -> Result<Value, Str
     if numbers == Numbers::Exact {
         reader.eat("\u{feff}");
     }
-    reader.blanks();
+    reader.skip_whitespace();
     if numbers == Numbers::Exact && reader.peek().is_none() {
         return Ok(Value::Null);
     }
     let value = reader.value()?;
-    reader.blanks();
+    reader.skip_whitespace();
     match reader.peek() {
         None => Ok(value),
         Some(_) => Err(reader.expected("the end of the text")),
@@ -77,11 +77,11 @@ impl Reader<'_> {
                 return Err(reader.expected("the name of a field in double quotes"));
             }
             let name = reader.string()?;
-            reader.blanks();
+            reader.skip_whitespace();
             if !reader.eat(":") {
                 return Err(reader.expected("`:`"));
             }
-            reader.blanks();
+            reader.skip_whitespace();
             let value = reader.value()?;
             // The last one of a name wins, as in Go.
             fields.insert(name, value);
@@ -112,7 +112,7 @@ impl Reader<'_> {
             ));
         }
         self.at += 1;
-        self.blanks();
+        self.skip_whitespace();
         let mut first = true;
         while self.peek() != Some(close) {
             if !first && !self.eat(",") {
@@ -120,9 +120,9 @@ impl Reader<'_> {
                 return Err(self.expected(&format!("`,` or `{close}`")));
             }
             first = false;
-            self.blanks();
+            self.skip_whitespace();
             element(self)?;
-            self.blanks();
+            self.skip_whitespace();
         }
         self.at += 1;
         self.nesting -= 1;
@@ -239,7 +239,7 @@ impl Reader<'_> {
         count
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         let rest = &self.text[self.at..];
         self.at += rest.len() - rest.trim_start_matches([' ', '\t', '\n', '\r']).len();
     }

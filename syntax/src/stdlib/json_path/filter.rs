@@ -67,7 +67,7 @@ pub(super) enum Operator {
 
 /// The result of an expression.
 #[derive(Clone, Debug, PartialEq)]
-enum Outcome<'a> {
+enum FilterValue<'a> {
     Value(Value),
     /// A value that a path matched.
     Found(&'a Value),
@@ -75,7 +75,7 @@ enum Outcome<'a> {
 }
 
 /// Selects one combination of the paths' matches.
-struct Choice {
+struct Combination {
     left: usize,
     total: usize,
 }
@@ -120,9 +120,9 @@ impl Operator {
 
 impl Expression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
-        regex(pattern)
-            .map(Self::Regex)
-            .ok_or_else(|| format!("is not a valid JSONPath: invalid regular expression {pattern:?}"))
+        regex(pattern).map(Self::Regex).ok_or_else(|| {
+            format!("is not a valid JSONPath: invalid regular expression {pattern:?}")
+        })
     }
 
     /// Builds a function call. Returns `None` for an unknown function.
@@ -163,7 +163,7 @@ impl Filter {
     ) -> Result<bool, String> {
         let mut combination = 0;
         loop {
-            let mut choice = Choice {
+            let mut choice = Combination {
                 left: combination,
                 total: 1,
             };
@@ -181,7 +181,7 @@ impl Filter {
 
 // === impl Choice ===
 
-impl Choice {
+impl Combination {
     fn among(&mut self, count: usize) -> usize {
         let index = self.left % count;
         self.left /= count;
@@ -192,7 +192,7 @@ impl Choice {
 
 // === impl Outcome ===
 
-impl Outcome<'_> {
+impl FilterValue<'_> {
     fn is_true(&self) -> bool {
         match self {
             Self::Found(_) => true,
@@ -214,15 +214,15 @@ fn eval<'a>(
     expression: &Expression,
     search: &Search<'a, '_>,
     at: &'a Value,
-    choice: &mut Choice,
-) -> Result<Outcome<'a>, String> {
+    choice: &mut Combination,
+) -> Result<FilterValue<'a>, String> {
     search.budget.take_steps(1)?;
     let mut part = |inner: &Expression| eval(inner, search, at, choice);
-    let boolean = |value: bool| Outcome::Value(value.into());
+    let boolean = |value: bool| FilterValue::Value(value.into());
     Ok(match expression {
-        Expression::Value(value) => Outcome::Value(value.clone()),
-        Expression::List(list) => Outcome::Value(Value::array(list.iter().cloned())),
-        Expression::Nothing | Expression::Regex(_) => Outcome::Nothing,
+        Expression::Value(value) => FilterValue::Value(value.clone()),
+        Expression::List(list) => FilterValue::Value(Value::array(list.iter().cloned())),
+        Expression::Nothing | Expression::Regex(_) => FilterValue::Nothing,
         Expression::Path(steps) => {
             let found = search.get(at, steps)?;
             let chosen = if found.len() > 1 {
@@ -232,11 +232,11 @@ fn eval<'a>(
             };
             found
                 .get(chosen)
-                .map_or(Outcome::Nothing, |value| Outcome::Found(value))
+                .map_or(FilterValue::Nothing, |value| FilterValue::Found(value))
         }
         // A parenthesised path evaluates to its value, not to its existence.
         Expression::Group(inner) => match part(inner)? {
-            Outcome::Found(value) => Outcome::Value(value.clone()),
+            FilterValue::Found(value) => FilterValue::Value(value.clone()),
             other => other,
         },
         Expression::Not(inner) => boolean(!part(inner)?.is_true()),
@@ -258,14 +258,14 @@ fn eval<'a>(
             binary(&left, *operator, &right)
         }
         Expression::Length(inner) => match part(inner)?.value() {
-            Some(Value::String(text)) => Outcome::Value(count(text.len())),
-            Some(Value::Array(list)) => Outcome::Value(count(list.len())),
-            Some(Value::Object(fields)) => Outcome::Value(count(fields.len())),
-            _ => Outcome::Nothing,
+            Some(Value::String(text)) => FilterValue::Value(count(text.len())),
+            Some(Value::Array(list)) => FilterValue::Value(count(list.len())),
+            Some(Value::Object(fields)) => FilterValue::Value(count(fields.len())),
+            _ => FilterValue::Nothing,
         },
         Expression::Count(inner) => match &**inner {
-            Expression::Path(steps) => Outcome::Value(count(search.get(at, steps)?.len())),
-            _ => Outcome::Nothing,
+            Expression::Path(steps) => FilterValue::Value(count(search.get(at, steps)?.len())),
+            _ => FilterValue::Nothing,
         },
         Expression::Match {
             text,
@@ -286,7 +286,7 @@ fn eval<'a>(
             let pattern = compiled(pattern, search, full)?;
             let text = text.value().and_then(text_of);
             let matches = pattern.zip(text).map(|(regex, text)| regex.is_match(text));
-            matches.map_or(Outcome::Nothing, boolean)
+            matches.map_or(FilterValue::Nothing, boolean)
         }
     })
 }
@@ -319,8 +319,12 @@ fn anchored(pattern: &str) -> String {
     format!("{start}{pattern}{end}")
 }
 
-fn binary<'a>(left: &Outcome<'a>, operator: Operator, right: &Outcome<'a>) -> Outcome<'a> {
-    let boolean = |value: bool| Outcome::Value(value.into());
+fn binary<'a>(
+    left: &FilterValue<'a>,
+    operator: Operator,
+    right: &FilterValue<'a>,
+) -> FilterValue<'a> {
+    let boolean = |value: bool| FilterValue::Value(value.into());
     match operator {
         Operator::Or => boolean(left.is_true() || right.is_true()),
         Operator::And => boolean(left.is_true() && right.is_true()),
@@ -342,7 +346,7 @@ fn binary<'a>(left: &Outcome<'a>, operator: Operator, right: &Outcome<'a>) -> Ou
         },
         Operator::Add | Operator::Sub | Operator::Mul | Operator::Div => {
             arithmetic(left.value(), operator, right.value())
-                .map_or(Outcome::Nothing, Outcome::Value)
+                .map_or(FilterValue::Nothing, FilterValue::Value)
         }
         _ => boolean(ordered(left.value(), operator, right.value())),
     }
@@ -357,7 +361,7 @@ fn is_empty(value: &Value) -> Option<bool> {
     }
 }
 
-fn equal(left: &Outcome<'_>, right: &Outcome<'_>) -> bool {
+fn equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
     match (left.value(), right.value()) {
         (None, None) => true,
         (Some(a), Some(b)) => a.equals(b),

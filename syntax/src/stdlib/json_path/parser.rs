@@ -23,7 +23,7 @@ pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
     let steps = parser.steps()?;
     match parser.at == path.len() {
         true => Ok(steps),
-        false => Err(parser.wrong()),
+        false => Err(parser.syntax_error()),
     }
 }
 
@@ -81,14 +81,14 @@ impl Parser<'_> {
         let rest = &self.path[self.at..];
         let end = rest.find(|ch| !is_name(ch)).unwrap_or(rest.len());
         if end == 0 {
-            return Err(self.wrong());
+            return Err(self.syntax_error());
         }
         self.at += end;
         Ok(Step::Child(rest[..end].to_owned()))
     }
 
     fn bracket(&mut self) -> Result<Step, String> {
-        self.blanks();
+        self.skip_whitespace();
         let step = match self.peek() {
             Some('*') => self.sign(Step::Wildcard),
             Some('?') => {
@@ -100,7 +100,7 @@ impl Parser<'_> {
             Some('-' | '0'..='9') => {
                 let start = self.at;
                 let index = self.integer()?;
-                self.blanks();
+                self.skip_whitespace();
                 if self.peek() == Some(':') {
                     self.slice(index)?
                 } else {
@@ -108,7 +108,7 @@ impl Parser<'_> {
                     self.union(Step::Child)?
                 }
             }
-            _ => return Err(self.wrong()),
+            _ => return Err(self.syntax_error()),
         };
         self.expect(']')?;
         Ok(step)
@@ -118,12 +118,12 @@ impl Parser<'_> {
     fn union(&mut self, child: fn(String) -> Step) -> Result<Step, String> {
         let mut steps = Vec::new();
         loop {
-            self.blanks();
+            self.skip_whitespace();
             steps.push(match self.peek() {
                 Some('\'' | '"') => child(self.quoted()?),
                 _ => Step::Nth(self.integer()?),
             });
-            self.blanks();
+            self.skip_whitespace();
             if !self.eat(",") {
                 break;
             }
@@ -138,11 +138,11 @@ impl Parser<'_> {
     fn slice(&mut self, start: i64) -> Result<Step, String> {
         let mut parts = [None, None];
         for part in &mut parts {
-            self.blanks();
+            self.skip_whitespace();
             if !self.eat(":") {
                 break;
             }
-            self.blanks();
+            self.skip_whitespace();
             if matches!(self.peek(), Some('-' | '0'..='9')) {
                 *part = Some(self.integer()?);
             }
@@ -162,7 +162,9 @@ impl Parser<'_> {
         let end = digits
             .find(|ch: char| !ch.is_ascii_digit())
             .unwrap_or(digits.len());
-        let number = rest[..sign + end].parse().map_err(|_| self.wrong())?;
+        let number = rest[..sign + end]
+            .parse()
+            .map_err(|_| self.syntax_error())?;
         self.at += sign + end;
         Ok(number)
     }
@@ -178,11 +180,11 @@ impl Parser<'_> {
             }
             text.push(if ch == '\\' { self.escaped()? } else { ch });
         }
-        Err(self.wrong())
+        Err(self.syntax_error())
     }
 
     fn escaped(&mut self) -> Result<char, String> {
-        let ch = self.peek().ok_or_else(|| self.wrong())?;
+        let ch = self.peek().ok_or_else(|| self.syntax_error())?;
         self.at += ch.len_utf8();
         Ok(match ch {
             'b' => '\u{8}',
@@ -196,18 +198,18 @@ impl Parser<'_> {
                 let digits = self
                     .path
                     .get(self.at..self.at + length)
-                    .ok_or_else(|| self.wrong())?;
-                let code = u32::from_str_radix(digits, 16).map_err(|_| self.wrong())?;
+                    .ok_or_else(|| self.syntax_error())?;
+                let code = u32::from_str_radix(digits, 16).map_err(|_| self.syntax_error())?;
                 self.at += length;
                 char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)
             }
-            _ => return Err(self.wrong()),
+            _ => return Err(self.syntax_error()),
         })
     }
 
     fn filter(&mut self) -> Result<Filter, String> {
         let expression = self.binary(0)?;
-        self.blanks();
+        self.skip_whitespace();
         // Parentheses around the whole condition are ignored.
         let mut inner = expression;
         while let Expression::Group(group) = inner {
@@ -233,7 +235,7 @@ impl Parser<'_> {
     }
 
     fn operator(&mut self, weakest: u8) -> Option<Operator> {
-        self.blanks();
+        self.skip_whitespace();
         let rest = &self.path[self.at..];
         let known = Operator::ALL
             .iter()
@@ -246,9 +248,9 @@ impl Parser<'_> {
     fn operand(&mut self) -> Result<Expression, String> {
         self.nesting += 1;
         if self.nesting > NESTING_MAX {
-            return Err(self.wrong());
+            return Err(self.syntax_error());
         }
-        self.blanks();
+        self.skip_whitespace();
         let rest = &self.path[self.at..];
         let operand = match self.peek() {
             Some('!') => {
@@ -297,7 +299,7 @@ impl Parser<'_> {
         let text = &rest[..end];
         let number: Value = match text.parse::<i64>() {
             Ok(whole) => whole.into(),
-            Err(_) => text.parse::<f64>().map_err(|_| self.wrong())?.into(),
+            Err(_) => text.parse::<f64>().map_err(|_| self.syntax_error())?.into(),
         };
         self.at += end;
         Ok(Expression::Value(number))
@@ -307,17 +309,17 @@ impl Parser<'_> {
         self.at += 1;
         let mut list = Vec::new();
         loop {
-            self.blanks();
+            self.skip_whitespace();
             if self.eat("]") {
                 return Ok(Expression::List(list));
             }
             match self.operand()? {
                 Expression::Value(value) => list.push(value),
-                _ => return Err(self.wrong()),
+                _ => return Err(self.syntax_error()),
             }
-            self.blanks();
+            self.skip_whitespace();
             if !self.eat(",") && self.peek() != Some(']') {
-                return Err(self.wrong());
+                return Err(self.syntax_error());
             }
         }
     }
@@ -331,7 +333,7 @@ impl Parser<'_> {
             escaped = ch == '\\' && !escaped;
             end
         });
-        let end = end.ok_or_else(|| self.wrong())?;
+        let end = end.ok_or_else(|| self.syntax_error())?;
         self.at += end + 1;
         Expression::regex(&rest[..end])
     }
@@ -341,10 +343,10 @@ impl Parser<'_> {
         self.at += name.len();
         if !self.eat("(") {
             self.at = start;
-            return Err(self.wrong());
+            return Err(self.syntax_error());
         }
         let left = self.binary(0)?;
-        self.blanks();
+        self.skip_whitespace();
         let right = if self.eat(",") {
             Some(self.binary(0)?)
         } else {
@@ -354,15 +356,15 @@ impl Parser<'_> {
         let call = Expression::call(name, left, right);
         call.ok_or_else(|| {
             self.at = start;
-            self.wrong()
+            self.syntax_error()
         })
     }
 
     fn expect(&mut self, ch: char) -> Result<(), String> {
-        self.blanks();
+        self.skip_whitespace();
         match self.peek() == Some(ch) {
             true => self.at += ch.len_utf8(),
-            false => return Err(self.wrong()),
+            false => return Err(self.syntax_error()),
         }
         Ok(())
     }
@@ -375,7 +377,7 @@ impl Parser<'_> {
         found
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         let rest = &self.path[self.at..];
         self.at = self.path.len() - rest.trim_start_matches(' ').len();
     }
@@ -384,7 +386,7 @@ impl Parser<'_> {
         self.path[self.at..].chars().next()
     }
 
-    fn wrong(&self) -> String {
+    fn syntax_error(&self) -> String {
         let column = self.path[..self.at].chars().count() + 1;
         match self.at >= self.path.len() {
             true => "is not a valid JSONPath: unexpected end of input".to_owned(),

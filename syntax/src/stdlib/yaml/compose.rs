@@ -247,7 +247,7 @@ impl Node {
     }
 
     /// Formats an error with the node's line number.
-    pub(super) fn wrong(&self, what: &str) -> String {
+    pub(super) fn error(&self, what: &str) -> String {
         format!("cannot be decoded as YAML: line {}: {what}", self.line)
     }
 }
