@@ -940,6 +940,13 @@ fn first_log_line_names_version_and_config_and_obeys_logging_block() {
 }
 
 #[test]
+fn validate_warns_about_carriage_return_line_ends() {
+    let warnings = |config| corten(&["validate", "-"], config).stderr;
+    assert!(text(&warnings("// a\rlogging { }\r")).contains("carriage returns"));
+    assert!(warnings("// a\r\nlogging { }\r\n").is_empty());
+}
+
+#[test]
 fn yaml_read_as_alloy_syntax_suggests_config_format() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("prometheus.yml");

@@ -8,6 +8,9 @@
 
 use std::fmt::{self, Write};
 
+use regex::{Captures, Regex};
+use regex_automata::util::interpolate;
+
 /// Maximum product of nested repetition counts.
 const COPIES_MAX: u64 = 1000;
 
@@ -57,6 +60,34 @@ pub fn translate(source: &str) -> Result<String, PatternError> {
         1 => Ok(translator.out),
         _ => syntax_error("missing closing )", source),
     }
+}
+
+/// Returns the name that a group of a translated pattern has in the original pattern.
+///
+/// Apply it to every name from `Regex::capture_names`. Several groups can have the same name.
+pub fn group_name(translated: &str) -> &str {
+    let renamed = translated.strip_suffix(']');
+    renamed
+        .and_then(|name| name.split_once('['))
+        .map_or(translated, |(_, name)| name)
+}
+
+/// Expands `$name` and `${name}` in a template like `Captures::expand`. As in Go, a name that
+/// several groups share refers to the first of them that took part in the match.
+pub fn expand(regex: &Regex, captures: &Captures<'_>, template: &str, out: &mut String) {
+    let index_of = |name: &str| {
+        regex
+            .capture_names()
+            .enumerate()
+            .position(|(index, other)| {
+                other.is_some_and(|other| group_name(other) == name)
+                    && captures.get(index).is_some()
+            })
+    };
+    let append = |index, out: &mut String| {
+        out.push_str(captures.get(index).map_or("", |group| group.as_str()));
+    };
+    interpolate::string(template, append, index_of, out);
 }
 
 /// Escapes a string so that it matches literally, like Go's `QuoteMeta`.
@@ -212,13 +243,20 @@ impl<'s> Translator<'s> {
                 return syntax_error("invalid named capture", before);
             };
             let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
-            if name.is_empty() || !name.chars().all(is_name) || self.names.contains(&name) {
+            if name.is_empty() || !name.chars().all(is_name) {
                 let text = &before[..before.len() - after.len()];
                 return syntax_error("invalid named capture", text);
             }
-            self.names.push(name);
             self.rest = after;
-            let _ = write!(self.out, "(?P<{name}>");
+            // The `regex` crate requires unique names that do not start with a digit. Brackets
+            // cannot occur in Go's names, so `group_name` can undo this.
+            let is_plain = !self.names.contains(&name) && !name.as_bytes()[0].is_ascii_digit();
+            let _ = if is_plain {
+                write!(self.out, "(?P<{name}>")
+            } else {
+                write!(self.out, "(?P<_{}[{name}]>", self.names.len())
+            };
+            self.names.push(name);
             self.groups.push(Group::default());
             return Ok(());
         }
@@ -532,8 +570,6 @@ fn member(low: u32, high: u32, out: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use regex::Regex;
-
     use super::*;
 
     fn compile(source: &str) -> Regex {
@@ -636,13 +672,25 @@ mod tests {
             ("(?=a)", "invalid or unsupported Perl syntax: `(?=`"),
             ("(?x)a", "invalid or unsupported Perl syntax: `(?x`"),
             ("(?i-)a", "invalid or unsupported Perl syntax: `(?i-)`"),
-            ("(?P<n>a)(?P<n>b)", "invalid named capture: `(?P<n>`"),
             ("(?P<a b>a)", "invalid named capture: `(?P<a b>`"),
         ] {
             match translate(source) {
                 Ok(translated) => panic!("{source} was accepted as {translated}"),
                 Err(error) => assert_eq!(error.to_string(), words, "{source}"),
             }
+        }
+    }
+
+    #[test]
+    fn group_names_may_repeat_or_start_with_a_digit() {
+        let regex = compile("(?P<n>a)|(?P<n>b)(?P<2xx>c)|(?P<n>d)");
+        let names: Vec<_> = regex.capture_names().flatten().map(group_name).collect();
+        assert_eq!(names, ["n", "n", "2xx", "n"]);
+        for (text, expected) in [("a", "a--a"), ("bc", "b-c-"), ("d", "d--")] {
+            let mut expanded = String::new();
+            let captures = regex.captures(text).unwrap();
+            expand(&regex, &captures, "$n-${2xx}-$1", &mut expanded);
+            assert_eq!(expanded, expected);
         }
     }
 

@@ -31,6 +31,16 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         Ok(files) => files,
         Err(reason) => return fail(reason),
     };
+    for file in files
+        .iter()
+        .filter(|file| has_only_cr_line_ends(file.text()))
+    {
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: {} has only carriage returns as line ends, so it is read as one line; convert them to LF or CRLF",
+            file.name()
+        );
+    }
     let stability = options.config.stability.into();
     let diagnostics = app::check(stability, &files);
     let format_hint = sources.format_hint();
@@ -63,6 +73,12 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Whether a file is accidentally a single line, in which a `//` comment hides everything after it.
+fn has_only_cr_line_ends(text: &str) -> bool {
+    let text = text.trim_end();
+    text.contains('\r') && !text.contains('\n')
 }
 
 /// Returns a file's directory if it contains other *.alloy files.

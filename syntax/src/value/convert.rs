@@ -163,6 +163,58 @@ pub fn from_capsule<'a, T: CapsuleValue>(
         Value::Capsule(capsule) if capsule.is_unknown() && capsule.type_name() == wanted => {
             ValueError::unknown()
         }
-        _ => ValueError::expected(&format!("capsule({wanted})"), value),
+        _ => match export_of_type(value, wanted) {
+            Some(name) => ValueError::new(format!(
+                "should be capsule({wanted}), got object; did you mean to add `.{name}`?"
+            )),
+            None => ValueError::expected(&format!("capsule({wanted})"), value),
+        },
     })
+}
+
+/// Finds a capsule field in an object, for a reference to a component that lacks the export's name.
+fn export_of_type<'a>(value: &'a Value, wanted: &str) -> Option<&'a str> {
+    let Value::Object(exports) = value else {
+        return None;
+    };
+    exports.iter().find_map(|(name, export)| {
+        matches!(export, Value::Capsule(capsule) if capsule.type_name() == wanted)
+            .then_some(&**name)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::Any;
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Consumer;
+
+    impl CapsuleValue for Consumer {
+        fn type_name(&self) -> &'static str {
+            "otelcol.Consumer"
+        }
+
+        fn equals(&self, _: &dyn CapsuleValue) -> bool {
+            true
+        }
+
+        fn as_any(&self) -> &dyn Any {
+            self
+        }
+    }
+
+    #[test]
+    fn reference_without_export_name_suggests_it() {
+        let exports = Value::object([("input", Value::capsule(Consumer))]);
+        let error = |wanted| from_capsule::<Consumer>(&exports, wanted).unwrap_err();
+        assert!(
+            error("otelcol.Consumer")
+                .message()
+                .ends_with("add `.input`?")
+        );
+        assert!(error("loki.Receiver").message().ends_with("got object"));
+    }
 }
