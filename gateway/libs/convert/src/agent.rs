@@ -1,5 +1,5 @@
-//! The Grafana Agent in static mode, which has in one file what Prometheus, Promtail and a Collector for traces
-//! have in theirs. Each part becomes a file of that program, and is converted as such.
+//! Converts Grafana Agent static mode. Its metrics, logs and traces sections are rewritten as
+//! Prometheus, Promtail and Collector configurations and passed to those converters.
 
 mod exporters;
 mod integrations;
@@ -26,12 +26,13 @@ const FILE: &[Field] = &[
                 &[also(prometheus::GLOBALS), elsewhere("remote_write")],
             ),
             elsewhere("configs"),
-            moved("wal_directory", "set the flag `--storage.path`"),
+            moved("wal_directory", "use the `--storage.path` flag"),
             ignored("wal_cleanup_age", ONE_LOG),
             ignored("wal_cleanup_period", ONE_LOG),
             refused(
                 "scraping_service",
-                "set `clustering` in each `prometheus.scrape`, and the flags `--cluster.*`",
+                "enable `clustering` in each `prometheus.scrape` and set the `--cluster.*` \
+                 flags",
             ),
         ],
     ),
@@ -47,19 +48,16 @@ const FILE: &[Field] = &[
         ],
     ),
     group("traces", &[elsewhere("configs")]),
-    refused("agent_management", "see the block `remotecfg`"),
+    refused("agent_management", "use the `remotecfg` block"),
 ];
 
-const ONE_LOG: &str = "there is one log here, which cleans itself";
+const ONE_LOG: &str = "Corten has a single WAL, which is truncated automatically";
 
 const SERVER: &[Field] = &[
     elsewhere("log_level"),
     elsewhere("log_format"),
     elsewhere("http_tls_config"),
-    refused(
-        "grpc_tls_config",
-        "this process has no server for gRPC of its own",
-    ),
+    refused("grpc_tls_config", "the admin server has no gRPC listener"),
 ];
 
 const METRICS: &[Field] = &[
@@ -68,22 +66,22 @@ const METRICS: &[Field] = &[
     elsewhere("remote_write"),
     refused(
         "host_filter",
-        "keep the targets of this machine with a rule of `relabel_configs`",
+        "select this host's targets with a rule in `relabel_configs`",
     ),
     ignored(
         "host_filter_relabel_configs",
-        "there is no `host_filter` here",
+        "`host_filter` is not supported",
     ),
     ignored("wal_truncate_frequency", ONE_LOG),
     ignored("min_wal_time", ONE_LOG),
     ignored("max_wal_time", ONE_LOG),
     ignored(
         "remote_flush_deadline",
-        "what is not sent at the end of the process stays in the WAL",
+        "data that is unsent at shutdown stays in the WAL",
     ),
     ignored(
         "write_stale_on_shutdown",
-        "series end when another node or the next process does not go on with them",
+        "series go stale unless another node or the restarted process continues them",
     ),
 ];
 
@@ -96,7 +94,7 @@ const LOGS: &[Field] = &[
     elsewhere("limits_config"),
 ];
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::Braces, exists);
     converter.convert(FILE, root);
@@ -126,7 +124,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// The parts of `metrics`, `logs` or `traces`.
+/// Returns the instances in the `metrics`, `logs` or `traces` section.
 fn instances<'a>(root: &'a Node, section: &str) -> &'a [Node] {
     let configs = root.get(section).and_then(|section| section.get("configs"));
     configs.map(Node::elements).unwrap_or_default()
@@ -135,7 +133,7 @@ fn instances<'a>(root: &'a Node, section: &str) -> &'a [Node] {
 fn name<'a>(converter: &mut Converter, instance: &'a Node) -> &'a str {
     let name = instance.text_of("name");
     if name.is_empty() {
-        let message = "this part needs a `name`";
+        let message = "this instance requires a `name`";
         converter
             .report
             .add(Level::Critical, instance.line, message);
@@ -143,14 +141,14 @@ fn name<'a>(converter: &mut Converter, instance: &'a Node) -> &'a str {
     name
 }
 
-/// A value of an instance, or the one that `global` has for all.
+/// Returns an instance's setting, falling back to `global`.
 fn own_or_global(root: &Node, section: &str, instance: &Node, key: &str) -> Option<Node> {
     let global = root.get(section).and_then(|section| section.get("global"));
     let global = global.and_then(|global| global.get(key));
     instance.get(key).or(global).cloned()
 }
 
-/// What `global` of `metrics` says about jobs.
+/// Returns the scrape job defaults in `metrics.global`.
 fn defaults(root: &Node) -> Option<Node> {
     let mut global = root.get("metrics")?.get("global")?.clone();
     global.remove("remote_write");
@@ -209,7 +207,7 @@ fn logs(root: &Node, instance: &Node) -> Node {
     )
 }
 
-/// The blocks about the process itself.
+/// Converts the `server` section.
 fn server(converter: &mut Converter, root: &Node, body: &mut Body) {
     const LOGGING: &[Field] = &[
         text("log_level").named("level").default("info"),
@@ -225,7 +223,7 @@ fn server(converter: &mut Converter, root: &Node, body: &mut Body) {
             text("min_version"),
             refused(
                 "prefer_server_cipher_suites",
-                "the client's order counts where both are safe",
+                "the client's cipher suite preference is used",
             ),
         ],
     )

@@ -1,8 +1,8 @@
-//! The result while it is made: blocks, and arguments as expressions.
+//! Builds the output configuration from blocks and expression strings.
 
 use syntax::SourceFile;
 
-/// What a block or a file has in it, in order.
+/// The statements of a block or file, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Body {
     statements: Vec<Statement>,
@@ -46,7 +46,7 @@ impl Body {
         self.statements.append(&mut other.statements);
     }
 
-    /// Adds to the first block of a name.
+    /// Appends to the first block with this name.
     pub(crate) fn in_block(&mut self, name: &str, more: Self) {
         for statement in &mut self.statements {
             if let Statement::Block(block) = statement
@@ -58,7 +58,7 @@ impl Body {
         }
     }
 
-    /// The same without blocks that say nothing, at any depth.
+    /// Removes empty blocks at any depth.
     pub(crate) fn without_empty_blocks(mut self) -> Self {
         self.statements.retain_mut(|statement| match statement {
             Statement::Attribute { .. } => true,
@@ -74,7 +74,7 @@ impl Body {
         self.statements.is_empty()
     }
 
-    /// The blocks that are here by name and label.
+    /// Returns the IDs of the top-level blocks.
     pub(crate) fn ids(&self) -> impl Iterator<Item = String> {
         self.statements
             .iter()
@@ -85,13 +85,13 @@ impl Body {
             })
     }
 
-    /// The file in its canonical form.
+    /// Renders the formatted file.
     pub(crate) fn print(&self) -> Result<String, String> {
         let mut text = String::new();
         self.write(&mut text);
         let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
         match diagnostics.has_errors() {
-            true => Err("the result would not be a configuration".to_owned()),
+            true => Err("the generated configuration is not valid syntax".to_owned()),
             false => Ok(syntax::print(&file)),
         }
     }
@@ -126,7 +126,7 @@ impl Body {
 // === impl Block ===
 
 impl Block {
-    /// Whether another one has the same name and label.
+    /// Whether another block has the same name and label.
     pub(crate) fn is(&self, other: &Self) -> bool {
         (&self.name, &self.label) == (&other.name, &other.label)
     }
@@ -140,7 +140,7 @@ impl Block {
     }
 }
 
-/// A text as a string of the language.
+/// Quotes a string as a configuration literal.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -161,7 +161,7 @@ pub(crate) fn quote(text: &str) -> String {
     quoted
 }
 
-/// An object of expressions by their keys, each on its line, as the canonical form has them.
+/// Formats an object expression with one field per line.
 pub(crate) fn object(fields: &[(String, String)]) -> String {
     if fields.is_empty() {
         return "{}".to_owned();
@@ -178,7 +178,7 @@ pub(crate) fn list(elements: &[String]) -> String {
     format!("[{}]", elements.join(", "))
 }
 
-/// The targets of several components, or of one, as one list.
+/// Concatenates list expressions.
 pub(crate) fn concat(lists: &[String]) -> String {
     match lists {
         [] => "[]".to_owned(),
@@ -187,9 +187,9 @@ pub(crate) fn concat(lists: &[String]) -> String {
     }
 }
 
-/// A name as a label: other letters than a label can have become `_`.
+/// Converts a name to a block label by replacing invalid characters with `_`.
 pub(crate) fn label(name: &str) -> String {
-    // An identifier goes on with digits, and does not begin with one.
+    // Identifiers may contain digits but cannot start with one.
     let fits = |letter: char| syntax::is_identifier(&format!("_{letter}"));
     let plain = |letter| if fits(letter) { letter } else { '_' };
     let label: String = name.chars().map(plain).collect();
@@ -200,7 +200,7 @@ pub(crate) fn label(name: &str) -> String {
     }
 }
 
-/// A label for something that has a name inside of something else that may have one.
+/// Builds a label from an optional prefix and a name.
 pub(crate) fn label_in(prefix: &str, name: &str) -> String {
     match prefix {
         "" => label(name),
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_and_texts_are_valid_whatever_they_are_made_of() {
+    fn labels_and_strings_are_valid_for_any_input() {
         for (name, expected) in [
             ("my-job", "my_job"),
             ("1st", "_1st"),

@@ -1,4 +1,4 @@
-//! What finds targets, as Prometheus and Promtail describe it.
+//! Converts the service discovery sections of Prometheus and Promtail.
 
 use crate::{
     body::{Block, Body, quote},
@@ -10,7 +10,7 @@ use crate::{
     yaml::Node,
 };
 
-/// A list of discoveries of one kind.
+/// A kind of service discovery and its component.
 struct Kind {
     key: &'static str,
     component: &'static str,
@@ -45,13 +45,13 @@ const fn kind(key: &'static str, component: &'static str, fields: &'static [Fiel
     }
 }
 
-const INSTEAD: &str = "let something write these targets into a file for `file_sd_configs`, or serve them for \
-                       `http_sd_configs`, and convert again";
+const INSTEAD: &str =
+    "provide these targets through `file_sd_configs` or `http_sd_configs` and convert again";
 
-const MISSING: &str = "there is no component for it; let something write these targets into a file for \
-                       `file_sd_configs`, or serve them for `http_sd_configs`, and convert again";
+const MISSING: &str = "there is no equivalent component; provide these targets through `file_sd_configs` or \
+     `http_sd_configs` and convert again";
 
-/// The keys of a job that find targets.
+/// The service discovery keys of a job.
 pub(crate) const KEYS: &[Field] = &[
     elsewhere("static_configs"),
     elsewhere("consul_sd_configs"),
@@ -109,15 +109,15 @@ const CONSUL: &[Field] = &[
     map("node_meta"),
     refused(
         "health_filter",
-        "drop what is not healthy with a rule about `__meta_consul_health`",
+        "drop unhealthy targets with a relabel rule on `__meta_consul_health`",
     ),
     refused(
         "path_prefix",
-        "let a proxy add it, and name that in `server`",
+        "add the prefix in a proxy and point `server` at it",
     ),
     refused(
         "filter",
-        "drop what is not wanted with a rule of `relabel_configs`",
+        "drop unwanted targets with a rule in `relabel_configs`",
     ),
     duration("refresh_interval").default("30s"),
     also(CLIENT),
@@ -132,7 +132,7 @@ const DNS: &[Field] = &[
 
 const FILTER: &[Field] = &[text("name"), texts("values")];
 
-/// Docker's keys, of which `loki.source.docker` wants some again.
+/// Docker discovery keys. `loki.source.docker` reuses some of them.
 pub(crate) const DOCKER: &[Field] = &[
     text("host"),
     number("port").default("80"),
@@ -152,7 +152,7 @@ const DOCKERSWARM: &[Field] = &[
     also(CLIENT),
 ];
 
-/// The keys of what asks Amazon Web Services.
+/// Keys shared by the AWS discovery mechanisms.
 const AWS: &[Field] = &[
     text("endpoint"),
     text("region"),
@@ -162,7 +162,8 @@ const AWS: &[Field] = &[
     text("role_arn"),
     refused(
         "external_id",
-        "write a profile with `role_arn` and `external_id` into AWS's shared files, and name it in `profile`",
+        "put `role_arn` and `external_id` in a profile in the shared AWS config file and set \
+         `profile`",
     ),
     duration("refresh_interval").default("60s"),
     number("port").default("80"),
@@ -222,8 +223,8 @@ const PUPPETDB: &[Field] = &[
     also(CLIENT),
 ];
 
-/// The components of a job that find targets, and expressions for what they find; static ones are not among
-/// them. `finish` sees the component's name and its source.
+/// Returns a job's discovery components and the expressions for their targets, excluding static
+/// targets. `finish` receives each component's name and source.
 pub(crate) fn components(
     converter: &mut Converter,
     job: &Node,
@@ -251,7 +252,7 @@ pub(crate) fn components(
     (blocks, targets)
 }
 
-/// The label of one of several components that come from one place.
+/// Returns a unique label for the nth component generated from one source.
 pub(crate) fn numbered(label: &str, at: usize) -> String {
     match at {
         0 => label.to_owned(),
@@ -259,7 +260,7 @@ pub(crate) fn numbered(label: &str, at: usize) -> String {
     }
 }
 
-/// The targets of `static_configs`, an object each. A group that names none has `lone`.
+/// Returns one object per target in `static_configs`. A group without targets gets `lone`.
 pub(crate) fn static_targets(
     converter: &mut Converter,
     job: &Node,

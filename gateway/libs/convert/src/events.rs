@@ -1,5 +1,6 @@
-//! Events with fields, as other programs have them, become lines with labels: a field that somebody reads is a value
-//! or a label called like its path, and who sends lines away leaves them the labels that are named.
+//! Models the event fields of Vector and Fluent Bit with Loki labels. Each field that is used
+//! downstream becomes a label named after its path, and each sink keeps only the labels that it
+//! configures.
 
 use crate::{
     body::{Block, Body, label, list, quote},
@@ -7,9 +8,9 @@ use crate::{
     table::{Converter, sorted_object},
 };
 
-/// What a field is called as a value and as a label.
+/// Returns the label and extracted-value name for a field path.
 pub(crate) fn name(path: &str) -> String {
-    // As `loki.source.file` has it.
+    // This is the label that `loki.source.file` sets.
     if path == "file" {
         return "filename".to_owned();
     }
@@ -21,7 +22,7 @@ pub(crate) fn name(path: &str) -> String {
     }
 }
 
-/// A label by the name that somebody gives it.
+/// Sanitises a user-defined label name.
 pub(crate) fn label_name(name: &str) -> String {
     let name = plain(name);
     match name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -30,7 +31,7 @@ pub(crate) fn label_name(name: &str) -> String {
     }
 }
 
-/// A text as a part of a label's name.
+/// Replaces the characters that are invalid in a label name.
 fn plain(text: &str) -> String {
     let letter = |letter: char| {
         if letter.is_ascii_alphanumeric() {
@@ -42,7 +43,7 @@ fn plain(text: &str) -> String {
     text.chars().map(letter).collect()
 }
 
-/// Adds a stage with `values` of expressions.
+/// Adds a stage whose `values` are these expressions.
 pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut Body) {
     if !values.is_empty() {
         let mut body = Body::default();
@@ -51,18 +52,18 @@ pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut Bo
     }
 }
 
-/// Adds a stage that makes labels of values by the same names.
+/// Adds a stage that promotes extracted values to labels of the same names.
 pub(crate) fn labels(names: &[String], stages: &mut Body) {
     let same = names.iter().map(|name| (name.clone(), quote("")));
     values("stage.labels", same.collect(), stages);
 }
 
-/// A template for what is made of a value; nothing if there is no such value.
+/// Returns a template that renders `operand` if the value `name` exists.
 pub(crate) fn copy(name: &str, operand: &str) -> String {
     format!("{{{{ if .{name} }}}}{{{{ {operand} }}}}{{{{ end }}}}")
 }
 
-/// Adds a value that is not in the line: as a label if it is read, and as metadata otherwise.
+/// Adds stages that set a field as a label or as structured metadata.
 pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Body) {
     let mut stage = Body::default();
     stage.set("source", quote(name));
@@ -75,9 +76,10 @@ pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Bod
     values(kind, vec![(name.to_owned(), quote(""))], stages);
 }
 
-/// Adds a stage that takes what a field has out of lines that are JSON, and says what of it stays.
+/// Adds a stage that replaces a scalar JSON value in the line with null. This only approximates
+/// removing a field, so the caller must report an error.
 pub(crate) fn remove(converter: &mut Converter, line: usize, path: &str, stages: &mut Body) {
-    // What is added on the way is in no line, and the line itself stays.
+    // These fields are metadata or the line itself, not keys in the line.
     const ADDED: [&str; 11] = [
         "docker",
         "file",
@@ -108,7 +110,7 @@ pub(crate) fn remove(converter: &mut Converter, line: usize, path: &str, stages:
     converter.report.warn(line, message);
 }
 
-/// A text as a pattern for itself.
+/// Escapes a string for use in a regular expression.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for letter in text.chars() {
@@ -120,7 +122,7 @@ pub(crate) fn escape(text: &str) -> String {
     escaped
 }
 
-/// Adds stages that drop lines for which a condition of a template is not so.
+/// Adds stages that drop the lines for which a template condition is false.
 pub(crate) fn keep(test: &str, stages: &mut Body) {
     const RESULT: &str = "wanted";
     let mut template = Body::default();
@@ -135,7 +137,7 @@ pub(crate) fn keep(test: &str, stages: &mut Body) {
     stages.block("stage.drop", drop);
 }
 
-/// Adds stages that leave a line these labels alone: some of values by their names, some as they are said.
+/// Adds stages that set these extracted and static labels and drop all others.
 pub(crate) fn only(found: Vec<(String, String)>, fixed: Vec<(String, String)>, stages: &mut Body) {
     let names = found.iter().chain(&fixed).map(|(name, _)| quote(name));
     let mut keep = Body::default();
@@ -143,13 +145,13 @@ pub(crate) fn only(found: Vec<(String, String)>, fixed: Vec<(String, String)>, s
     let is_nothing = found.is_empty() && fixed.is_empty();
     values("stage.labels", found, stages);
     values("stage.static_labels", fixed, stages);
-    // Loki takes no line without a label.
+    // Loki rejects lines without labels.
     if !is_nothing {
         stages.block("stage.label_keep", keep);
     }
 }
 
-/// A rule that makes a label of another one.
+/// Returns a relabel rule that copies a label.
 pub(crate) fn rule(from: &str, to: &str) -> Body {
     let mut rule = Body::default();
     rule.set("source_labels", list(&[quote(from)]));
@@ -157,7 +159,7 @@ pub(crate) fn rule(from: &str, to: &str) -> Body {
     rule
 }
 
-/// A rule that keeps or drops what has a value.
+/// Returns a relabel rule that keeps or drops by a label's value.
 pub(crate) fn choice(label: &str, regex: &str, action: &str) -> Body {
     let mut rule = Body::default();
     rule.set("source_labels", list(&[quote(label)]));
@@ -166,8 +168,8 @@ pub(crate) fn choice(label: &str, regex: &str, action: &str) -> Body {
     rule
 }
 
-/// Rules for fields that are read. A field is known by its path, or by the start of it; then the rest is a part of
-/// the name of what is known.
+/// Returns relabel rules for the used fields that a source provides. An entry of `known` that ends
+/// in a dot matches a path prefix.
 pub(crate) fn rules<'a>(
     read: impl IntoIterator<Item = &'a String>,
     known: &[(&str, &str)],
@@ -184,7 +186,8 @@ pub(crate) fn rules<'a>(
     read.into_iter().filter_map(found).collect()
 }
 
-/// Adds what finds the files of the pods of this node, and gives their targets. The node's name is an expression.
+/// Adds components that discover the log files of this node's pods, and returns their targets.
+/// `node` is an expression.
 pub(crate) fn pods(
     pipes: &mut Pipes,
     key: &str,

@@ -1,7 +1,7 @@
-//! Fluent Bit. Its parts say by tags whose records they take; here each input names who comes next.
+//! Converts Fluent Bit configurations. Tag-based routing becomes explicit connections.
 //!
-//! What filters do to the records of an input becomes one component behind it, and an output leaves lines the labels
-//! that it names.
+//! The filters that match an input become one `loki.process` after it, and each output keeps only
+//! the labels that it configures.
 
 mod classic;
 mod filters;
@@ -31,59 +31,50 @@ const FILE: &[Field] = &[
             elsewhere("outputs"),
         ],
     ),
-    refused("@include", "paste the file in, and convert again"),
-    refused("includes", "paste the files in, and convert again"),
-    refused(
-        "@set",
-        "write the value where it is meant, and convert again",
-    ),
-    refused(
-        "env",
-        "write the values where they are meant, and convert again",
-    ),
-    refused("customs", "there are no such parts here"),
-    refused("plugins", "what others have written does not run here"),
-    refused("stream_processor", "nothing is queried on its way here"),
+    refused("@include", "inline the file and convert again"),
+    refused("includes", "inline the files and convert again"),
+    refused("@set", "substitute the value and convert again"),
+    refused("env", "substitute the values and convert again"),
+    refused("customs", "custom plugins are not supported"),
+    refused("plugins", "external plugins are not supported"),
+    refused("stream_processor", "stream processing is not supported"),
     group(
         "service",
         &[
             ignored("flush", ON_DISK),
-            ignored("grace", "what is not sent at the end stays in the log"),
-            ignored("daemon", "let your system start it"),
-            ignored("dns.mode", "the system looks names up"),
-            ignored("dns.resolver", "the system looks names up"),
-            ignored("dns.prefer_ipv4", "the system looks names up"),
-            ignored("dns.prefer_ipv6", "the system looks names up"),
-            moved("log_file", "logs go to standard error"),
+            ignored("grace", "data that is unsent at shutdown stays in the WAL"),
+            ignored("daemon", "run Corten under a service manager"),
+            ignored("dns.mode", "the system resolver is used"),
+            ignored("dns.resolver", "the system resolver is used"),
+            ignored("dns.prefer_ipv4", "the system resolver is used"),
+            ignored("dns.prefer_ipv6", "the system resolver is used"),
+            moved("log_file", "logs are written to standard error"),
             elsewhere("log_level"),
             ignored("http_server", "see `--server.http.listen-addr`"),
             ignored("http_listen", "see `--server.http.listen-addr`"),
             ignored("http_port", "see `--server.http.listen-addr`"),
-            ignored("health_check", "`/-/ready` and `/-/healthy` say how it is"),
-            ignored(
-                "hc_errors_count",
-                "`/-/ready` and `/-/healthy` say how it is",
-            ),
-            ignored(
-                "hc_retry_failure_count",
-                "`/-/ready` and `/-/healthy` say how it is",
-            ),
-            ignored("hc_period", "`/-/ready` and `/-/healthy` say how it is"),
-            ignored(
-                "hot_reload",
-                "it reads its configuration anew when it is told to",
-            ),
+            ignored("health_check", "use `/-/ready` and `/-/healthy`"),
+            ignored("hc_errors_count", "use `/-/ready` and `/-/healthy`"),
+            ignored("hc_retry_failure_count", "use `/-/ready` and `/-/healthy`"),
+            ignored("hc_period", "use `/-/ready` and `/-/healthy`"),
+            ignored("hot_reload", "reload with SIGHUP or `/-/reload`"),
             elsewhere("parsers_file"),
-            refused("plugins_file", "what others have written does not run here"),
-            refused("streams_file", "nothing is queried on its way here"),
-            ignored("scheduler.base", "see `min_backoff_period` of what writes"),
-            ignored("scheduler.cap", "see `max_backoff_period` of what writes"),
-            ignored("json.convert_nan_to_null", "JSON stays as it is"),
+            refused("plugins_file", "external plugins are not supported"),
+            refused("streams_file", "stream processing is not supported"),
+            ignored(
+                "scheduler.base",
+                "see `min_backoff_period` in the write component",
+            ),
+            ignored(
+                "scheduler.cap",
+                "see `max_backoff_period` in the write component",
+            ),
+            ignored("json.convert_nan_to_null", "JSON is not re-encoded"),
             ignored(
                 "sp.convert_from_str_to_num",
-                "nothing is queried on its way here",
+                "stream processing is not supported",
             ),
-            ignored("storage.path", "set the flag `--storage.path`"),
+            ignored("storage.path", "use the `--storage.path` flag"),
             ignored("storage.sync", ON_DISK),
             ignored("storage.checksum", ON_DISK),
             ignored("storage.metrics", ON_DISK),
@@ -96,9 +87,9 @@ const FILE: &[Field] = &[
     ),
 ];
 
-const ON_DISK: &str = "what was taken is on the disk here until the backend has it";
+const ON_DISK: &str = "accepted data is queued in the WAL until it is delivered";
 
-/// What a part is called, and what it takes.
+/// An input, filter or output, with its label in the result.
 struct Part<'a> {
     settings: &'a Node,
     plugin: String,
@@ -110,12 +101,12 @@ struct Pipeline<'a> {
     filters: Vec<Part<'a>>,
     outputs: Vec<Part<'a>>,
     parsers: &'a [Node],
-    /// Fields that an output names, by their paths.
+    /// The paths of the fields that filters and outputs use.
     read: BTreeSet<String>,
     pipes: Pipes,
 }
 
-/// What begins so is about how Fluent Bit works, and not about what it does.
+/// Prefixes of the buffering and threading settings, which do not affect the data.
 const INNER: [&str; 8] = [
     "buffer",
     "db",
@@ -127,29 +118,32 @@ const INNER: [&str; 8] = [
     "workers",
 ];
 
-/// What all parts may say.
+/// The settings of every plugin.
 const COMMON: &[Field] = &[
     elsewhere("name"),
     elsewhere("alias"),
     elsewhere("tag"),
     elsewhere("match"),
-    refused("match_regex", "write it as `match` with stars"),
-    refused("processors", "write them as filters, and convert again"),
+    refused("match_regex", "rewrite it as a `match` with wildcards"),
+    refused("processors", "rewrite them as filters and convert again"),
     ignored(
         "log_level",
-        "there is one level for all, in the block `logging`",
+        "the level is set globally in the `logging` block",
     ),
-    ignored("log_suppress_interval", "there is one log for all"),
-    ignored("retry_limit", "it is tried until the backend takes it"),
+    ignored("log_suppress_interval", "logging is configured globally"),
+    ignored(
+        "retry_limit",
+        "requests are retried until the backend accepts them",
+    ),
 ];
 
-/// What a table makes of the settings of a part.
+/// Converts a plugin's settings with a field table.
 fn known(converter: &mut Converter, fields: &'static [Field], settings: &Node) -> Body {
     let mut rest = settings.clone();
     for entry in settings.entries() {
         let inner = INNER.iter().any(|start| entry.key.starts_with(start));
         if inner && fields.iter().all(|field| field.key() != entry.key) {
-            let message = format!("`{}` is left out: {ON_DISK}", entry.key);
+            let message = format!("`{}` is ignored: {ON_DISK}", entry.key);
             converter.report.add(Level::Info, entry.line, message);
             rest.remove(&entry.key);
         }
@@ -157,19 +151,19 @@ fn known(converter: &mut Converter, fields: &'static [Field], settings: &Node) -
     converter.convert(&[also(COMMON), also(fields)], &rest)
 }
 
-/// The path of a field as records are asked for it: `$a['b']` is `a.b`.
+/// Converts a record accessor to a field path: `$a['b']` becomes `a.b`.
 fn path(accessor: &str) -> String {
     let accessor = accessor.trim().trim_start_matches('$');
     let accessor = accessor.replace("']['", ".").replace("['", ".");
     accessor.trim_end_matches("']").replace(['\'', '"'], "")
 }
 
-/// Whether a field is the line itself.
+/// Whether a key conventionally holds the log line.
 fn is_line(path: &str) -> bool {
     matches!(path, "log" | "message" | "MESSAGE" | "msg")
 }
 
-/// Whether a switch is on.
+/// Whether a boolean setting is enabled.
 fn is_on(settings: &Node, key: &str) -> bool {
     matches!(
         settings.text_of(key).to_lowercase().as_str(),
@@ -177,7 +171,7 @@ fn is_on(settings: &Node, key: &str) -> bool {
     )
 }
 
-/// Reads a file in either of its languages.
+/// Parses a file in the classic or YAML format.
 pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut root = match classic::is(text) {
@@ -188,7 +182,7 @@ pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     Ok(root)
 }
 
-/// Keys are the same in any case, down to those of a part.
+/// Lowercases the keys down to the plugin settings, which are case-insensitive.
 fn small(node: &mut Node, depth: usize) {
     match &mut node.content {
         Content::Map(entries) if depth < 3 => {
@@ -204,7 +198,7 @@ fn small(node: &mut Node, depth: usize) {
     }
 }
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::Braces, exists);
     converter.convert(FILE, root);
@@ -239,7 +233,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// Parts with names of their own: the alias, or the plugin's name, with a number if that is there several times.
+/// Labels each plugin instance with its alias or plugin name, plus a number if that is not unique.
 fn parts(settings: &[Node]) -> Vec<Part<'_>> {
     let mut parts: Vec<Part<'_>> = Vec::new();
     for settings in settings {
@@ -277,7 +271,7 @@ fn logging(root: &Node, converter: &mut Converter, body: &mut Body) {
     body.block("logging", logging);
 }
 
-/// Whether a pattern with stars fits a tag.
+/// Whether a wildcard pattern matches a tag.
 fn fits(pattern: &str, tag: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
@@ -302,7 +296,7 @@ fn fits(pattern: &str, tag: &str) -> bool {
 // === impl Part ===
 
 impl Part<'_> {
-    /// The tag that an input gives its records.
+    /// Returns the tag of an input's records.
     fn tag(&self) -> String {
         match self.settings.text_of("tag") {
             "" => format!("{}.0", self.plugin),
@@ -310,11 +304,11 @@ impl Part<'_> {
         }
     }
 
-    /// Whether it takes records with a tag. One that says nothing takes none.
+    /// Whether a filter or output matches a tag. Without `match`, it matches nothing.
     fn takes(&self, tag: &str) -> bool {
         let patterns = self.settings.get("match").map(Node::elements);
         let mut patterns = patterns.unwrap_or_default().iter().filter_map(Node::text);
-        // A pattern of another kind is named where the part is converted, and here for any tag.
+        // `match_regex` is reported as an error, and matches every tag in the meantime.
         self.settings.get("match_regex").is_some() || patterns.any(|one| fits(one, tag))
     }
 }
@@ -322,7 +316,7 @@ impl Part<'_> {
 // === impl Pipeline ===
 
 impl Pipeline<'_> {
-    /// Expressions for the outputs that take records with a tag.
+    /// Returns the receivers of the outputs that match a tag.
     fn receivers(
         &mut self,
         converter: &mut Converter,
@@ -335,7 +329,8 @@ impl Pipeline<'_> {
             .filter_map(|output| outputs::taker(output, form))
             .collect();
         if takers.is_empty() {
-            let message = "nothing that is converted takes what comes from here; name who takes it";
+            let message = "no converted output matches this input, so its data is discarded; connect it \
+                 in the result";
             converter.report.add(Level::Warning, line, message);
         }
         self.pipes.reach(form, &takers)
@@ -359,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_fit_patterns() {
+    fn wildcards_match_tags() {
         for (pattern, tag, expected) in [
             ("*", "tail.0", true),
             ("kube.*", "kube.*", true),

@@ -1,4 +1,4 @@
-//! How Prometheus, and what is built with its libraries, describes clients of HTTP.
+//! Converts Prometheus's common HTTP client settings.
 
 use crate::{
     body::{Body, list, quote},
@@ -22,7 +22,7 @@ pub(crate) const TLS: &[Field] = &[
     text("min_version"),
     refused(
         "max_version",
-        "the newest version that both sides know is spoken",
+        "the highest version that both sides support is used",
     ),
 ];
 
@@ -37,7 +37,7 @@ const BASIC_AUTH: &[Field] = &[
     text("username"),
     refused(
         "username_file",
-        "write `username = local.file.NAME.content`, with a `local.file` that reads it",
+        "read the file with a `local.file` and set `username = local.file.NAME.content`",
     ),
     text("password"),
     text("password_file"),
@@ -60,7 +60,7 @@ const OAUTH2: &[Field] = &[
     block("tls_config", TLS),
 ];
 
-/// The keys that a client has beside those of what it is for.
+/// The HTTP client keys that appear inline in many sections.
 pub(crate) const CLIENT: &[Field] = &[
     also(CREDENTIALS),
     block("oauth2", OAUTH2),
@@ -88,7 +88,7 @@ const CREDENTIALS: &[Field] = &[
     }),
 ];
 
-/// Prometheus reads these old keys as an `authorization`.
+/// Converts the deprecated bearer token keys to `authorization`, as Prometheus does.
 fn bearer(converter: &mut Converter, client: &Node, key: &str, name: &str, body: &mut Body) {
     if let Some(value) = client.get(key) {
         let mut authorization = Body::default();
@@ -104,7 +104,7 @@ fn headers(converter: &mut Converter, client: &Node, body: &mut Body) {
         elsewhere("secrets"),
         refused(
             "files",
-            "write `local.file.NAME.content` among the values, with a `local.file` that reads it",
+            "read the file with a `local.file` and add `local.file.NAME.content` to the values",
         ),
     ];
     let Some(headers) = client.get("http_headers") else {

@@ -1,13 +1,17 @@
-//! Configurations of other programs in Corten's language: text in, text out, and what a person should know.
+//! Converts the configurations of other agents to Alloy syntax, with diagnostics.
 //!
 //! ```text
 //! text -> yaml (a tree with lines) -> promtail ... -> body (blocks) -> syntax::print
 //!                                        |
-//!                                        +-> tables of keys, and the few things that no table can say
+//!                                        +-> field tables, plus code for special cases
 //! ```
 //!
-//! What comes out has the components that `alloy convert` makes, with the same labels. The tables have components
-//! that the gateway may lack; the caller says which there are, so that one which is new is used at once.
+//! The result uses the same components and labels as `alloy convert`. The tables cover components
+//! that the gateway may lack. The caller reports which exist, so a new component is used as soon as
+//! it is added.
+//!
+//! A setting that cannot be translated exactly is an error. The result may still contain an
+//! approximation of it, which is used only if errors are bypassed.
 
 #![deny(missing_docs)]
 
@@ -39,13 +43,13 @@ use report::Report;
 use syntax::SourceFile;
 use yaml::{Content, Node};
 
-/// Says whether there is a component of a name.
+/// Returns whether a component is available.
 pub type Exists = fn(&str) -> bool;
 
-/// The programs whose configurations are read.
+/// The supported source formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Fluent Bit, in its own language or in YAML.
+    /// Fluent Bit, in classic or YAML format.
     Fluentbit,
     /// The OpenTelemetry Collector.
     Otelcol,
@@ -59,34 +63,35 @@ pub enum Format {
     Vector,
 }
 
-/// What came of a conversion.
+/// The result of a conversion.
 #[derive(Clone, Debug)]
 pub struct Conversion {
-    /// The configuration in its canonical form: all that could be converted; none if something is
-    /// [critical](Level::Critical).
+    /// The formatted configuration with everything that could be converted, or `None` after a
+    /// [critical](Level::Critical) error.
     pub text: Option<String>,
-    /// What a person should know, in the order of the source.
+    /// The diagnostics, in source order.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 impl Conversion {
-    /// The configuration, unless something is missing in it and that is not bypassed.
+    /// Returns the configuration, unless there are errors and `bypass_errors` is `false`.
     pub fn accepted(&self, bypass_errors: bool) -> Option<&str> {
         let text = self.text.as_deref();
         text.filter(|_| bypass_errors || !self.has(Level::Error))
     }
 
-    /// All that there is to say, a line each, and then what became of it.
+    /// Formats the diagnostics, one per line, followed by a summary.
     pub fn report(&self, bypass_errors: bool) -> String {
         let said = self
             .diagnostics
             .iter()
             .map(|diagnostic| format!("{diagnostic}\n"));
         let end = match self.accepted(bypass_errors) {
-            Some(_) => "There is a configuration.",
-            None if self.text.is_none() => "There is no configuration.",
+            Some(_) => "A configuration was generated.",
+            None if self.text.is_none() => "Conversion failed.",
             None => {
-                "There is no configuration, for these errors would be missing in it. --bypass-errors prints the rest."
+                "Conversion failed. Fix the errors above, or pass --bypass-errors to generate \
+                 an incomplete configuration."
             }
         };
         said.chain([format!("{end}\n")]).collect()
@@ -99,11 +104,12 @@ impl Conversion {
     }
 }
 
-/// The flag with which Promtail and the Agent read variables, and lose every second backslash.
+/// The flag that makes Promtail and Grafana Agent expand variables and unescape double backslashes.
 const EXPAND: [&str; 2] = ["-config.expand-env", "-config.expand-env=true"];
 
-/// Converts the text of a configuration. The flags are those with which its program was started; one that
-/// does not change what the configuration means is refused. What there is no component for is named.
+/// Converts a configuration. `flags` are the source program's command-line flags; any that do not
+/// affect the configuration are rejected. Parts without an available component are reported as
+/// errors.
 pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Conversion {
     let mut text = Cow::Borrowed(text);
     for flag in flags {
@@ -117,7 +123,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
             let name = flag.split('=').next().unwrap_or_default();
             return fail(
                 None,
-                format!("`{name}` says nothing about a configuration; leave it out"),
+                format!("the flag `{name}` does not affect the configuration; remove it"),
             );
         }
     }
@@ -128,7 +134,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
     };
     let is_map = |root: &Node| matches!(root.content, Content::Map(_));
     if !root.as_ref().is_ok_and(is_map) && is_own(&text) {
-        let reason = "this is in Corten's language already, which is Alloy's: run it as it is";
+        let reason = "this file is already in Alloy syntax and needs no conversion";
         return fail(None, reason.to_owned());
     }
     let root = match root {
@@ -146,7 +152,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
     finish(converter.report, &body)
 }
 
-/// Whether a text needs no conversion.
+/// Whether the text is already in Alloy syntax.
 fn is_own(text: &str) -> bool {
     let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
     !file.body.statements.is_empty() && !diagnostics.has_errors()
@@ -166,7 +172,7 @@ fn finish(mut report: Report, body: &Body) -> Conversion {
     ids.sort();
     for pair in ids.windows(2).filter(|pair| pair[0] == pair[1]) {
         let message = format!(
-            "two parts would be called `{}`; rename one of those it is made of",
+            "two components would have the ID `{}`; rename one of them in the source file",
             pair[0]
         );
         report.add(Level::Critical, None, message);

@@ -1,8 +1,8 @@
-//! The OpenTelemetry Collector. Its pipelines name components, which may be in several of them; here each
-//! component says who comes next.
+//! Converts OpenTelemetry Collector configurations. Collector pipelines list shared components,
+//! whereas each Corten component lists its consumers.
 //!
-//! Pipelines of one name, such as `traces/eu` and `logs/eu`, are a group: processors and exporters are there
-//! once for each group that has them. Receivers and connectors are there once.
+//! Pipelines with the same name, such as `traces/eu` and `logs/eu`, form a group. Processors and
+//! exporters are instantiated once per group; receivers and connectors only once.
 
 mod agent;
 mod connectors;
@@ -24,22 +24,22 @@ use crate::{
     yaml::{Content, Node},
 };
 
-/// A component of the Collector that there is here.
+/// A Collector component type that has an equivalent.
 struct Component {
-    /// The type, and what it was or will be called otherwise.
+    /// The type name and its aliases.
     names: &'static [&'static str],
     component: &'static str,
     fields: &'static [Field],
-    /// What it hands on.
+    /// The signals that it emits.
     signals: &'static [&'static str],
-    /// Makes further components that it needs.
+    /// Builds additional components that it needs.
     companions: Option<Companions>,
 }
 
-/// Adds to the arguments of a component, and gives what goes with it.
+/// Adds arguments to a component and returns its additional components.
 type Companions = fn(&mut Converter, &Source<'_>, &mut Body) -> Vec<Block>;
 
-/// Where a component comes from.
+/// The source configuration of a component.
 struct Source<'a> {
     root: &'a Node,
     settings: &'a Node,
@@ -71,23 +71,24 @@ const FILE: &[Field] = &[
                             ignored("disable_caller", NO_SUCH),
                             ignored("disable_stacktrace", NO_SUCH),
                             ignored("sampling", NO_SUCH),
-                            ignored("output_paths", "logs go to standard error"),
-                            ignored("error_output_paths", "logs go to standard error"),
-                            refused("initial_fields", "let what reads the logs add them"),
+                            ignored("output_paths", "logs are written to standard error"),
+                            ignored("error_output_paths", "logs are written to standard error"),
+                            refused("initial_fields", "add the fields in the log collector"),
                             refused("processors", OWN_LOGS),
                         ],
                     ),
                     ignored(
                         "metrics",
-                        "its own metrics are at `/metrics` of `--server.http.listen-addr`",
+                        "Corten exposes its own metrics at `/metrics` on \
+                         `--server.http.listen-addr`",
                     ),
                     moved(
                         "traces",
-                        "set up the block `tracing`, see docs/reference/tracing.md",
+                        "use the `tracing` block; see docs/reference/tracing.md",
                     ),
                     moved(
                         "resource",
-                        "set up the block `tracing`, see docs/reference/tracing.md",
+                        "use the `tracing` block; see docs/reference/tracing.md",
                     ),
                 ],
             ),
@@ -95,13 +96,13 @@ const FILE: &[Field] = &[
     ),
 ];
 
-const NO_SUCH: &str = "there is no such setting of the log here";
-const OWN_LOGS: &str = "name a receiver in `write_to` of the block `logging`";
+const NO_SUCH: &str = "the `logging` block has no equivalent setting";
+const OWN_LOGS: &str = "add a receiver to `write_to` in the `logging` block";
 
-/// The pipeline of a signal in a group.
+/// The pipeline for one signal in a group.
 struct Pipeline {
     group: String,
-    /// Whose processors they are: those of the group, or its own.
+    /// The scope of its processors: the group, or the pipeline itself.
     place: String,
     signal: String,
     receivers: Vec<String>,
@@ -112,12 +113,12 @@ struct Pipeline {
 struct Pipelines<'a> {
     exists: Exists,
     root: &'a Node,
-    /// A word in front of all labels.
+    /// A prefix for all labels.
     prefix: &'a str,
     all: Vec<Pipeline>,
 }
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::Collector, exists);
     converter.convert(FILE, root);
@@ -128,7 +129,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// Adds the components of a file, with a word in front of their labels.
+/// Adds the components of a configuration, with a prefix on their labels.
 pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
     let service = root.get("service").cloned().unwrap_or_default();
     extensions::convert(converter, root, &service, body);
@@ -150,7 +151,7 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
     }
 }
 
-/// The pipelines by their groups, and in these as [`SIGNALS`] has them.
+/// Returns the pipelines sorted by group, then in [`SIGNALS`] order.
 fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline> {
     let mut pipelines = Vec::new();
     for entry in service
@@ -160,7 +161,7 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
     {
         let (signal, group) = parts(&entry.key);
         if !SIGNALS.contains(&signal) {
-            let message = format!("there are no pipelines for `{signal}` here");
+            let message = format!("`{signal}` pipelines are not supported");
             converter.report.error(entry.line, message);
             continue;
         }
@@ -196,8 +197,8 @@ fn read(converter: &mut Converter, root: &Node, service: &Node) -> Vec<Pipeline>
     pipelines
 }
 
-/// A pipeline that gets from a connector what another one of its group sends there has processors of its own if
-/// they share one: otherwise what comes out of it would go in again.
+/// Gives a pipeline its own processors if it shares one with a pipeline of the same group that
+/// feeds it through a connector. Sharing it would create a cycle.
 fn part(pipelines: &mut [Pipeline], connectors: &Node) {
     let loops = |to: &Pipeline| {
         pipelines.iter().any(|from| {
@@ -217,15 +218,15 @@ fn part(pipelines: &mut [Pipeline], connectors: &Node) {
     }
 }
 
-/// The type and the name of an id, such as `otlp/eu`.
+/// Splits an ID such as `otlp/eu` into its type and name.
 fn parts(id: &str) -> (&str, &str) {
     let (kind, name) = id.split_once('/').unwrap_or((id, ""));
     (kind.trim(), name.trim())
 }
 
-/// What a component is called here.
+/// Returns a component's label in the result.
 fn label_of(group: &str, id: &str) -> String {
-    // These share their component with `transform` and `debug`.
+    // These map to the same components as `transform` and `debug`.
     let name = match parts(id) {
         (kind @ ("resource" | "logging"), "") => kind.to_owned(),
         (kind @ ("resource" | "logging"), name) => format!("{kind}_{name}"),
@@ -241,7 +242,7 @@ fn label_of(group: &str, id: &str) -> String {
     }
 }
 
-/// What an id becomes, whether there is such a component here or not.
+/// Looks up the mapping for an ID, even if this build lacks the component.
 fn known(components: &'static [Component], id: &str) -> Option<&'static Component> {
     let kind = parts(id).0;
     components
@@ -249,57 +250,55 @@ fn known(components: &'static [Component], id: &str) -> Option<&'static Componen
         .find(|component| component.names.contains(&kind))
 }
 
-/// What to do about types that are met often and become no component.
+/// Alternatives for common types that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
     (
         "docker_stats",
-        "set up a `prometheus.exporter.cadvisor`, whose metrics have names of their own",
+        "use `prometheus.exporter.cadvisor`, which has different metric names",
     ),
     (
         "forward",
-        "name the exporters of the pipeline behind it in the one in front of it",
+        "add the downstream pipeline's exporters to the upstream pipeline",
     ),
     (
         "hostmetrics",
-        "set up a `prometheus.exporter.unix`, whose metrics have names of their own",
+        "use `prometheus.exporter.unix`, which has different metric names",
     ),
     (
         "journald",
-        "set up a `loki.source.journal`, and an `otelcol.receiver.loki` behind it",
+        "use `loki.source.journal` followed by `otelcol.receiver.loki`",
     ),
-    ("k8s_cluster", "let kube-state-metrics run, and scrape it"),
+    ("k8s_cluster", "run kube-state-metrics and scrape it"),
     (
         "k8s_events",
-        "set up a `loki.source.kubernetes_events`, and an `otelcol.receiver.loki` behind it",
+        "use `loki.source.kubernetes_events` followed by `otelcol.receiver.loki`",
     ),
     (
         "kubeletstats",
-        "scrape the kubelet's `/metrics/cadvisor`, whose metrics have names of their own",
+        "scrape the kubelet's `/metrics/cadvisor`, which has different metric names",
     ),
-    ("metricstransform", "write it as statements of `transform`"),
-    ("nop", "leave it out"),
+    ("metricstransform", "rewrite it as `transform` statements"),
+    ("nop", "remove it"),
     (
         "prometheus",
-        "series are sent and not fetched here: use `prometheusremotewrite`",
+        "metrics cannot be exposed for scraping; push them with `prometheusremotewrite`",
     ),
-    ("routing", "write a `filter` for each way"),
+    ("routing", "use one `filter` processor per route"),
     (
         "spanmetrics",
-        "it is a connector now: name it among the `connectors`, and where series go in a pipeline behind it",
+        "the processor was replaced by a connector; move it to `connectors` and add a metrics \
+         pipeline for its output",
     ),
-    (
-        "statsd",
-        "set up a `prometheus.exporter.statsd`, and scrape it",
-    ),
+    ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
 ];
 
 fn instead(id: &str) -> &'static str {
-    // New names of types have lines between their words.
+    // Newer type names separate words with underscores.
     let word = |kind: &str| kind.replace('_', "");
     let kind = word(parts(id).0);
     let found = INSTEAD.iter().find(|(other, _)| word(other) == kind);
     found.map_or(
-        "leave this part to a Collector that speaks OTLP with Corten",
+        "keep this part in a Collector that exchanges OTLP with Corten",
         |(_, instead)| instead,
     )
 }
@@ -392,13 +391,14 @@ impl Pipelines<'_> {
     ) {
         let entry = self.root.get(section).and_then(|section| section.entry(id));
         let Some(entry) = entry else {
-            let message = format!("a pipeline names `{id}`, which is not among the `{section}`");
+            let message =
+                format!("a pipeline refers to `{id}`, which is not defined in `{section}`");
             converter.report.add(Level::Critical, None, message);
             return;
         };
         let Some(component) = self::known(known, id) else {
             let message = format!(
-                "`{id}` is not converted: there is no such component; {}",
+                "`{id}` is not converted: there is no equivalent component; {}",
                 instead(id)
             );
             converter.report.error(entry.line, message);
@@ -440,7 +440,7 @@ impl Pipelines<'_> {
         connectors.is_some_and(|connectors| connectors.entry(id).is_some())
     }
 
-    /// The group in which a connector is: the first that sends to it.
+    /// Returns a connector's group, which is the first group that exports to it.
     fn home(&self, id: &str) -> &str {
         let sends = |pipeline: &&Pipeline| pipeline.exporters.iter().any(|other| other == id);
         let pipeline = self.all.iter().find(sends);
@@ -449,7 +449,7 @@ impl Pipelines<'_> {
             .unwrap_or_default()
     }
 
-    /// Who takes a signal from a receiver or a connector, in all groups.
+    /// Returns the consumers of a receiver's or connector's signal, across all groups.
     fn after_source(&self, id: &str, signal: &str) -> Vec<String> {
         let from = |pipeline: &&Pipeline| {
             pipeline.signal == signal && pipeline.receivers.iter().any(|other| other == id)
@@ -465,8 +465,8 @@ impl Pipelines<'_> {
         known(components, id).filter(|component| (self.exists)(component.component))
     }
 
-    /// Who takes what comes to a processor by its place, or to the exporters behind the last. What there is no
-    /// component for is passed by.
+    /// Returns the input of the processor at index `at`, or of the exporters after the last
+    /// processor. Unsupported processors are skipped.
     fn behind(&self, pipeline: &Pipeline, at: usize) -> Vec<String> {
         let input = |component: &Component, group: &str, id: &str| {
             format!("{}.{}.input", component.component, self.label(group, id))
@@ -521,7 +521,7 @@ fn logging(root: &Node, body: &mut Body) {
     }
 }
 
-/// Names references such as `${file:path}`, which only the Collector resolves.
+/// Reports providers such as `${file:path}`, which only the Collector resolves.
 fn unknown_schemes(converter: &mut Converter, node: &Node) {
     match &node.content {
         Content::Scalar { text, .. } => {
@@ -534,8 +534,8 @@ fn unknown_schemes(converter: &mut Converter, node: &Node) {
             };
             for (scheme, _) in schemes.filter(|(scheme, _)| is_scheme(scheme) && *scheme != "env") {
                 let message = format!(
-                    "`${{{scheme}:...}}` is not resolved here; read a file with `local.file`, an address with \
-                     `remote.http`"
+                    "`${{{scheme}:...}}` is not supported; read a file with `local.file` or a \
+                     URL with `remote.http`"
                 );
                 converter.report.error(node.line, message);
             }

@@ -1,5 +1,6 @@
-//! Pipelines of programs that have one kind of events. Here logs, OTLP and series are different things, and where
-//! a part hands on another thing than the next one takes, a component stands between them.
+//! Connects the components generated for Vector and Fluent Bit. Those programs have one event type,
+//! while Corten distinguishes Loki entries, OTLP and Prometheus series, so bridge components are
+//! inserted where the types differ.
 
 use std::time::Duration;
 
@@ -8,34 +9,34 @@ use crate::{
     table::Converter,
 };
 
-/// What goes from one component to the next.
+/// The data model on a connection between components.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// Lines with labels, as Loki has them.
+    /// Loki log entries.
     Lines,
     /// OTLP of this signal.
     Signal(&'static str),
-    /// Series, as Prometheus has them.
+    /// Prometheus series.
     Series,
 }
 
-/// Something that takes data.
+/// A component that receives data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Taker {
     pub(crate) form: Form,
-    /// The expression that names it.
+    /// The expression for its receiver.
     pub(crate) receiver: String,
-    /// A label for what stands in front of it.
+    /// The label for a bridge component in front of it.
     pub(crate) label: String,
 }
 
-/// The components, in the order in which data passes them.
+/// The generated components, in pipeline order.
 #[derive(Default)]
 pub(crate) struct Pipes {
     pub(crate) sources: Vec<Block>,
     pub(crate) transforms: Vec<Block>,
     between: Vec<Block>,
-    /// Who was named by others.
+    /// The receivers that other components refer to.
     reached: Vec<String>,
     pub(crate) sinks: Vec<Block>,
 }
@@ -59,7 +60,7 @@ impl Form {
 // === impl Taker ===
 
 impl Taker {
-    /// A component by its name and label that takes data at its `receiver` or `input`.
+    /// Refers to a component's `receiver` or `input` export.
     pub(crate) fn new(form: Form, component: &str, label: &str) -> Self {
         let port = if form.is_otlp() { "input" } else { "receiver" };
         Self {
@@ -73,7 +74,7 @@ impl Taker {
 // === impl Pipes ===
 
 impl Pipes {
-    /// Expressions for those who take what has this form, with what has to stand in front of them.
+    /// Returns the receiver expressions for these consumers, adding bridge components where needed.
     pub(crate) fn reach(&mut self, form: Form, takers: &[Taker]) -> Vec<String> {
         let mut receivers: Vec<String> = Vec::new();
         for taker in takers {
@@ -87,7 +88,7 @@ impl Pipes {
         receivers
     }
 
-    /// None if it takes no such data at all.
+    /// Returns `None` if the consumer does not accept this signal.
     fn one(&mut self, form: Form, taker: &Taker) -> Option<String> {
         if form.describe() != taker.form.describe() {
             return None;
@@ -116,12 +117,12 @@ impl Pipes {
         Some(Taker::new(form, component, &taker.label).receiver)
     }
 
-    /// Whether somebody was told of a receiver.
+    /// Whether any component forwards to this receiver.
     pub(crate) fn names(&self, receiver: &str) -> bool {
         self.reached.iter().any(|other| other == receiver)
     }
 
-    /// Adds a component that stands at an end, if it is not there yet.
+    /// Adds a sink unless it already exists.
     pub(crate) fn sink(&mut self, block: Block) {
         if self.sinks.iter().all(|other| !other.is(&block)) {
             self.sinks.push(block);
@@ -137,14 +138,14 @@ impl Pipes {
     }
 }
 
-/// Names an address as a host and a port, if it is both.
+/// Splits an address into host and port.
 pub(crate) fn address(text: &str) -> Option<(&str, &str)> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port))
 }
 
-/// Says how often something is scraped. That takes no longer than the time up to the next one.
+/// Sets the scrape interval and a timeout that does not exceed it.
 pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut Body) {
     const USUAL: Duration = Duration::from_secs(10);
     let set = |body: &mut Body, name: &str, time: Duration| {
@@ -157,7 +158,7 @@ pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut
     }
 }
 
-/// The target of a scrape that a URL names.
+/// Converts a URL to a scrape target.
 pub(crate) fn target(converter: &mut Converter, line: usize, url: &str) -> Option<String> {
     let parts = url.split_once("://").and_then(|(scheme, rest)| {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -165,8 +166,8 @@ pub(crate) fn target(converter: &mut Converter, line: usize, url: &str) -> Optio
         known.then_some((scheme, host, path))
     });
     let Some((scheme, host, path)) = parts else {
-        let message =
-            "this is not converted: a target is a URL that begins with `http://` or `https://`";
+        let message = "this target is not converted: expected an `http://` or `https://` URL without a \
+             query string";
         converter.report.error(line, message);
         return None;
     };

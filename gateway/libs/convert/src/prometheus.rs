@@ -1,5 +1,5 @@
-//! Prometheus, as an agent or not: what it scrapes and where it writes. Rules, alerts and its own storage have
-//! no counterpart.
+//! Converts the scrape and remote write sections of a Prometheus configuration. Rules, alerting and
+//! local storage have no equivalent.
 
 use std::time::Duration;
 
@@ -18,8 +18,7 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-const RULES: &str =
-    "rules are not evaluated here; leave them to Prometheus or Mimir, to which the series go";
+const RULES: &str = "Corten does not evaluate rules; run them in Prometheus or Mimir";
 
 const FILE: &[Field] = &[
     group("global", GLOBALS),
@@ -27,35 +26,35 @@ const FILE: &[Field] = &[
     elsewhere("remote_write"),
     refused(
         "scrape_config_files",
-        "paste the jobs of these files into `scrape_configs`",
+        "inline the jobs from these files in `scrape_configs`",
     ),
     refused("rule_files", RULES),
     refused("alerting", RULES),
     refused(
         "remote_read",
-        "nothing is queried here; ask the backend itself",
+        "Corten does not serve queries; query the backend directly",
     ),
     refused(
         "storage",
-        "series are sent on and not kept; see `--storage.path` for what waits",
+        "Corten forwards series instead of storing them; its WAL is set with `--storage.path`",
     ),
     refused(
         "otlp",
-        "set up an `otelcol.receiver.otlp` and an `otelcol.exporter.prometheus`",
+        "add an `otelcol.receiver.otlp` and an `otelcol.exporter.prometheus`",
     ),
     moved(
         "tracing",
-        "set up the block `tracing`, see docs/reference/tracing.md",
+        "use the `tracing` block; see docs/reference/tracing.md",
     ),
-    ignored("runtime", "there is no Go runtime here"),
+    ignored("runtime", "Corten has no Go runtime"),
 ];
 
-/// What is not a default for jobs.
+/// The `global` keys that are not job defaults.
 const GLOBAL: &[Field] = &[
     elsewhere("external_labels"),
     ignored("evaluation_interval", RULES),
     ignored("rule_query_offset", RULES),
-    ignored("query_log_file", "nothing is queried here"),
+    ignored("query_log_file", "Corten does not serve queries"),
 ];
 
 /// The keys of a job.
@@ -80,7 +79,7 @@ pub(crate) const JOB: &[Field] = &[
     also(discovery::KEYS),
 ];
 
-/// What a job has from `global` if it does not say otherwise.
+/// The job keys that default to their value in `global`.
 const DEFAULTS: &[Field] = &[
     boolean("always_scrape_classic_histograms").named("scrape_classic_histograms"),
     duration("scrape_interval").default("1m"),
@@ -99,9 +98,9 @@ const DEFAULTS: &[Field] = &[
     number("label_value_length_limit"),
     ignored(
         "keep_dropped_targets",
-        "targets that rules drop are not kept",
+        "the number of dropped targets that are retained is not configurable",
     ),
-    // Prometheus takes all names unless told otherwise, and Alloy and Corten the old ones.
+    // Prometheus defaults to UTF-8 names; Alloy and Corten default to legacy names.
     text("metric_name_validation_scheme").default("legacy"),
     text("metric_name_escaping_scheme"),
 ];
@@ -182,17 +181,18 @@ const ENDPOINT: &[Field] = &[
             ),
             refused(
                 "certificate",
-                "this version shows no certificate to Microsoft Entra; give the application a secret",
+                "certificate authentication with Microsoft Entra is not supported; use a \
+                 client secret",
             ),
         ],
     ),
     block("google_iam", &[text("credentials_file")]),
 ];
 
-/// What `global` may say.
+/// All keys of `global`.
 pub(crate) const GLOBALS: &[Field] = &[also(GLOBAL), also(DEFAULTS)];
 
-/// Components in the order in which data passes them.
+/// The generated components, in pipeline order.
 #[derive(Default)]
 pub(crate) struct Parts {
     discoveries: Vec<Block>,
@@ -219,7 +219,7 @@ impl Parts {
     }
 }
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::None, exists);
     converter.convert(FILE, root);
@@ -228,7 +228,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// Adds what a file becomes, with a word in front of all labels.
+/// Adds the components of a configuration, with a prefix on their labels.
 pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
     let mut parts = Parts::default();
     let mut labels = Vec::new();
@@ -241,7 +241,8 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
     {
         let label = label_in(prefix, node.text_of("job_name"));
         if labels.contains(&label) {
-            let message = "another job has the same name, or nearly so; give it one of its own";
+            let message =
+                "another job has the same name, or one that maps to the same label; rename it";
             converter.report.add(Level::Critical, node.line, message);
         }
         let names = (label.as_str(), receiver.as_str());
@@ -258,7 +259,7 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
     write(converter, root, &write_label, body);
 }
 
-/// A job with what `global` says for all.
+/// Returns a job with the `global` defaults applied.
 pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
     let mut whole = job.clone();
     let global = root.get("global").map(Node::entries).unwrap_or_default();
@@ -266,7 +267,7 @@ pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
     for entry in global.iter().filter(|entry| !own(&entry.key)) {
         whole.inherit(entry.clone());
     }
-    // No scrape may take longer than the time up to the next one.
+    // An inherited timeout is capped at the scrape interval.
     let time = |key| syntax::parse_duration(&scalar::duration(whole.text_of(key))?).ok();
     let interval = time("scrape_interval").unwrap_or(Duration::from_secs(60));
     let timeout = time("scrape_timeout").unwrap_or(Duration::from_secs(10));
@@ -284,7 +285,7 @@ pub(crate) fn inherit(root: &Node, job: &Node) -> Node {
     whole
 }
 
-/// Adds a job by its label and who takes its series. Its own discoveries are added to `targets`.
+/// Adds a job with the given label and receiver. Its discovered targets are appended to `targets`.
 pub(crate) fn job(
     converter: &mut Converter,
     job: &Node,
@@ -313,7 +314,7 @@ pub(crate) fn job(
         .push(Block::new("prometheus.scrape", label, scrape));
 }
 
-/// An expression for the targets of a job, after its rules.
+/// Returns an expression for a job's targets after relabeling.
 pub(crate) fn targets(
     converter: &mut Converter,
     job: &Node,
@@ -340,7 +341,8 @@ pub(crate) fn targets(
     targets
 }
 
-/// One component with all endpoints. Without any, it is there for jobs to name.
+/// Adds one remote write component with all endpoints. It is added even without endpoints, because
+/// the jobs refer to it.
 pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &mut Body) {
     let endpoints = root
         .get("remote_write")
@@ -354,7 +356,7 @@ pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &
     }
     if let Some(jobs) = jobs.filter(|_| endpoints.is_empty()) {
         let message = format!(
-            "there is no `remote_write`, so series go nowhere; add an `endpoint` to \
+            "there is no `remote_write`, so all series are discarded; add an `endpoint` to \
              `prometheus.remote_write.{label}`"
         );
         converter.report.warn(jobs.line, message);
@@ -364,7 +366,7 @@ pub(crate) fn write(converter: &mut Converter, root: &Node, label: &str, body: &
         .get("global")
         .and_then(|global| global.get("external_labels"));
     if let Some(labels) = labels.filter(|labels| !labels.entries().is_empty()) {
-        // The only place where Prometheus reads variables.
+        // Prometheus expands environment variables only in external labels.
         let variables = converter.variables;
         if variables == Variables::None {
             converter.variables = Variables::Shell;

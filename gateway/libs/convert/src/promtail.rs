@@ -1,5 +1,5 @@
-//! Promtail: a source for each kind of input of a job, a `loki.process` if it has stages, and a `loki.write`
-//! for each client.
+//! Converts Promtail configurations: a source per input of each job, a `loki.process` for its
+//! stages, and a `loki.write` per client.
 
 mod sources;
 mod stages;
@@ -19,12 +19,12 @@ use crate::{
     yaml::Node,
 };
 
-/// Where Promtail keeps its positions unless told otherwise.
+/// Promtail's default positions file.
 const POSITIONS: &str = "/var/log/positions.yaml";
 
-const ON_DISK: &str = "lines are on the disk here until Loki has them";
+const ON_DISK: &str = "log lines are queued in the WAL until Loki accepts them";
 
-/// All keys of a file; what is made of them is below.
+/// The top-level keys. Most are converted by the functions below.
 const FILE: &[Field] = &[
     elsewhere("client"),
     elsewhere("clients"),
@@ -47,11 +47,11 @@ const FILE: &[Field] = &[
             elsewhere("filename"),
             ignored(
                 "sync_period",
-                "positions are written here with the lines that they are of",
+                "positions are committed atomically with their log lines",
             ),
             ignored(
                 "ignore_invalid_yaml",
-                "a position that is none is passed by here",
+                "invalid positions are always skipped",
             ),
         ],
     ),
@@ -61,33 +61,33 @@ const FILE: &[Field] = &[
             elsewhere("sync_period"),
             refused(
                 "stdin",
-                "write the lines to a file, or send them to a `loki.source.api`",
+                "write the lines to a file, or push them to a `loki.source.api`",
             ),
         ],
     ),
     moved(
         "tracing",
-        "set up the block `tracing`, see docs/reference/tracing.md",
+        "use the `tracing` block; see docs/reference/tracing.md",
     ),
-    ignored("options", "its deprecated settings have no counterpart"),
+    ignored("options", "these deprecated settings have no equivalent"),
     ignored("wal", ON_DISK),
 ];
 
-/// Keys of `server` that mean something to others, and where it is said here. The rest is about an address
-/// that `--server.http.listen-addr` says.
+/// The `server` keys that have a specific replacement. The others configure the listener, which
+/// `--server.http.listen-addr` replaces.
 const SERVER: &[(&str, &str)] = &[
-    ("log_level", "set `level` in the block `logging`"),
-    ("log_format", "set `format` in the block `logging`"),
-    ("profiling_enabled", "there are no Go profiles here"),
+    ("log_level", "set `level` in the `logging` block"),
+    ("log_format", "set `format` in the `logging` block"),
+    (
+        "profiling_enabled",
+        "profiles are served at `/debug/pprof` on `--server.http.listen-addr`",
+    ),
     (
         "http_path_prefix",
-        "use the flag `--server.http.ui-path-prefix`",
+        "use the `--server.http.ui-path-prefix` flag",
     ),
-    ("http_tls_config", "set up `tls` in the block `http`"),
-    (
-        "health_check_target",
-        "`/-/ready` says whether components are healthy",
-    ),
+    ("http_tls_config", "set `tls` in the `http` block"),
+    ("health_check_target", "`/-/ready` reports component health"),
 ];
 
 const JOB: &[Field] = &[
@@ -109,11 +109,11 @@ const JOB: &[Field] = &[
         "loki.source.azure_event_hubs",
         sources::MISSING,
     ),
-    refused("windows_events", "this program does not run on Windows"),
+    refused("windows_events", "Corten does not run on Windows"),
     also(discovery::KEYS),
 ];
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::Braces, exists);
     converter.convert(FILE, root);
@@ -123,7 +123,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// Adds what a file becomes, with a word in front of all labels.
+/// Adds the components of a configuration, with a prefix on their labels.
 pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &mut Body) {
     let (writes, receivers) = write::components(converter, root, prefix);
     let mut labels = Vec::new();
@@ -135,7 +135,8 @@ pub(crate) fn add(converter: &mut Converter, root: &Node, prefix: &str, body: &m
         converter.convert(JOB, node);
         let label = label_in(prefix, node.text_of("job_name"));
         if labels.contains(&label) {
-            let message = "another job has the same name, or nearly so; give it one of its own";
+            let message =
+                "another job has the same name, or one that maps to the same label; rename it";
             converter.report.add(Level::Critical, node.line, message);
         }
         labels.push(label.clone());
@@ -160,25 +161,25 @@ fn server(converter: &mut Converter, root: &Node) {
         let off = entry.value.is_off();
         let known = SERVER.iter().find(|(key, _)| *key == entry.key && !off);
         if let Some((key, instead)) = known {
-            let message = format!("`{key}` is left out: {instead}");
+            let message = format!("`{key}` is ignored: {instead}");
             converter.report.warn(entry.line, message);
         }
     }
 }
 
-/// A job on its way.
+/// The state of a job's conversion.
 struct Job<'a> {
     root: &'a Node,
     node: &'a Node,
     label: String,
     body: Body,
-    /// Expressions for what its discoveries find.
+    /// Expressions for its discovered targets.
     targets: Vec<String>,
-    /// Who takes the lines of sources.
+    /// The receivers that its sources forward to.
     receivers: Vec<String>,
-    /// Rules that stand before its own.
+    /// Generated relabel rules that precede the job's own.
     presets: Vec<Body>,
-    /// The component with its rules, once it is there.
+    /// The relabel component, once it has been created.
     rules: Option<String>,
 }
 
@@ -261,7 +262,7 @@ impl Job<'_> {
         self.push("loki.source.file", source);
     }
 
-    /// The path of Promtail's positions.
+    /// Returns the path of Promtail's positions file.
     fn positions(&self, converter: &mut Converter) -> String {
         let positions = self.root.get("positions");
         match positions.and_then(|positions| positions.get("filename")) {
@@ -270,7 +271,7 @@ impl Job<'_> {
         }
     }
 
-    /// Who takes the lines: the stages, if there are any, or those who write.
+    /// Returns the receivers for the job's lines: its stages if it has any, or else the clients.
     fn receivers(&mut self, converter: &mut Converter) -> String {
         if self.body.ids().all(|id| !id.starts_with("loki.process.")) {
             let mut process = Body::default();
@@ -289,7 +290,7 @@ impl Job<'_> {
         list(&self.receivers)
     }
 
-    /// The component with the rules, if there are any.
+    /// Returns the job's relabel component, if it has rules.
     fn rules(&mut self, converter: &mut Converter) -> Option<String> {
         let rules = self.node.get("relabel_configs");
         let rules = rules.filter(|rules| !rules.elements().is_empty());
@@ -309,7 +310,7 @@ impl Job<'_> {
     }
 }
 
-/// Promtail looks at the pods of its own node only.
+/// Returns a selector for the local node, because Promtail only discovers that node's pods.
 fn this_node() -> Body {
     let mut selector = Body::default();
     selector.set("role", quote("pod"));
@@ -318,7 +319,7 @@ fn this_node() -> Body {
     selector
 }
 
-/// Stages that stand for `limits_config`, first in each job.
+/// Converts `limits_config` to stages that run first in each job.
 fn limits(converter: &mut Converter, root: &Node) -> Body {
     const RATE: &[Field] = &[
         number("readline_rate")
@@ -345,8 +346,8 @@ fn limits(converter: &mut Converter, root: &Node) -> Body {
         .entry("readline_rate_enabled")
         .filter(|_| is("readline_rate_enabled"))
     {
-        let message = "the rate of `limits_config` is now one for each job, in `stage.limit`, and no longer \
-                       one for all jobs together";
+        let message = "the rate limit in `limits_config` now applies per job, through `stage.limit`, \
+             instead of globally";
         converter.report.warn(entry.line, message);
         stages.block("stage.limit", rate);
     }

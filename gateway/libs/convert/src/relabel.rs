@@ -1,4 +1,4 @@
-//! Rules for labels, which are Prometheus's in all of these programs.
+//! Converts Prometheus-style relabel rules.
 
 use crate::{
     body::Body,
@@ -15,11 +15,12 @@ pub(crate) const RULE: &[Field] = &[
     number("modulus"),
     text("target_label"),
     custom("replacement", replacement),
-    // Prometheus takes actions in any case.
+    // Actions are case-insensitive in Prometheus.
     word("action").default("replace"),
 ];
 
-/// `${name}` means a group of the expression if that has one of this name.
+/// If the regular expression has named groups, `${name}` is a group reference rather than a
+/// variable.
 fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
     let text = rule.text_of("replacement");
     let named_groups =
@@ -33,7 +34,7 @@ fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
     }
 }
 
-/// The rules of a list, as blocks `rule`.
+/// Converts a list of rules to `rule` blocks.
 pub(crate) fn rules(converter: &mut Converter, rules: &Node, body: &mut Body) {
     for rule in rules.elements() {
         let rule = converter.convert(RULE, rule);

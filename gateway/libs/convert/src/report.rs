@@ -1,17 +1,17 @@
-//! What a conversion has to say beside its result.
+//! Conversion diagnostics.
 
 use std::fmt;
 
-/// How much something matters.
+/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Good to know.
+    /// A setting was ignored without affecting the data.
     Info,
-    /// Something is different afterwards.
+    /// The result behaves differently in operation.
     Warning,
-    /// Something is missing in the result.
+    /// Something is missing from the result, or is only approximated.
     Error,
-    /// There is no result.
+    /// No result can be generated.
     Critical,
 }
 
@@ -27,15 +27,14 @@ impl fmt::Display for Level {
     }
 }
 
-/// Something that a person should read. It quotes names of the source and none of its values, which may be
-/// secrets.
+/// A conversion diagnostic. It quotes keys from the source but never values, which may be secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// How much it matters.
+    /// The severity.
     pub level: Level,
-    /// The line of the source, counted from 1; none if it is about the whole.
+    /// The one-based source line, or `None` for the whole file.
     pub line: Option<usize>,
-    /// What is so, and what to do.
+    /// The problem and how to fix it.
     pub message: String,
 }
 
@@ -49,7 +48,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Collects what is to be said.
+/// Collects diagnostics.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     diagnostics: Vec<Diagnostic>,
@@ -67,7 +66,7 @@ impl Report {
             line: line.into(),
             message: message.into(),
         };
-        // A value that many parts of the result are made of is named once.
+        // A setting that affects several components is reported once.
         if !self.diagnostics.contains(&diagnostic) {
             self.diagnostics.push(diagnostic);
         }
@@ -81,7 +80,7 @@ impl Report {
         self.add(Level::Warning, line, message);
     }
 
-    /// How many errors there are.
+    /// Returns the number of errors.
     pub(crate) fn errors(&self) -> usize {
         let errors = self
             .diagnostics
@@ -90,7 +89,7 @@ impl Report {
         errors.count()
     }
 
-    /// All that was said, in the order of the source.
+    /// Returns the diagnostics in source order.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         self.diagnostics.sort_by_key(|diagnostic| diagnostic.line);
         self.diagnostics

@@ -1,19 +1,19 @@
-//! Scalars of the source as expressions.
+//! Converts source scalars to expressions.
 
 use crate::body::quote;
 
-/// How a source refers to variables of the environment.
+/// A source format's syntax for environment variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variables {
-    /// Not at all.
+    /// No variable expansion.
     None,
-    /// `${NAME}` and `${NAME:default}`, as Promtail and the static agent have it.
+    /// `${NAME}` and `${NAME:default}`, as in Promtail and Grafana Agent.
     Braces,
-    /// `${NAME}`, `${env:NAME}` and `${env:NAME:-default}`, and `$$` for a `$`, as the Collector has it.
+    /// `${NAME}`, `${env:NAME}` and `${env:NAME:-default}`, with `$$` for `$`, as in the Collector.
     Collector,
-    /// `${NAME}` and `$NAME`, and `$$` for a `$`, as Prometheus has it in external labels.
+    /// `${NAME}` and `$NAME`, with `$$` for `$`, as in Prometheus's external labels.
     Shell,
-    /// The same with `${NAME:-default}`, as Vector has it.
+    /// Like `Shell`, plus `${NAME:-default}`, as in Vector.
     Vector,
 }
 
@@ -23,7 +23,7 @@ enum Part {
 }
 
 impl Variables {
-    /// A text as an expression; variables are read when the configuration is.
+    /// Converts a string to an expression that reads its variables when the configuration loads.
     pub(crate) fn expression(self, text: &str) -> String {
         let parts = self.parts(text);
         match parts.is_empty() {
@@ -36,7 +36,7 @@ impl Variables {
         }
     }
 
-    /// Whether a text refers to variables, and so has no value yet.
+    /// Whether a string refers to variables, so that its value is not known during conversion.
     pub(crate) fn are_in(self, text: &str) -> bool {
         let parts = self.parts(text);
         parts
@@ -73,7 +73,7 @@ impl Variables {
         parts
     }
 
-    /// The variable with which a text begins, and what comes after it.
+    /// Parses the variable at the start of a string and returns the remaining input.
     fn variable(self, text: &str) -> Option<(Part, &str)> {
         let Some(inner) = text.strip_prefix("${") else {
             let inner = text
@@ -92,13 +92,13 @@ impl Variables {
         let default = match (default.strip_prefix(':'), self) {
             _ if default.is_empty() => default,
             (Some(default), Self::Braces) => {
-                // It is put in before YAML is read, which then takes its quotes.
+                // The default is substituted before YAML parsing, which removes its quotes.
                 let default = default.strip_prefix(['-', '=']).unwrap_or(default);
                 let quoted = |quote| default.strip_prefix(quote)?.strip_suffix(quote);
                 quoted('\'').or(quoted('"')).unwrap_or(default)
             }
             (Some(default), Self::Collector) => default.strip_prefix('-')?,
-            // What is said where there is no variable is no value.
+            // The message in `${NAME:?message}` is not a default value.
             (_, Self::Vector) => {
                 let default = default.strip_prefix(':').unwrap_or(default);
                 default.strip_prefix('-').unwrap_or_default()
@@ -110,7 +110,7 @@ impl Variables {
     }
 }
 
-/// What is in front of the brace that ends a variable, and what is behind it. A default may have braces.
+/// Splits at the brace that closes a variable. A default may contain nested braces.
 fn up_to_brace(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
     for (at, letter) in text.char_indices() {
@@ -124,11 +124,11 @@ fn up_to_brace(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// The name of a variable with which a text begins, and what comes after it.
+/// Parses a variable name and returns the remaining input.
 fn name(text: &str) -> Option<(String, &str)> {
     let end = text.find(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     let (name, after) = text.split_at(end.unwrap_or(text.len()));
-    // `${1}` is a group of a regular expression.
+    // `${1}` is a capture group reference.
     let fits = name.starts_with(|first: char| !first.is_ascii_digit());
     fits.then(|| (name.to_owned(), after))
 }
@@ -147,8 +147,8 @@ impl Part {
     }
 }
 
-/// A duration in canonical form. Prometheus's units for days, weeks and years are taken, and numbers alone,
-/// which are nanoseconds in all of these programs.
+/// Normalises a duration. Accepts Prometheus's day, week and year units, and bare numbers, which
+/// all these programs read as nanoseconds.
 pub(crate) fn duration(text: &str) -> Option<String> {
     if text.parse::<u64>().is_ok() {
         return duration(&format!("{text}ns"));
@@ -177,7 +177,7 @@ pub(crate) fn duration(text: &str) -> Option<String> {
         .map(syntax::format_duration)
 }
 
-/// A number in canonical form.
+/// Normalises a number.
 pub(crate) fn number(text: &str) -> Option<String> {
     if let Ok(whole) = text.parse::<i64>() {
         return Some(whole.to_string());
@@ -195,7 +195,7 @@ pub(crate) fn number(text: &str) -> Option<String> {
     Some(number.to_string())
 }
 
-/// What YAML of any version takes for yes or no.
+/// Parses a YAML 1.1 or 1.2 boolean.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Some(true),
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_read_when_the_configuration_is() {
+    fn variables_become_sys_env_calls() {
         for (variables, text, expected) in [
             (Variables::None, "${A}", r#""${A}""#),
             (Variables::Braces, "", r#""""#),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_and_numbers_have_one_form() {
+    fn durations_and_numbers_are_normalised() {
         for (text, expected) in [
             ("90s", Some("1m30s")),
             ("1d", Some("24h0m0s")),

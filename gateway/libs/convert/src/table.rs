@@ -1,6 +1,7 @@
-//! Tables that say what becomes of the keys of a map: most of a conversion is written as these.
+//! Field tables, which declare how each key of a source map is converted. Most conversions consist
+//! of these.
 //!
-//! Values that are the default anyway are left out, and a key that no table has is named.
+//! Values equal to the default are omitted, and keys that no table covers are errors.
 
 use std::collections::HashMap;
 
@@ -12,23 +13,24 @@ use crate::{
     yaml::{Content, Entry, Node},
 };
 
-/// A key, and what becomes of its value.
+/// A source key and its conversion.
 #[derive(Clone, Copy)]
 pub(crate) struct Field {
     key: &'static str,
-    /// The argument or block; the key itself unless it is called otherwise.
+    /// The name of the argument or block, which defaults to the key.
     name: &'static str,
     kind: Kind,
-    /// What is so anyway, as the source would write it, and so is left out; none for what is always written.
+    /// The result's default, in source syntax. A value equal to it is omitted; with `None`, the
+    /// value is always written.
     default: Option<&'static str>,
-    /// What is meant by a source that says nothing, where that is not the default.
+    /// The source's default, if it differs from the result's.
     absent: &'static str,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Text,
-    /// A text whose case does not matter to the source, and which is small here.
+    /// A case-insensitive string, which is lowercased.
     Word,
     Number,
     Bool,
@@ -37,38 +39,39 @@ pub(crate) enum Kind {
     /// A number of mebibytes, which becomes a size.
     Mebibytes,
     Texts,
-    /// A list in one text, with commas between.
+    /// A comma-separated list.
     Commas,
     Map,
     /// A map of lists.
     TextsMap,
-    /// Whatever it is, as it is.
+    /// Any value, converted verbatim.
     Any,
     /// A map that becomes a block.
     Block(&'static [Field]),
-    /// A block that is there if its key is, with a value or without.
+    /// A block that is emitted whenever its key is present, even with a null value.
     Section(&'static [Field]),
-    /// Further fields of the same map, which become a block.
+    /// More keys of the same map, which are grouped into a block.
     Within(&'static [Field]),
-    /// A map whose values become arguments, and whose maps blocks, by the same names.
+    /// A map converted verbatim: scalars become arguments and nested maps become blocks.
     Same,
-    /// A list of maps that become a block each.
+    /// A list of maps, each of which becomes a block.
     Blocks(&'static [Field]),
-    /// A map whose fields become arguments beside those of the map around it.
+    /// A nested map whose fields are flattened into the enclosing block.
     Group(&'static [Field]),
-    /// Further fields of the same map.
+    /// More keys of the same map.
     Also(&'static [Field]),
-    /// What no table can say: a function that sees the whole map.
+    /// A function that receives the whole map.
     Custom(fn(&mut Converter, &Node, &mut Body)),
-    /// Read elsewhere.
+    /// A key that other code converts.
     Elsewhere,
-    /// Missing in the result, and what to do instead.
+    /// An unsupported key, with an alternative. Reported as an error.
     Refused(&'static str),
-    /// A component that is set up by hand where it exists, and what to do where it does not.
+    /// A key that needs a manually configured component, with an alternative if that is
+    /// unavailable.
     ByHand(&'static str, &'static str),
-    /// Of no use in the result, and why.
+    /// A key that is not needed, with the reason. Reported as information.
     Ignored(&'static str),
-    /// For a person to set, and where.
+    /// A key whose equivalent is set elsewhere or behaves differently. Reported as a warning.
     Moved(&'static str),
 }
 
@@ -165,7 +168,7 @@ impl Field {
         self.key
     }
 
-    /// Gives it another name in the result.
+    /// Renames the field in the result.
     pub(crate) const fn named(mut self, name: &'static str) -> Self {
         self.name = name;
         self
@@ -176,26 +179,26 @@ impl Field {
         self
     }
 
-    /// Writes the value whatever it is.
+    /// Always writes the value, even if it is the default.
     pub(crate) const fn required(mut self) -> Self {
         self.default = None;
         self
     }
 
-    /// Says what a source means that says nothing. What is custom then hears of it, too.
+    /// Sets the source's default. A custom function is then also called for a missing key.
     pub(crate) const fn absent(mut self, absent: &'static str) -> Self {
         self.absent = absent;
         self
     }
 }
 
-/// A conversion under way.
+/// The state of a conversion.
 pub(crate) struct Converter {
     pub(crate) report: Report,
     pub(crate) variables: Variables,
-    /// Expressions for what the source refers to by name.
+    /// Expressions for the objects that the source refers to by name.
     pub(crate) references: HashMap<String, String>,
-    /// Which components there are.
+    /// Reports which components are available.
     pub(crate) exists: Exists,
 }
 
@@ -211,7 +214,7 @@ impl Converter {
         }
     }
 
-    /// Whether there is the component that something becomes. If not, that is said, with what to do instead.
+    /// Whether a component is available. If not, reports an error with an alternative.
     pub(crate) fn has(&mut self, component: &str, entry: &Entry, instead: &str) -> bool {
         let there = (self.exists)(component);
         if !there {
@@ -223,24 +226,25 @@ impl Converter {
         there
     }
 
-    /// A text on which it depends what becomes of a map: a variable would be read too late for that.
+    /// Returns a value that determines the structure of the result. It is an error if it is a
+    /// variable, whose value is not known during conversion.
     pub(crate) fn decided<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
         let text = map.text_of(key);
         if let Some(value) = map.get(key).filter(|_| self.variables.are_in(text)) {
             let message = format!(
-                "`{key}` is a variable, and what becomes of this depends on its value; write that here"
+                "`{key}` cannot be a variable, because the conversion depends on its value; \
+                 substitute it"
             );
             self.report.error(value.line, message);
         }
         text
     }
 
-    /// What a table makes of a map.
+    /// Converts a map with a field table and reports unknown keys.
     pub(crate) fn convert(&mut self, fields: &[Field], map: &Node) -> Body {
         let mut body = Body::default();
         if !matches!(map.content, Content::Map(_)) && !map.is_null() {
-            self.report
-                .error(map.line, "keys with values are expected here");
+            self.report.error(map.line, "expected a map");
             return body;
         }
         self.fields(fields, map, &mut body);
@@ -248,7 +252,7 @@ impl Converter {
         body
     }
 
-    /// What a table makes of a map that has other keys, too.
+    /// Converts the keys in a field table and ignores the rest of the map.
     pub(crate) fn part(&mut self, fields: &[Field], map: &Node) -> Body {
         let mut body = Body::default();
         self.fields(fields, map, &mut body);
@@ -289,14 +293,14 @@ impl Converter {
         }
     }
 
-    /// Names the keys that no field is about.
+    /// Reports the keys that no field covers.
     fn unknown(&mut self, fields: &[Field], map: &Node) {
         let mut known = Vec::new();
         keys(fields, &mut known);
         for entry in map.entries() {
             if !known.contains(&entry.key.as_str()) {
                 let help = suggestion(&entry.key, known.iter().copied());
-                let message = format!("`{}` is not known here{help}", entry.key);
+                let message = format!("unknown key `{}`{help}", entry.key);
                 self.report.error(entry.line, message);
             }
         }
@@ -330,8 +334,7 @@ impl Converter {
             Kind::ByHand(component, instead) => {
                 if self.has(component, entry, instead) {
                     let key = &entry.key;
-                    let message =
-                        format!("`{key}` is not converted: set up a `{component}` by hand");
+                    let message = format!("`{key}` is not converted: add a `{component}` manually");
                     self.report.error(entry.line, message);
                 }
             }
@@ -340,11 +343,11 @@ impl Converter {
                 self.report.error(entry.line, message);
             }
             Kind::Ignored(why) => {
-                let message = format!("`{}` is left out: {why}", entry.key);
+                let message = format!("`{}` is ignored: {why}", entry.key);
                 self.report.add(Level::Info, entry.line, message);
             }
             Kind::Moved(to) => {
-                let message = format!("`{}` is left out: {to}", entry.key);
+                let message = format!("`{}` is ignored: {to}", entry.key);
                 self.report.warn(entry.line, message);
             }
             Kind::Commas => {
@@ -385,7 +388,7 @@ impl Converter {
         body
     }
 
-    /// What need not be written.
+    /// Returns the expression for a field's default, which is omitted from the result.
     fn default(&self, field: &Field) -> Option<String> {
         let nothing = match field.kind {
             Kind::Bool => "false",
@@ -399,14 +402,14 @@ impl Converter {
         self.scalar(field.kind, default, Variables::None)
     }
 
-    /// A scalar as an expression; what it cannot be is named.
+    /// Converts a scalar to an expression, or reports a type error.
     pub(crate) fn value(&mut self, kind: Kind, entry: &Entry) -> Option<String> {
         let expression = entry
             .value
             .text()
             .and_then(|text| self.scalar(kind, text, self.variables));
         if expression.is_none() {
-            let message = format!("the value of `{}` is no {}", entry.key, kind.describe());
+            let message = format!("the value of `{}` must be {}", entry.key, kind.describe());
             self.report.error(entry.value.line, message);
         }
         expression
@@ -428,7 +431,7 @@ impl Converter {
         }
     }
 
-    /// A list or a map of texts.
+    /// Converts a list or map of strings.
     pub(crate) fn collection(&mut self, kind: Kind, value: &Node) -> String {
         match (kind, &value.content) {
             (Kind::Texts, _) => {
@@ -455,22 +458,21 @@ impl Converter {
                 sorted_object(texts.collect())
             }
             _ => {
-                self.report
-                    .error(value.line, "keys with values are expected here");
+                self.report.error(value.line, "expected a map");
                 "{}".to_owned()
             }
         }
     }
 
-    /// A scalar as a text, whatever it looks like; null is an empty one.
+    /// Converts any scalar to a string expression. Null becomes an empty string.
     pub(crate) fn text(&mut self, value: &Node) -> String {
         if !matches!(value.content, Content::Scalar { .. }) {
-            self.report.error(value.line, "a text is expected here");
+            self.report.error(value.line, "expected a string");
         }
         self.variables.expression(value.text().unwrap_or_default())
     }
 
-    /// A value of any kind.
+    /// Converts a value of any type.
     pub(crate) fn any(&self, value: &Node) -> String {
         match &value.content {
             _ if value.is_null() => "null".to_owned(),
@@ -496,7 +498,7 @@ impl Converter {
     }
 }
 
-/// The nearest of the known names as the end of a sentence, if one is near.
+/// Returns a "; did you mean" suffix if a known name is similar.
 pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let note = syntax::did_you_mean(name, known).unwrap_or_default();
     match note.strip_prefix("help: ") {
@@ -519,7 +521,7 @@ fn size(text: &str) -> Option<String> {
     Some(quote(&size.to_string()))
 }
 
-/// An object in the order of its keys, which is that of a map in the language.
+/// Formats an object with sorted keys.
 pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
     fields.sort();
     body::object(&fields)
@@ -530,11 +532,11 @@ pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
 impl Kind {
     fn describe(self) -> &'static str {
         match self {
-            Self::Number => "number",
+            Self::Number => "a number",
             Self::Bool => "`true` or `false`",
-            Self::Duration => "duration, such as `30s`",
-            Self::Bytes | Self::Mebibytes => "size, such as `5MiB`",
-            _ => "text",
+            Self::Duration => "a duration, such as `30s`",
+            Self::Bytes | Self::Mebibytes => "a size, such as `5MiB`",
+            _ => "a string",
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Times of lines, whose formats other programs write with percent signs, and Go as an example.
+//! Converts strftime timestamp formats to Go layouts.
 
 use crate::body::{Body, list, quote};
 
-/// What stands behind a percent sign, and how Go has it.
+/// Maps strftime directives to Go layout elements.
 const LAYOUT: &[(&str, &str)] = &[
     ("%Y", "2006"),
     ("%y", "06"),
@@ -25,7 +25,7 @@ const LAYOUT: &[(&str, &str)] = &[
     ("%D", "01/02/06"),
     ("%T", "15:04:05"),
     ("%R", "15:04"),
-    // Go reads a fraction behind seconds without being told.
+    // Go parses fractional seconds without a layout element.
     (".%L", ""),
     (",%L", ""),
     (".%f", ""),
@@ -37,10 +37,11 @@ const LAYOUT: &[(&str, &str)] = &[
     ("%.9f", ""),
 ];
 
-/// Offsets from UTC: `+02:00` or `Z`, and `+0200`.
+/// UTC offset layouts: `+02:00` or `Z`, and `+0200`.
 const ZONES: [&str; 2] = ["Z07:00", "-0700"];
 
-/// Adds a stage that takes a line's time from a value. Gives whether there is one for this format.
+/// Adds a stage that sets the timestamp from an extracted value. Returns `false` if the format is
+/// unsupported.
 pub(crate) fn stage(source: &str, format: &str, stages: &mut Body) -> bool {
     let Some((first, others)) = layouts(format) else {
         return false;
@@ -57,7 +58,7 @@ pub(crate) fn stage(source: &str, format: &str, stages: &mut Body) -> bool {
     true
 }
 
-/// The layouts for a format, the likeliest first.
+/// Returns the most likely layout for a format and its fallbacks.
 fn layouts(format: &str) -> Option<(String, Vec<String>)> {
     match format {
         "%s" => return Some(("Unix".to_owned(), Vec::new())),
@@ -71,11 +72,11 @@ fn layouts(format: &str) -> Option<(String, Vec<String>)> {
             layout.push_str(go);
             rest = &rest[mark.len()..];
         } else if let Some(after) = rest.strip_prefix("%z").or(rest.strip_prefix("%:z")) {
-            // It is there once.
+            // Only one offset is allowed.
             zone.replace(layout.len()).is_none().then_some(())?;
             rest = after;
         } else if letter == '%' || letter.is_ascii_digit() {
-            // Nothing that Go has, or what it would take for a part of the time.
+            // An unsupported directive, or a digit that Go would read as a layout element.
             return None;
         } else {
             layout.push(letter);

@@ -1,4 +1,4 @@
-//! TOML as the tree that YAML becomes.
+//! Parses TOML into the same tree as YAML.
 
 use ::toml::{
     Spanned,
@@ -7,7 +7,7 @@ use ::toml::{
 
 use crate::yaml::{Content, Entry, Node, Wrong};
 
-/// Reads a document.
+/// Parses a document.
 pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = Lines(text);
@@ -15,13 +15,13 @@ pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
         Ok(table) => Ok(lines.table(table.get_ref(), 1)),
         Err(error) => {
             let at = error.span().map_or(text.len(), |span| span.start);
-            let reason = format!("this is not TOML: {}", error.message());
+            let reason = format!("invalid TOML: {}", error.message());
             Err((lines.at(at), reason))
         }
     }
 }
 
-/// Whether a text is TOML and not YAML or JSON: its first line with anything on it is a table or an assignment.
+/// Whether the text is TOML rather than YAML or JSON, judging by its first non-empty line.
 pub(crate) fn is(text: &str) -> bool {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = text.lines().map(str::trim);
@@ -41,7 +41,7 @@ struct Lines<'a>(&'a str);
 // === impl Lines ===
 
 impl Lines<'_> {
-    /// The line of a byte, counted from 1.
+    /// Returns the one-based line of a byte offset.
     fn at(&self, byte: usize) -> usize {
         let before = &self.0.as_bytes()[..byte.min(self.0.len())];
         1 + before.iter().filter(|byte| **byte == b'\n').count()
@@ -64,7 +64,7 @@ impl Lines<'_> {
         Node { line, content }
     }
 
-    /// The keys in the order of the text.
+    /// Converts a table, keeping the keys in source order.
     fn table(&self, table: &DeTable<'_>, line: usize) -> Node {
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_have_their_lines_and_order() {
+    fn tables_keep_lines_and_order() {
         let text = "# one\n[b]\nx.y = 1\nz = [ 'a', 2.5 ]\n\n[[a]]\nt = true\n[[a]]\nt = 0x10\n";
         assert!(is(text));
         let root = read(text).unwrap();
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn other_languages_are_none() {
+    fn yaml_and_json_are_not_detected_as_toml() {
         for (text, expected) in [
             ("sources:\n  a: 1", false),
             ("{\"sources\": {}}", false),

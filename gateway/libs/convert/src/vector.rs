@@ -1,7 +1,8 @@
-//! Vector. Its parts name those in front of them; here each says who comes next.
+//! Converts Vector configurations. Vector components list their inputs, whereas Corten components
+//! list their consumers.
 //!
-//! An event of Vector has fields, and a line of Loki has labels. So fields that somebody behind reads become labels
-//! on the way, called like their paths, and each sink keeps those that it names.
+//! Vector events have fields and Loki entries have labels. Each field that is used downstream
+//! becomes a label named after its path, and each sink keeps only the labels that it configures.
 
 mod remap;
 mod sinks;
@@ -25,30 +26,30 @@ const FILE: &[Field] = &[
     elsewhere("sources"),
     elsewhere("transforms"),
     elsewhere("sinks"),
-    ignored("data_dir", "set the flag `--storage.path`"),
+    ignored("data_dir", "use the `--storage.path` flag"),
     ignored("api", "see `--server.http.listen-addr`"),
     ignored("acknowledgements", ON_DISK),
-    ignored("healthchecks", "a backend that is away is no error here"),
-    ignored("log_schema", "lines have no fields here"),
-    ignored("schema", "lines have no fields here"),
+    ignored(
+        "healthchecks",
+        "an unreachable backend does not prevent startup",
+    ),
+    ignored("log_schema", "log lines have no named fields"),
+    ignored("schema", "log lines have no named fields"),
     ignored("timezone", "set `location` in a `stage.timestamp`"),
-    ignored("expire_metrics", "metrics of all components stay"),
-    ignored("expire_metrics_secs", "metrics of all components stay"),
+    ignored("expire_metrics", "internal metrics do not expire"),
+    ignored("expire_metrics_secs", "internal metrics do not expire"),
     refused(
         "enrichment_tables",
-        "look values up in a `loki.enrich` or a `prometheus.enrich`",
+        "use `loki.enrich` or `prometheus.enrich`",
     ),
-    refused(
-        "secret",
-        "read secrets with a `remote.vault` or a `local.file`",
-    ),
-    refused("tests", "they are for Vector alone"),
-    refused("include", "convert these files, too"),
+    refused("secret", "read secrets with `remote.vault` or `local.file`"),
+    refused("tests", "rewrite them for `corten test`"),
+    refused("include", "convert those files separately"),
 ];
 
-const ON_DISK: &str = "what was taken is on the disk here until the backend has it";
+const ON_DISK: &str = "accepted data is queued in the WAL until it is delivered";
 
-/// A source or a transform, and which of its outputs.
+/// One output of a source or transform.
 #[derive(Clone, Copy)]
 struct Origin<'a> {
     entry: &'a Entry,
@@ -59,12 +60,12 @@ struct Vector<'a> {
     sources: &'a [Entry],
     transforms: &'a [Entry],
     sinks: &'a [Entry],
-    /// Fields that are read somewhere, by their paths.
+    /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
     pipes: Pipes,
 }
 
-/// Converts a file.
+/// Converts a configuration.
 pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     let mut converter = Converter::new(Variables::Vector, exists);
     converter.convert(FILE, root);
@@ -92,7 +93,8 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     (converter, body)
 }
 
-/// The parts of a template such as `app-{{ kubernetes.pod_name }}`: texts, and fields by their paths.
+/// Splits a template such as `app-{{ kubernetes.pod_name }}` into literals and field paths, which
+/// are marked `true`.
 fn template(text: &str) -> Vec<(bool, String)> {
     let mut parts = Vec::new();
     let mut rest = text;
@@ -113,7 +115,7 @@ fn template(text: &str) -> Vec<(bool, String)> {
     parts
 }
 
-/// The fields of a template.
+/// Returns the field paths in a template.
 fn fields(text: &str) -> impl Iterator<Item = String> {
     let parts = template(text).into_iter();
     parts.filter_map(|(is_field, path)| is_field.then_some(path))
@@ -122,22 +124,24 @@ fn fields(text: &str) -> impl Iterator<Item = String> {
 // === impl Vector ===
 
 impl<'a> Vector<'a> {
-    /// Names inputs that there are not.
+    /// Reports inputs that do not exist.
     fn check(&self, converter: &mut Converter) {
         for entry in self.transforms.iter().chain(self.sinks) {
             let inputs = entry.value.get("inputs");
             for input in inputs.map(Node::elements).unwrap_or_default() {
                 let text = input.text().unwrap_or_default();
                 if self.origins(text).is_empty() {
-                    let message =
-                        format!("`{}` names an input that is not in this file", entry.key);
+                    let message = format!(
+                        "`{}` has an input that is not defined in this file",
+                        entry.key
+                    );
                     converter.report.add(Level::Critical, input.line, message);
                 }
             }
         }
     }
 
-    /// Finds out which fields are read.
+    /// Collects the fields that are used.
     fn look(&mut self) {
         let mut read = BTreeSet::new();
         for sink in self.sinks {
@@ -154,13 +158,13 @@ impl<'a> Vector<'a> {
                 read.insert(path.to_owned());
             });
         }
-        // The line is a thing of its own.
+        // The message is the log line, not a label.
         read.remove("message");
         read.remove("");
         self.read = read;
     }
 
-    /// Whose data an input is: a name, a name with an output, or a pattern.
+    /// Resolves an input, which is a name, a name with an output, or a wildcard.
     fn origins(&self, input: &'a str) -> Vec<Origin<'a>> {
         let all = || self.sources.iter().chain(self.transforms);
         if let Some((prefix, suffix)) = input.split_once('*') {
@@ -183,9 +187,10 @@ impl<'a> Vector<'a> {
             .collect()
     }
 
-    /// What comes to a transform, as the source at the head of its first inputs hands it on.
+    /// Returns the data model that a transform receives, by following its first input back to a
+    /// source.
     fn input_form(&self, mut entry: &'a Entry) -> Form {
-        // A file may have circles.
+        // The loop is bounded because the file may contain cycles.
         for _ in 0..=self.transforms.len() {
             let inputs = entry.value.get("inputs").map(Node::elements);
             let first = inputs.and_then(|inputs| inputs.first()?.text());
@@ -206,7 +211,7 @@ impl<'a> Vector<'a> {
         Form::Lines
     }
 
-    /// The type of the sources whose events come to a part, if they have one.
+    /// Returns the type of a component's upstream sources, if they all have the same one.
     fn kind_of_sources(&self, part: &'a Entry) -> Option<&'a str> {
         let (mut parts, mut kinds) = (vec![part], BTreeSet::new());
         let mut next = 0;
@@ -226,7 +231,7 @@ impl<'a> Vector<'a> {
         kinds.pop_first().filter(|_| kinds.is_empty())
     }
 
-    /// What labels that a sink makes of all labels of a pod begin with.
+    /// Returns the prefixes with which sinks map all pod labels.
     fn pod_labels(&self) -> impl Iterator<Item = &'a str> {
         let labels = self
             .sinks
@@ -239,7 +244,7 @@ impl<'a> Vector<'a> {
         })
     }
 
-    /// Whether a sink takes nothing but Vector's metrics about itself.
+    /// Whether a sink receives only Vector's internal metrics.
     fn shows_itself(&self, sink: &'a Entry) -> bool {
         let inputs = sink.value.get("inputs").map(Node::elements);
         let inputs = inputs.unwrap_or_default().iter().filter_map(Node::text);
@@ -247,7 +252,7 @@ impl<'a> Vector<'a> {
         origins.all(|origin| origin.entry.value.text_of("type") == "internal_metrics")
     }
 
-    /// Who takes an output of a part. Transforms that do nothing here are passed by.
+    /// Returns the consumers of an output. Unconverted transforms are skipped.
     fn takers(&self, name: &str, output: &str, form: Form) -> Vec<Taker> {
         let mut found = Vec::new();
         let mut passed = vec![(name, output)];
@@ -268,7 +273,7 @@ impl<'a> Vector<'a> {
         found
     }
 
-    /// Whether a transform or a sink has an output among its inputs.
+    /// Whether a transform or sink lists this output as an input.
     fn takes(&self, entry: &'a Entry, name: &str, output: &str) -> bool {
         let inputs = entry.value.get("inputs").map(Node::elements);
         inputs.unwrap_or_default().iter().any(|input| {
@@ -280,7 +285,7 @@ impl<'a> Vector<'a> {
         })
     }
 
-    /// Expressions for those who take an output.
+    /// Returns the receiver expressions for an output.
     fn receivers(&mut self, name: &str, output: &str, form: Form) -> Vec<String> {
         let takers = self.takers(name, output, form);
         self.pipes.reach(form, &takers)

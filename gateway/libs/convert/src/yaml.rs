@@ -1,20 +1,21 @@
-//! YAML as a tree that knows its lines, with aliases and merge keys resolved. Scalars stay texts: what they
-//! mean is for the one to say who wants them.
+//! Parses YAML into a tree with line numbers, resolving aliases and merge keys. Scalars stay
+//! strings, and each converter interprets them.
 
 use std::collections::HashMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-/// Levels of lists and maps in each other.
+/// Maximum nesting depth of lists and maps.
 const NESTING_MAX: usize = 100;
 
-/// Values that a document may have once its aliases are resolved, so that a few lines do not become gigabytes.
+/// Maximum number of nodes after alias expansion, which stops a few lines from expanding to
+/// gigabytes.
 const NODES_MAX: usize = 1_000_000;
 
 /// A value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Node {
-    /// Counted from 1.
+    /// The one-based line number.
     pub(crate) line: usize,
     pub(crate) content: Content,
 }
@@ -23,7 +24,7 @@ pub(crate) struct Node {
 pub(crate) enum Content {
     Scalar {
         text: String,
-        /// Whether it has no quotes, and may be a number, say.
+        /// Whether the scalar is unquoted, so that it may be a number or boolean.
         plain: bool,
     },
     List(Vec<Node>),
@@ -38,24 +39,24 @@ pub(crate) struct Entry {
     pub(crate) value: Node,
 }
 
-/// What is wrong with a text, and on which line.
+/// A syntax error: its line number and message.
 pub(crate) type Wrong = (usize, String);
 
-/// Reads the first document of a text; nothing is an empty map.
+/// Parses the first document. Empty input is an empty map.
 pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     let mut composer = Composer {
         parser: Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text)),
         anchors: HashMap::new(),
         nodes: 0,
     };
-    // The start of the stream, and of the document.
+    // Skip the stream start and document start events.
     composer.next()?;
     if matches!(composer.next()?.0, Event::StreamEnd) {
         return Ok(Node::empty(1));
     }
     let first = composer.next()?;
     let node = composer.node(first, 0)?;
-    // What is wrong right behind the document is an error still.
+    // Report a syntax error that directly follows the document.
     composer.next()?;
     match node.is_null() {
         true => Ok(Node::empty(node.line)),
@@ -63,14 +64,14 @@ pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     }
 }
 
-/// A value as the text of a document.
+/// Serialises a node as a YAML document.
 pub(crate) fn write(node: &Node) -> String {
     let mut text = String::new();
     write_at(node, 0, &mut text);
     text
 }
 
-/// Writes a value behind its key, or at the start: maps and lists begin on the next line.
+/// Writes a value after its key. Maps and lists start on the next line.
 fn write_at(node: &Node, depth: usize, out: &mut String) {
     let begin = |out: &mut String| {
         if !out.is_empty() {
@@ -103,7 +104,7 @@ fn write_at(node: &Node, depth: usize, out: &mut String) {
     }
 }
 
-/// A scalar stays plain where it was, or where it can be nothing but a text.
+/// Writes a scalar unquoted if it was unquoted or cannot be mistaken for another type.
 fn write_scalar(text: &str, plain: bool) -> String {
     let word = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '/');
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -113,7 +114,7 @@ fn write_scalar(text: &str, plain: bool) -> String {
             "null" | "true" | "false" | "yes" | "no" | "on" | "off" | "y" | "n"
         );
     if text.contains(char::is_control) {
-        // What is a string in JSON is one in YAML.
+        // A JSON string is also a valid YAML string.
         crate::body::quote(text)
     } else if plain || is_word {
         text.to_owned()
@@ -124,7 +125,7 @@ fn write_scalar(text: &str, plain: bool) -> String {
 
 struct Composer<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// By the number that the parser gives an anchor.
+    /// Anchored nodes by the parser's anchor ID.
     anchors: HashMap<usize, Node>,
     nodes: usize,
 }
@@ -136,23 +137,23 @@ impl<'a> Composer<'a> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => Ok((event, span.start.line())),
             Some(Err(error)) => {
-                let reason = format!("this is not YAML: {}", error.info());
+                let reason = format!("invalid YAML: {}", error.info());
                 Err((error.marker().line(), reason))
             }
-            None => Err((1, "this is not YAML: it ends too early".to_owned())),
+            None => Err((1, "invalid YAML: unexpected end of input".to_owned())),
         }
     }
 
     fn node(&mut self, (event, line): (Event<'a>, usize), depth: usize) -> Result<Node, Wrong> {
         if depth > NESTING_MAX {
-            let reason = format!("this is nested too deeply (limit: {NESTING_MAX} levels)");
+            let reason = format!("nested too deeply (limit: {NESTING_MAX} levels)");
             return Err((line, reason));
         }
         self.count(1, line)?;
         let (anchor, content) = match event {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).cloned();
-                let target = target.ok_or((line, "there is no anchor of this name".to_owned()))?;
+                let target = target.ok_or((line, "unknown anchor".to_owned()))?;
                 self.count(target.size(), line)?;
                 return Ok(target);
             }
@@ -163,7 +164,7 @@ impl<'a> Composer<'a> {
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth + 1)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth + 1)?),
-            _ => return Err((line, "a value is expected here".to_owned())),
+            _ => return Err((line, "expected a value".to_owned())),
         };
         let node = Node { line, content };
         if anchor > 0 {
@@ -202,14 +203,17 @@ impl<'a> Composer<'a> {
             let line = event.1;
             let key = self.node(event, depth)?;
             let Content::Scalar { text: key, plain } = key.content else {
-                return Err((line, "a key is a text".to_owned()));
+                return Err((line, "a key must be a string".to_owned()));
             };
             let value = self.next()?;
             let value = self.node(value, depth)?;
             if plain && key == "<<" {
                 merged.push(value);
             } else if let Some(first) = entries.iter().find(|entry| entry.key == key) {
-                let reason = format!("`{key}` is here a second time, after line {}", first.line);
+                let reason = format!(
+                    "duplicate key `{key}`, first defined on line {}",
+                    first.line
+                );
                 return Err((line, reason));
             } else {
                 entries.push(Entry { key, line, value });
@@ -222,7 +226,7 @@ impl<'a> Composer<'a> {
     }
 }
 
-/// Adds what a map has not of others: one, or a list of them.
+/// Merges a map or a list of maps, without overwriting existing keys.
 fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), Wrong> {
     match from.content {
         Content::Map(others) => {
@@ -234,27 +238,30 @@ fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), Wrong> {
             Ok(())
         }
         Content::List(maps) => maps.into_iter().try_for_each(|map| merge(map, entries)),
-        Content::Scalar { .. } => Err((from.line, "`<<` takes maps only".to_owned())),
+        Content::Scalar { .. } => Err((
+            from.line,
+            "`<<` requires a map or a list of maps".to_owned(),
+        )),
     }
 }
 
 // === impl Node ===
 
 impl Node {
-    /// A map with nothing in it.
+    /// Creates an empty map.
     pub(crate) fn empty(line: usize) -> Self {
         let content = Content::Map(Vec::new());
         Self { line, content }
     }
 
-    /// A text as if it stood in quotes.
+    /// Creates a quoted string.
     pub(crate) fn of(line: usize, text: &str) -> Self {
         let (text, plain) = (text.to_owned(), false);
         let content = Content::Scalar { text, plain };
         Self { line, content }
     }
 
-    /// A map of the values that there are.
+    /// Creates a map, skipping entries without a value.
     pub(crate) fn map(
         line: usize,
         entries: impl IntoIterator<Item = (String, Option<Self>)>,
@@ -275,14 +282,14 @@ impl Node {
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 
-    /// Whether it asks for nothing, as `false`, `[]` and `enabled: false` do, and maps of these: programs that
-    /// print their own configuration write all keys that there are.
+    /// Whether the value disables a feature, as `false`, `[]`, `enabled: false` and maps of these
+    /// do. Programs that dump their configuration print every key.
     pub(crate) fn is_off(&self) -> bool {
         match &self.content {
             Content::Scalar { text, .. } => {
                 self.is_null() || matches!(text.as_str(), "" | "false" | "0" | "0s")
             }
-            // A text may be one that is wanted.
+            // A string element may be meaningful.
             Content::List(elements) => elements.iter().all(|element| match element.content {
                 Content::Scalar { .. } => element.is_null(),
                 _ => element.is_off(),
@@ -299,7 +306,7 @@ impl Node {
         matches!(self.content, Content::Scalar { plain: true, .. })
     }
 
-    /// The pairs of a map; none if it is none.
+    /// Returns the entries of a map, or nothing for other nodes.
     pub(crate) fn entries(&self) -> &[Entry] {
         match &self.content {
             Content::Map(entries) => entries,
@@ -311,13 +318,13 @@ impl Node {
         self.entries().iter().find(|entry| entry.key == key)
     }
 
-    /// The value of a key that is there and not null.
+    /// Returns a key's value unless it is missing or null.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         let entry = self.entry(key)?;
         (!entry.value.is_null()).then_some(&entry.value)
     }
 
-    /// Adds an entry to a map that has none of the same key.
+    /// Adds an entry unless the key already exists.
     pub(crate) fn inherit(&mut self, entry: Entry) {
         let there = self.entry(&entry.key).is_some();
         if let Content::Map(entries) = &mut self.content
@@ -333,7 +340,7 @@ impl Node {
         }
     }
 
-    /// The elements of a list; anything else but null is a list of itself.
+    /// Returns the elements of a list. Any other non-null node is treated as a one-element list.
     pub(crate) fn elements(&self) -> &[Self] {
         match &self.content {
             Content::List(elements) => elements,
@@ -350,7 +357,7 @@ impl Node {
         }
     }
 
-    /// The text of a key's value, or nothing.
+    /// Returns a key's scalar value, or an empty string.
     pub(crate) fn text_of(&self, key: &str) -> &str {
         self.get(key).and_then(Self::text).unwrap_or_default()
     }
@@ -380,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_as_people_save_it_reads_like_a_clean_one() {
+    fn tolerates_bom_tabs_and_crlf() {
         let text = "\u{feff}# a\tcomment\r\nbase: &base\r\n  a: 1\r\n  b: 2\r\nall:\r\n  <<: *base\r\n  b: '3' #\tb\r\n";
         let root = read(text).unwrap();
         let all = root.get("all").unwrap();
@@ -391,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_the_same() {
+    fn serialisation_round_trips() {
         let text = "modules:\n  a:\n    - {b: '{}', c: \"4\", d: 4}\n    - [x, [], {}]\n    - 'l\n\n      \"m\"'\n";
         let written = write(&read(text).unwrap());
         assert_eq!(write(&read(&written).unwrap()), written);
@@ -401,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_has_its_line() {
+    fn errors_have_line_numbers() {
         assert_eq!(read("a: 1\nb: 2\na: 3\n").unwrap_err().0, 3);
         assert_eq!(read("a: 1\nb: [1, 2\n").unwrap_err().0, 3);
         assert!(read(&"[".repeat(500)).is_err());

@@ -1,10 +1,11 @@
-//! Whole files: `pairs/` has for each program a configuration, what becomes of it, and what is said about it.
+//! Golden-file tests. `pairs/` has a source file, the expected result and the expected diagnostics
+//! for each format.
 
 use std::fs;
 
 use convert::{Exists, Format, Level, convert};
 
-/// As if there were all components.
+/// Treats every component as available.
 const ALL: Exists = |_| true;
 
 fn read(name: &str) -> String {
@@ -13,7 +14,7 @@ fn read(name: &str) -> String {
 }
 
 #[test]
-fn each_file_becomes_the_one_beside_it() {
+fn conversions_match_golden_files() {
     for (format, file) in [
         (Format::Fluentbit, "fluentbit.conf"),
         (Format::Fluentbit, "fluentbit.yaml"),
@@ -36,14 +37,14 @@ fn each_file_becomes_the_one_beside_it() {
 }
 
 #[test]
-fn errors_keep_the_rest_back_unless_they_are_bypassed() {
+fn errors_suppress_output_unless_bypassed() {
     let found = convert(Format::Prometheus, &read("prometheus.yaml"), &[], ALL);
     assert!(found.accepted(true).is_some());
     assert_eq!(found.accepted(false), None);
 }
 
 #[test]
-fn what_there_is_no_component_for_is_named() {
+fn missing_components_are_reported() {
     let exists = |component: &str| component != "otelcol.receiver.zipkin";
     let text = "receivers: {zipkin: {}, otlp: {protocols: {grpc: }}}\nexporters: {debug: {}}\nservice: {pipelines: \
                 {traces: {receivers: [zipkin, otlp], exporters: [debug]}}}\n";
@@ -59,7 +60,7 @@ fn what_there_is_no_component_for_is_named() {
 }
 
 #[test]
-fn a_file_as_people_save_it_becomes_the_same() {
+fn bom_tabs_and_crlf_do_not_change_the_result() {
     let clean = read("promtail.yaml");
     let saved = format!("\u{feff}{}", clean.replace('\n', "\t# saved\tso\r\n"));
     let saved = saved.replace("relabel_configs:\t#", "relabel_configs: #");
@@ -69,7 +70,7 @@ fn a_file_as_people_save_it_becomes_the_same() {
 }
 
 #[test]
-fn secrets_are_in_no_diagnostic() {
+fn diagnostics_contain_no_secrets() {
     let text = "
 clients:
   - url: http://user:SECRET@loki/push
@@ -93,14 +94,14 @@ scrape_configs:
 }
 
 #[test]
-fn what_cannot_be_read_is_critical() {
+fn unreadable_input_is_critical() {
     for (format, text, line, reason) in [
-        (Format::Promtail, "clients:\n  - url: [\n", 3, "not YAML"),
+        (Format::Promtail, "clients:\n  - url: [\n", 3, "invalid YAML"),
         (
             Format::Prometheus,
             "global: 1\nglobal: 2\n",
             2,
-            "a second time",
+            "duplicate key",
         ),
         (
             Format::Otelcol,
@@ -124,7 +125,7 @@ fn what_cannot_be_read_is_critical() {
 }
 
 #[test]
-fn flags_that_change_the_meaning_count() {
+fn source_flags_are_applied() {
     let text = "clients: [{url: 'a\\\\b'}]";
     let found = convert(Format::Promtail, text, &["--config.expand-env=true"], ALL);
     assert!(found.text.unwrap().contains(r#""a\\b""#));
@@ -134,8 +135,8 @@ fn flags_that_change_the_meaning_count() {
 }
 
 #[test]
-fn parts_that_ask_for_nothing_are_no_errors() {
-    // As the file begins that Prometheus comes with.
+fn disabled_sections_are_not_errors() {
+    // This is how Prometheus's default configuration starts.
     let text = "alerting:\n  alertmanagers:\n    - static_configs:\n        - targets:\n          # - alertmanager:9093\n\
                 rule_files:\n  # - first_rules.yml\nscrape_configs: []\n";
     let found = convert(Format::Prometheus, text, &[], ALL);
@@ -146,17 +147,17 @@ fn parts_that_ask_for_nothing_are_no_errors() {
 }
 
 #[test]
-fn what_runs_here_as_it_is_needs_no_conversion() {
+fn alloy_syntax_is_detected() {
     let text = "logging {\n  level = \"info\"\n}\n";
     for format in [Format::Prometheus, Format::Otelcol, Format::Fluentbit] {
         let found = convert(format, text, &[], ALL);
         assert_eq!(found.text, None);
-        assert!(found.report(true).contains("run it as it is"));
+        assert!(found.report(true).contains("needs no conversion"));
     }
 }
 
 #[test]
-fn exporters_that_become_the_same_component_have_names_of_their_own() {
+fn exporters_of_one_component_get_distinct_labels() {
     let text = "receivers: {otlp: {protocols: {grpc: }}}\nexporters: {debug: {}, logging: {}}\nservice: {pipelines: \
                 {traces: {receivers: [otlp], exporters: [debug, logging]}}}\n";
     let found = convert(Format::Otelcol, text, &[], ALL);

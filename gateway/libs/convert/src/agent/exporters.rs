@@ -1,4 +1,4 @@
-//! The exporters inside of the Agent, and what becomes of their settings.
+//! Maps the Agent's embedded exporters and their settings to components.
 
 use crate::{
     body::{Block, Body},
@@ -9,7 +9,7 @@ use crate::{
     yaml::{self, Node},
 };
 
-/// An integration's key, its component, and its own settings.
+/// An integration's key, its component and its settings.
 type Integration = (&'static str, &'static str, &'static [Field]);
 
 pub(super) const ALL: &[Integration] = &[
@@ -61,7 +61,7 @@ const BLACKBOX: &[Field] = &[
     }),
     any("blackbox_targets").named("targets"),
     custom("probe_timeout_offset", |converter, settings, body| {
-        // A number of seconds.
+        // The value is in seconds.
         let seconds = settings.text_of("probe_timeout_offset").parse();
         match seconds.map(std::time::Duration::try_from_secs_f64) {
             Ok(Ok(offset)) => {
@@ -69,14 +69,14 @@ const BLACKBOX: &[Field] = &[
                 body.set("probe_timeout_offset", crate::body::quote(&offset));
             }
             _ => {
-                let message = "the value of `probe_timeout_offset` is no number of seconds";
+                let message = "`probe_timeout_offset` must be a number of seconds";
                 converter.report.error(settings.line, message);
             }
         }
     }),
 ];
 
-/// A configuration of its own, which is a text here.
+/// Converts a nested exporter configuration to an inline YAML string.
 fn embed(converter: &mut Converter, settings: &Node, key: &str, body: &mut Body) {
     if let Some(inner) = settings.get(key) {
         let text = yaml::write(inner);
@@ -109,8 +109,8 @@ const CADVISOR: &[Field] = &[
     boolean("disable_root_cgroup_stats"),
 ];
 
-const RENAMED: &str = "it is the old name of another setting; see the block of this collector in \
-                       docs/reference/prometheus.exporter.unix.md";
+const RENAMED: &str = "this is a deprecated name; see the collector's block in \
+     docs/reference/prometheus.exporter.unix.md";
 
 const UNIX: &[Field] = &[
     boolean("include_exporter_metrics"),
@@ -605,7 +605,7 @@ const SNMP: &[Field] = &[
     custom("walk_params", walk_params),
 ];
 
-/// Their names are labels of blocks.
+/// Converts `walk_params`, whose names become block labels.
 fn walk_params(converter: &mut Converter, settings: &Node, body: &mut Body) {
     const PARAMETERS: &[Field] = &[
         number("max_repetitions"),
@@ -630,7 +630,7 @@ const STATSD: &[Field] = &[
     text("unix_socket_mode").default("755"),
     refused(
         "mapping_config",
-        "write it to a file, and name that in `mapping_config_path` of the result",
+        "move it to a file and set `mapping_config_path` in the result",
     ),
     number("read_buffer"),
     number("cache_size").default("1000"),

@@ -1,4 +1,4 @@
-//! Exporters inside of the Agent: a component that collects, and a job that scrapes it.
+//! Converts each Agent integration to an exporter component and a job that scrapes it.
 
 use super::{defaults, exporters, own_or_global};
 use crate::{
@@ -9,12 +9,12 @@ use crate::{
     yaml::{Content, Node},
 };
 
-/// Who takes the series of all of them.
+/// The receiver for the series of all integrations.
 const RECEIVER: &str = "prometheus.remote_write.integrations.receiver";
 
-const INSTEAD: &str = "let the exporter itself run, and scrape it";
+const INSTEAD: &str = "run the standalone exporter and scrape it";
 
-/// Keys of `integrations` that are none themselves.
+/// Keys under `integrations` that are shared settings rather than integrations.
 const COMMON: [&str; 6] = [
     "http_tls_config",
     "integration_restart_backoff",
@@ -24,7 +24,7 @@ const COMMON: [&str; 6] = [
     "use_hostname_label",
 ];
 
-/// What each integration may say about how it is scraped.
+/// Scrape settings that every integration accepts.
 const SCRAPE: &[Field] = &[
     elsewhere("enabled"),
     elsewhere("instance"),
@@ -35,11 +35,11 @@ const SCRAPE: &[Field] = &[
     elsewhere("scrape_integration"),
     ignored(
         "wal_truncate_frequency",
-        "there is one log here, which cleans itself",
+        "Corten has a single WAL, which is truncated automatically",
     ),
 ];
 
-/// Adds what is enabled, and one component that writes for all.
+/// Adds the enabled integrations and one shared remote write component.
 pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
     let nothing = Node::default();
     let section = root.get("integrations").unwrap_or(&nothing);
@@ -54,14 +54,14 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
             converter.report.add(
                 Level::Info,
                 entry.line,
-                format!("`{name}` is left out: it is disabled"),
+                format!("`{name}` is ignored: it is disabled"),
             );
             continue;
         }
         let Some((_, component, fields)) = exporters::ALL.iter().find(|(key, ..)| *key == name)
         else {
             let message =
-                format!("`{name}` is not converted: there is no component for it; {INSTEAD}");
+                format!("`{name}` is not converted: there is no equivalent component; {INSTEAD}");
             converter.report.error(entry.line, message);
             continue;
         };
@@ -104,7 +104,7 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
     }
 }
 
-/// How an integration is scraped, as Prometheus would say it.
+/// Builds the Prometheus scrape job for an integration.
 fn job(section: &Node, settings: &Node, name: &str) -> Node {
     let line = settings.line;
     let own = |key: &str| (key.to_owned(), settings.get(key).cloned());

@@ -1,4 +1,4 @@
-//! A part of `traces` as the Collector that the Agent makes of it.
+//! Rewrites a `traces` instance as the Collector configuration that the Agent builds from it.
 
 use super::{instances, own_or_global};
 use crate::{
@@ -24,11 +24,11 @@ const TRACES: &[Field] = &[
     by_hand(
         "jaeger_remote_sampling",
         "otelcol.extension.jaeger_remote_sampling",
-        "this version has no component for it",
+        "this version has no equivalent component",
     ),
     refused(
         "service_graphs",
-        "set up an `otelcol.connector.servicegraph`, whose metrics are sent and not fetched",
+        "add an `otelcol.connector.servicegraph`; its metrics are pushed rather than scraped",
     ),
 ];
 
@@ -43,10 +43,10 @@ const WRITE: &[Field] = &[
     elsewhere("basic_auth"),
     elsewhere("sending_queue"),
     elsewhere("retry_on_failure"),
-    refused("format", "only `otlp` is spoken"),
+    refused("format", "only `otlp` is supported"),
     refused(
         "oauth2",
-        "set up an `otelcol.auth.oauth2`, and name its `handler` in `auth`",
+        "add an `otelcol.auth.oauth2` and set `auth` to its `handler`",
     ),
 ];
 
@@ -61,7 +61,7 @@ const SPANMETRICS: &[Field] = &[
     elsewhere("metrics_instance"),
     refused(
         "handler_endpoint",
-        "series are sent and not fetched: name a `metrics_instance`",
+        "the metrics cannot be exposed for scraping; set `metrics_instance` to push them",
     ),
 ];
 
@@ -72,12 +72,11 @@ const BALANCING: &[Field] = &[
     elsewhere("routing_key"),
 ];
 
-/// The processors in the order in which the Agent has them. Spans are counted, and go to the node that has the
-/// rest of their trace, before the second of them.
+/// The Agent's processor order. Span metrics and load balancing run between `FIRST` and `LAST`.
 const FIRST: [&str; 2] = ["prom_sd", "attributes"];
 const LAST: [&str; 2] = ["tail_sampling", "batch"];
 
-/// Where receivers listen if nothing is said: the Agent's Collector took data from other machines.
+/// Default receiver ports. The Agent's receivers listen on all interfaces by default.
 const PORTS: [(&str, &str, &str); 6] = [
     ("jaeger", "grpc", "14250"),
     ("jaeger", "thrift_binary", "6832"),
@@ -87,7 +86,7 @@ const PORTS: [(&str, &str, &str); 6] = [
     ("otlp", "http", "4318"),
 ];
 
-/// The parts of a Collector's configuration, by their ids.
+/// The components of a Collector configuration, by ID.
 #[derive(Default)]
 struct Collector {
     line: usize,
@@ -101,7 +100,7 @@ struct Collector {
 
 type Named = (String, Option<Node>);
 
-/// The Collector's configuration.
+/// Builds the Collector configuration.
 pub(super) fn collector(converter: &mut Converter, root: &Node, instance: &Node) -> Node {
     converter.convert(TRACES, instance);
     let mut collector = Collector {
@@ -139,7 +138,7 @@ pub(super) fn collector(converter: &mut Converter, root: &Node, instance: &Node)
     if let Some(settings) = instance.get("spanmetrics")
         && let Some(connector) = collector.spanmetrics(converter, root, settings)
     {
-        // All spans count, also those of traces that are not kept.
+        // Span metrics must also count the spans that tail sampling drops.
         if instance.get("tail_sampling").is_some() {
             collector.pipeline("traces/all", &sources, &first, &[connector]);
         } else {
@@ -158,13 +157,13 @@ fn ids(parts: &[Named]) -> Vec<String> {
     parts.iter().map(|(id, _)| id.clone()).collect()
 }
 
-/// A value inside of maps with a key each.
+/// Wraps a value in nested single-key maps.
 fn within(line: usize, keys: &[&str], value: Node) -> Node {
     let around = |value, key: &&str| Node::map(line, [((*key).to_owned(), Some(value))]);
     keys.iter().rev().fold(value, around)
 }
 
-/// A receiver with the addresses at which it listens.
+/// Returns a receiver with the Agent's default listen addresses filled in.
 fn open(receiver: &Entry) -> Node {
     let (kind, _) = receiver.key.split_once('/').unwrap_or((&receiver.key, ""));
     let at = |settings: &Node, port: &str| {
@@ -216,7 +215,7 @@ fn processor(instance: &Node, id: &str) -> Option<Node> {
     }
     let mut processor = instance.get(id)?.clone();
     if id == "tail_sampling" {
-        // The Agent waits for less long than the Collector.
+        // The Agent's default wait is shorter than the Collector's.
         let (line, key) = (processor.line, "decision_wait".to_owned());
         let value = Node::of(line, "5s");
         processor.inherit(Entry { key, line, value });
@@ -225,7 +224,7 @@ fn processor(instance: &Node, id: &str) -> Option<Node> {
     Some(processor)
 }
 
-/// The Agent names policies that have no name.
+/// Names unnamed policies, as the Agent does.
 fn name_policies(processor: &mut Node) {
     let Some(policies) = processor.entry("policies").cloned() else {
         return;
@@ -267,7 +266,7 @@ impl Collector {
         self.pipelines.push((id.to_owned(), Some(pipeline)));
     }
 
-    /// The exporters of `remote_write`.
+    /// Adds the exporters for `remote_write`.
     fn writes(&mut self, converter: &mut Converter, instance: &Node) -> Vec<String> {
         let writes = instance.get("remote_write").map(Node::elements);
         let mut exporters = Vec::new();
@@ -286,7 +285,7 @@ impl Collector {
         exporters
     }
 
-    /// An exporter; its credentials become an extension of this id.
+    /// Builds an exporter. Its credentials become an extension with this ID.
     fn exporter(&mut self, write: &Node, id: &str) -> Node {
         let line = write.line;
         let own = |key: &str| (key.to_owned(), write.get(key).cloned());
@@ -325,7 +324,7 @@ impl Collector {
         )
     }
 
-    /// The exporter that sends each trace to one node, and the receiver by which nodes get theirs.
+    /// Adds the load-balancing exporter and the receiver for the spans that it routes.
     fn balance(&mut self, converter: &mut Converter, balancing: &Node, name: &str) -> String {
         converter.convert(BALANCING, balancing);
         let line = balancing.line;
@@ -333,7 +332,7 @@ impl Collector {
         let client = balancing.get("exporter").unwrap_or(&nothing);
         converter.convert(WRITE, client);
         let mut client = self.exporter(client, &format!("basicauth/{name}_balanced"));
-        // Between nodes nothing is packed unless that is asked for.
+        // Traffic between nodes is uncompressed by default.
         let (key, value) = ("compression".to_owned(), Node::of(line, "none"));
         client.inherit(Entry { key, line, value });
         let kinds = balancing.get("resolver").map(Node::entries);
@@ -367,7 +366,7 @@ impl Collector {
         id
     }
 
-    /// What counts spans, if there is somebody who takes the series.
+    /// Adds the span metrics connector, if its metrics have a destination.
     fn spanmetrics(
         &mut self,
         converter: &mut Converter,
@@ -383,8 +382,8 @@ impl Collector {
             .find(|metrics| Some(metrics.text_of("name")) == name.text())
             .filter(|metrics| own_or_global(root, "metrics", metrics, "remote_write").is_some());
         if wanted.is_none() {
-            let message =
-                "`spanmetrics` is not converted: there is no such part of `metrics` that writes";
+            let message = "`spanmetrics` is not converted: no matching `metrics` instance has a \
+                 `remote_write`";
             converter.report.error(name.line, message);
             return None;
         }
@@ -424,7 +423,7 @@ impl Collector {
         Some(id)
     }
 
-    /// What writes lines about spans, if there is somebody who takes them.
+    /// Adds the span logs connector, if its logs have a destination.
     fn automatic_logging(
         &mut self,
         converter: &mut Converter,
@@ -449,8 +448,8 @@ impl Collector {
                     .map(|at| format!("loki.write.{}.receiver", numbered(&prefix, at))),
             );
             if receivers.is_empty() {
-                let message = "`automatic_logging` is not converted: there is no such part of `logs` that \
-                               writes";
+                let message = "`automatic_logging` is not converted: no matching `logs` instance has a \
+                     client";
                 converter.report.error(line, message);
                 return None;
             }

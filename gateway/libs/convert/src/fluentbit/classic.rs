@@ -1,8 +1,8 @@
-//! Fluent Bit's own language as the tree that its YAML becomes: sections with a key and a value on each line.
+//! Parses Fluent Bit's classic format into the same tree as its YAML format.
 
 use crate::yaml::{Content, Entry, Node, Wrong};
 
-/// Sections, and where the YAML has them.
+/// The classic sections and their paths in the YAML format.
 const SECTIONS: &[(&str, &str, &str)] = &[
     ("custom", "", "customs"),
     ("filter", "pipeline", "filters"),
@@ -15,14 +15,14 @@ const SECTIONS: &[(&str, &str, &str)] = &[
     ("stream_task", "", "stream_processor"),
 ];
 
-/// Whether a text is in this language and not YAML: it has a section, or a command.
+/// Whether the text is in the classic format, which starts with a section or a command.
 pub(crate) fn is(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     first.is_some_and(|line| line.starts_with(['[', '@']))
 }
 
-/// Reads a file. Commands such as `@INCLUDE` become keys of the root.
+/// Parses a file. Commands such as `@INCLUDE` become top-level keys.
 pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     let mut root = Node::empty(1);
     let mut section: Option<(&(&str, &str, &str), Node)> = None;
@@ -46,14 +46,11 @@ pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
             finish(&mut root, section.take());
             let name = name.trim().to_lowercase();
             let known = SECTIONS.iter().find(|(known, ..)| *known == name);
-            let known = known.ok_or((number, "there is no such section".to_owned()))?;
+            let known = known.ok_or((number, "unknown section".to_owned()))?;
             section = Some((known, Node::empty(number)));
         } else {
             let Some((_, settings)) = &mut section else {
-                return Err((
-                    number,
-                    "a section such as `[INPUT]` is expected here".to_owned(),
-                ));
+                return Err((number, "expected a section such as `[INPUT]`".to_owned()));
             };
             let (name, value) = pair(line);
             push(settings, number, &name.to_lowercase(), value);
@@ -74,7 +71,7 @@ fn scalar(line: usize, text: &str) -> Node {
     Node { line, content }
 }
 
-/// Adds a key; one that is there several times has a list.
+/// Adds a key. A repeated key becomes a list.
 fn push(map: &mut Node, line: usize, key: &str, value: &str) {
     let value = scalar(line, value);
     let Content::Map(entries) = &mut map.content else {
@@ -96,7 +93,7 @@ fn push(map: &mut Node, line: usize, key: &str, value: &str) {
     }
 }
 
-/// Puts a section where the YAML has it.
+/// Inserts a section at its YAML path.
 fn finish(root: &mut Node, section: Option<(&(&str, &str, &str), Node)>) {
     let Some(((name, parent, key), settings)) = section else {
         return;
@@ -143,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sections_become_what_the_yaml_has() {
+    fn sections_map_to_yaml_structure() {
         let text = "# c\n@SET a=b\n[SERVICE]\n  Flush 1\n[INPUT]\n  Name  tail\n  Path /a b\n\n[Input]\n Name dummy\n\
                     [FILTER]\n Name modify\n Add x 1\n Add y 2\n";
         assert!(is(text) && !is("pipeline:\n  inputs: []"));

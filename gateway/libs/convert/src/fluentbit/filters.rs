@@ -1,4 +1,4 @@
-//! What Fluent Bit's filters do, as stages.
+//! Converts Fluent Bit filters to stages.
 
 use super::{Pipeline, is_line, is_on, known, path};
 use crate::{
@@ -10,34 +10,37 @@ use crate::{
     yaml::Node,
 };
 
-/// What to do about filters that are met often and become nothing.
+/// Alternatives for common filters that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
-    ("log_to_metrics", "write a `stage.metrics`"),
-    ("lua", "write stages"),
+    ("log_to_metrics", "use `stage.metrics`"),
+    ("lua", "rewrite it as `loki.process` stages"),
     (
         "multiline",
-        "write a `stage.multiline` with the pattern of a first line",
+        "use `stage.multiline` with a `firstline` pattern",
     ),
-    ("nest", "lines have no fields here, so leave it out"),
+    (
+        "nest",
+        "log lines have no nested fields; rewrite the line with `stage.template` if needed",
+    ),
     (
         "rewrite_tag",
-        "write a `stage.match`, or a `loki.process` for each way",
+        "use `stage.match`, or one `loki.process` per route",
     ),
 ];
 
-/// Whether a filter takes records with a tag.
+/// Whether a filter with this plugin name matches a tag.
 pub(super) fn has(pipeline: &Pipeline<'_>, plugin: &str, tag: &str) -> bool {
     let filters = &mut pipeline.filters.iter();
     filters.any(|filter| filter.plugin == plugin && filter.takes(tag))
 }
 
-/// Names filters that take nothing.
+/// Warns about filters that match no input.
 pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
     for filter in &pipeline.filters {
         let inputs = &mut pipeline.inputs.iter();
         if !inputs.any(|input| filter.takes(&input.tag())) {
             let message = format!(
-                "the filter `{}` is left out: no input has its tag",
+                "the `{}` filter is ignored: it matches no input's tag",
                 filter.plugin
             );
             converter.report.warn(filter.settings.line, message);
@@ -45,7 +48,7 @@ pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
     }
 }
 
-/// Adds the stages of all filters that take records with a tag.
+/// Adds the stages of all filters that match an input.
 pub(super) fn stages(
     pipeline: &Pipeline<'_>,
     converter: &mut Converter,
@@ -61,16 +64,18 @@ pub(super) fn stages(
             "parser" => parser(pipeline, converter, settings, stages),
             "throttle" => throttle(converter, settings, stages),
             "stdout" => {
-                let message =
-                    "the filter `stdout` is left out: the live view shows what goes through";
+                let message = "the `stdout` filter is ignored: use live debugging or `corten tap`";
                 converter.report.add(Level::Info, settings.line, message);
             }
             plugin => {
                 let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead =
-                    instead.map_or("write stages of a `loki.process`", |(_, instead)| instead);
+                let instead = instead
+                    .map_or("rewrite it as `loki.process` stages", |(_, instead)| {
+                        instead
+                    });
                 let message = format!(
-                    "the filter `{plugin}` is not converted, and what comes to it goes on as it is: {instead}"
+                    "the `{plugin}` filter is not converted, and records pass through \
+                     unchanged: {instead}"
                 );
                 converter.report.error(settings.line, message);
             }
@@ -78,7 +83,7 @@ pub(super) fn stages(
     }
 }
 
-/// A key and what is behind it, as in `log ^$`.
+/// Splits a setting such as `log ^$` into its key and value.
 fn pair(node: &Node) -> (&str, &str) {
     let text = node.text().unwrap_or_default().trim();
     let (key, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
@@ -89,7 +94,7 @@ fn elements<'a>(settings: &'a Node, key: &str) -> &'a [Node] {
     settings.get(key).map(Node::elements).unwrap_or_default()
 }
 
-/// A field as a text in a template.
+/// Returns a template expression for a field's string value.
 fn operand(path: &str) -> String {
     match is_line(path) {
         true => ".Entry".to_owned(),
@@ -128,7 +133,7 @@ fn grep(converter: &mut Converter, settings: &Node, stages: &mut Body) {
     }
 }
 
-/// The pods themselves are found by the input. What is left are the fields of lines that are JSON.
+/// Converts `merge_log`. Pod discovery is handled by the input.
 fn kubernetes(
     pipeline: &Pipeline<'_>,
     converter: &mut Converter,
@@ -148,7 +153,7 @@ fn kubernetes(
     {
         if is_on(settings, &entry.key) && entry.key != "merge_log" {
             let message = format!(
-                "`{}` is left out: annotations of pods are not read for this",
+                "`{}` is not converted: per-pod annotations and merge parsers are not supported",
                 entry.key
             );
             converter.report.warn(entry.line, message);
@@ -159,7 +164,7 @@ fn kubernetes(
     }
 }
 
-/// A stage that takes the fields that outputs name out of a line.
+/// Adds a stage that extracts the used fields from a JSON line.
 fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
     let of_line = |path: &&String| {
         !path.starts_with("kubernetes.") && !matches!(path.as_str(), "stream" | "hostname")
@@ -185,18 +190,18 @@ fn modify(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
         elsewhere("hard_rename"),
         elsewhere("copy"),
         elsewhere("hard_copy"),
-        refused("condition", "write a `stage.match` around what is done"),
-        refused("uuid_key", "lines have no numbers of their own here"),
+        refused("condition", "wrap the stages in a `stage.match`"),
+        refused("uuid_key", "generated UUIDs are not supported"),
         elsewhere("remove"),
         elsewhere("remove_key"),
         refused("remove_wildcard", IN_LINE),
         refused("remove_regex", IN_LINE),
         refused("allowlist_key", IN_LINE),
         refused("whitelist_key", IN_LINE),
-        ignored("move_to_start", "a line has its order"),
-        ignored("move_to_end", "a line has its order"),
+        ignored("move_to_start", "key order does not affect the result"),
+        ignored("move_to_end", "key order does not affect the result"),
     ];
-    const IN_LINE: &str = "a line has all that it had: take fields out with a `stage.replace`";
+    const IN_LINE: &str = "the line keeps all its fields; remove them with `stage.replace`";
     known(converter, FIELDS, settings);
     for key in ["record", "add", "set"] {
         for (field, value) in elements(settings, key).iter().map(pair) {
@@ -228,15 +233,16 @@ fn parser(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
     const FIELDS: &[Field] = &[
         elsewhere("key_name"),
         elsewhere("parser"),
-        ignored("preserve_key", "a line stays as it is"),
-        ignored("reserve_data", "a line stays as it is"),
-        ignored("unescape_key", "a line stays as it is"),
+        ignored("preserve_key", "the line is not modified"),
+        ignored("reserve_data", "the line is not modified"),
+        ignored("unescape_key", "the line is not modified"),
     ];
     known(converter, FIELDS, settings);
     let key = path(settings.text_of("key_name"));
     if !is_line(&key) {
         let message = format!(
-            "this is not converted: write a stage with `source = \"{}\"`",
+            "parsing a field other than the line is not converted: add a stage with `source = \
+             \"{}\"`",
             name(&key)
         );
         converter.report.error(settings.line, message);
@@ -248,22 +254,23 @@ fn parser(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
 }
 
 pub(super) fn unknown_parser(converter: &mut Converter, line: usize) {
-    let message = "this parser is not in this file: paste its section in, and convert again";
+    let message = "the parser is not defined in this file, and `Parsers_File` is not followed; inline \
+         its `[PARSER]` section and convert again";
     converter.report.error(line, message);
 }
 
-/// The parser of a name, if it is in the file.
+/// Looks up a parser that is defined in the file.
 fn find<'a>(pipeline: &Pipeline<'a>, name: &str) -> Option<&'a Node> {
     let mut parsers = pipeline.parsers.iter();
     parsers.find(|parser| parser.text_of("name").eq_ignore_ascii_case(name))
 }
 
-/// A pattern as Go has it: names of groups have a `P` in front.
+/// Returns a parser's regular expression with Go's syntax for named groups.
 pub(super) fn pattern(pipeline: &Pipeline<'_>, name: &str) -> Option<String> {
     let regex = find(pipeline, name)?.get("regex")?.text()?;
     let regex = regex.trim_matches('/');
     let named = regex.replace("(?<", "(?P<");
-    // What looks around has no name.
+    // Restore lookbehind assertions.
     Some(named.replace("(?P<=", "(?<=").replace("(?P<!", "(?<!"))
 }
 
@@ -310,7 +317,7 @@ pub(super) fn parse(
             }
             None => unknown_parser(converter, line),
         },
-        // Forms of syslog are told apart by the source.
+        // The syslog source detects the format itself.
         format if format.starts_with("syslog") => {}
         _ => unknown_parser(converter, line),
     }
@@ -319,7 +326,7 @@ pub(super) fn parse(
     }
 }
 
-/// Adds the stage that takes a line's time from what a parser has found.
+/// Adds the stages that set the timestamp from a parsed field.
 fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body) {
     let Some(format) = parser.entry("time_format") else {
         return;
@@ -332,8 +339,8 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
     let is_read = parser.get("time_offset").is_none()
         && times::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
     if !is_read {
-        let message = "`time_format` is left out: a line has the time at which it was read; write a \
-                       `stage.timestamp` if it should have its own";
+        let message = "`time_format` is not converted, so lines keep the time at which they were read; \
+             add a `stage.timestamp`";
         return converter.report.warn(format.line, message);
     }
     let path = sorted_object(vec![(source, quote(key))]);
@@ -346,9 +353,9 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
             found.set("mapping", path);
             stages.block("stage.logfmt", found);
         }
-        // A pattern has found all of its groups.
+        // A regular expression has already extracted all its groups.
         "regex" => {}
-        // The runtime's own form has the time.
+        // The container runtime stages set the timestamp themselves.
         _ => return,
     }
     stages.append(stage);
@@ -359,7 +366,7 @@ fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
         elsewhere("rate"),
         elsewhere("interval"),
         ignored("window", "set `burst` of `stage.limit`"),
-        ignored("print_status", "what is dropped is counted"),
+        ignored("print_status", "dropped lines are counted in a metric"),
     ];
     known(converter, FIELDS, settings);
     let interval = match settings.text_of("interval") {
@@ -377,7 +384,7 @@ fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
             stages.block("stage.limit", stage);
         }
         _ => {
-            let message = "`rate` is a number, and `interval` a duration";
+            let message = "`rate` must be a number and `interval` a duration";
             converter.report.error(settings.line, message);
         }
     }

@@ -1,4 +1,4 @@
-//! Where Fluent Bit's records come from. Behind each input stands what filters do to its records.
+//! Converts Fluent Bit inputs, each followed by the stages of its filters.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
     yaml::Node,
 };
 
-/// A plugin, and what becomes of it.
+/// An input plugin and its conversion function.
 type Input = (
     &'static str,
     fn(&mut Pipeline<'_>, &mut Converter, &Source<'_>),
@@ -30,30 +30,24 @@ const INPUTS: &[Input] = &[
     ("tail", tail),
 ];
 
-/// What to do about inputs that are met often and become nothing.
+/// Alternatives for common inputs that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
-    ("cpu", "set up a `prometheus.exporter.unix`, and scrape it"),
-    ("disk", "set up a `prometheus.exporter.unix`, and scrape it"),
+    ("cpu", "add a `prometheus.exporter.unix` and scrape it"),
+    ("disk", "add a `prometheus.exporter.unix` and scrape it"),
     (
         "docker_metrics",
-        "set up a `prometheus.exporter.cadvisor`, and scrape it",
+        "add a `prometheus.exporter.cadvisor` and scrape it",
     ),
-    ("dummy", "leave it out"),
-    ("exec", "let the program write to a file, and read that"),
+    ("dummy", "remove it"),
+    ("exec", "write the command's output to a file and tail it"),
     (
         "http",
-        "let clients send OTLP, or push to a `loki.source.api`",
+        "have clients send OTLP, or push to a `loki.source.api`",
     ),
-    ("mem", "set up a `prometheus.exporter.unix`, and scrape it"),
-    (
-        "netif",
-        "set up a `prometheus.exporter.unix`, and scrape it",
-    ),
-    (
-        "statsd",
-        "set up a `prometheus.exporter.statsd`, and scrape it",
-    ),
-    ("tcp", "set up an `otelcol.receiver.tcplog`"),
+    ("mem", "add a `prometheus.exporter.unix` and scrape it"),
+    ("netif", "add a `prometheus.exporter.unix` and scrape it"),
+    ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
+    ("tcp", "add an `otelcol.receiver.tcplog`"),
 ];
 
 /// An input with its tag.
@@ -71,9 +65,11 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
             Some((_, convert)) => convert(pipeline, converter, source),
             None => {
                 let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead =
-                    instead.map_or("let Fluent Bit send it as OTLP", |(_, instead)| instead);
-                let message = format!("the input `{plugin}` is not converted: {instead}");
+                let instead = instead.map_or(
+                    "keep it in Fluent Bit and forward its records as OTLP",
+                    |(_, instead)| instead,
+                );
+                let message = format!("the `{plugin}` input is not converted: {instead}");
                 converter.report.error(source.settings.line, message);
             }
         }
@@ -90,7 +86,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Adds a component that reads lines, and behind it one with the stages of the filters, if there are any.
+/// Adds a log source, followed by a `loki.process` if any filters apply.
 fn lines(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
@@ -118,7 +114,7 @@ fn lines(
         .push(Block::new(component, &source.key, body));
 }
 
-/// Adds rules that others refer to.
+/// Adds a `loki.relabel` component and refers to its rules.
 fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, body: &mut Body) {
     if !rules.is_empty() {
         let mut relabel = Body::default();
@@ -136,7 +132,7 @@ fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, b
 }
 
 fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
-    const TEXT: &str = "files are known by their text, and read to their ends";
+    const TEXT: &str = "files are identified by their content and read to the end after rotation";
     const FIELDS: &[Field] = &[
         elsewhere("path"),
         elsewhere("exclude_path"),
@@ -151,31 +147,34 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
         elsewhere("generic.encoding"),
         refused(
             "tag_regex",
-            "make labels of the path with a rule about `filename`",
+            "derive labels from `filename` with a relabel rule",
         ),
-        refused("exit_on_eof", "files are followed"),
-        ignored("docker_mode_flush", "parts of a line are waited for"),
+        refused("exit_on_eof", "files are tailed continuously"),
+        ignored(
+            "docker_mode_flush",
+            "partial lines are held until they are complete",
+        ),
         ignored(
             "docker_mode_parser",
-            "put a `stage.multiline` into the result if you need it",
+            "add a `stage.multiline` to the result",
         ),
         ignored(
             "multiline_flush",
             "set `max_wait_time` of `stage.multiline`",
         ),
-        ignored("key", "lines have no fields here"),
-        ignored("offset_key", "lines have no fields here"),
+        ignored("key", "log lines have no named fields"),
+        ignored("offset_key", "log lines have no named fields"),
         ignored("refresh_interval", "set `sync_period` in `file_match`"),
         ignored("watcher_interval", TEXT),
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
-        ignored("skip_long_lines", "a line of more than 2 MiB is cut"),
-        ignored("skip_empty_lines", "empty lines are lines"),
-        ignored("truncate_long_lines", "a line of more than 2 MiB is cut"),
+        ignored("skip_long_lines", "lines longer than 2 MiB are split"),
+        ignored("skip_empty_lines", "drop empty lines with a `stage.drop`"),
+        ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
         ignored("event_batch_size", TEXT),
         ignored("file_cache_advise", TEXT),
-        ignored("unicode.encoding", "UTF-16 is recognised"),
+        ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
     known(converter, FIELDS, source.settings);
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
@@ -206,13 +205,13 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
             Some(age) => matching.set("ignore_older_than", quote(&age)),
             None => converter
                 .report
-                .error(entry.line, "the value of `ignore_older` is no duration"),
+                .error(entry.line, "`ignore_older` must be a duration"),
         }
     }
     body.block("file_match", matching);
     let mut stages = Body::default();
     parsers(pipeline, converter, source, &mut stages);
-    // Containers' logs are in the form of their runtime, whatever is said of that.
+    // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
         stages.block("stage.cri", Body::default());
     }
@@ -255,7 +254,7 @@ fn targets(pipeline: &Pipeline<'_>, converter: &mut Converter, source: &Source<'
     list(&targets)
 }
 
-/// With the filter `kubernetes` the files are those of pods, which are found with all that is known of them.
+/// With the `kubernetes` filter, discovers the log files and metadata through the Kubernetes API.
 fn pods(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
@@ -290,8 +289,8 @@ fn pods(
         rule.set("regex", quote("__meta_kubernetes_pod_label_(.+)"));
         rules.push(rule);
     }
-    let message = "all pods of this node are read: keep or drop some with a rule in `discovery.relabel`, and set \
-                   the variable `NODE_NAME` to the node's name";
+    let message = "the result reads all pods on this node; set the `NODE_NAME` environment variable to \
+         the node's name";
     converter.report.warn(source.settings.line, message);
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
@@ -304,7 +303,7 @@ fn pods(
     body.set("targets", targets);
 }
 
-/// Stages for what an input itself does to lines.
+/// Adds the stages for an input's own parsers.
 fn parsers(
     pipeline: &Pipeline<'_>,
     converter: &mut Converter,
@@ -318,13 +317,13 @@ fn parsers(
     for name in &names {
         match *name {
             "" => {}
-            // Of both forms a node has one, and that is this one but on very old ones.
+            // A node uses one of the two formats, and only very old nodes use Docker's.
             "docker" if names.contains(&"cri") => {}
             "cri" => stages.block("stage.cri", Body::default()),
             "docker" => stages.block("stage.docker", Body::default()),
             _ => {
-                let message = "this parser of several lines is not converted: write a `stage.multiline` with the \
-                               pattern of a first line";
+                let message = "this multiline parser is not converted: use `stage.multiline` with a \
+                     `firstline` pattern";
                 converter.report.error(line, message);
             }
         }
@@ -356,14 +355,14 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         ),
         ignored(
             "read_from_tail",
-            "entries of the last 7 hours are read; see `max_age`",
+            "the last 7 hours of the journal are read; see `max_age`",
         ),
-        ignored("max_entries", "entries go on as they come"),
-        ignored("max_fields", "labels are made only where they are read"),
-        ignored("lowercase", "labels are made only where they are read"),
+        ignored("max_entries", "entries are forwarded as they arrive"),
+        ignored("max_fields", "only the fields that are used become labels"),
+        ignored("lowercase", "only the fields that are used become labels"),
         ignored(
             "strip_underscores",
-            "labels are made only where they are read",
+            "only the fields that are used become labels",
         ),
     ];
     let mut body = known(converter, FIELDS, source.settings);
@@ -387,7 +386,7 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
                 .chars()
                 .all(|letter| letter.is_ascii_uppercase() || letter == '_')
             || is_on(source.settings, "lowercase");
-        // Those that the journal itself adds have an underscore in front.
+        // The journal's trusted fields start with an underscore.
         let own = [
             "systemd_unit",
             "hostname",
@@ -423,22 +422,19 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         elsewhere("listen"),
         elsewhere("port"),
         elsewhere("mode"),
-        ignored("parser", "forms of syslog are told apart"),
-        ignored("format", "forms of syslog are told apart"),
-        refused("path", "sockets of the file system are not listened on"),
+        ignored("parser", "the syslog format is detected automatically"),
+        ignored("format", "the syslog format is detected automatically"),
+        refused("path", "Unix sockets are not supported"),
         ignored(
             "receive_buffer_size",
-            "the buffer is as large as the system allows",
+            "the largest buffer that the system allows is used",
         ),
-        ignored("raw_message_key", "lines have no fields here"),
+        ignored("raw_message_key", "log lines have no named fields"),
         ignored(
             "source_address_key",
-            "make a label of `__syslog_connection_ip_address` with a rule",
+            "copy `__syslog_connection_ip_address` to a label with a relabel rule",
         ),
-        ignored(
-            "unix_perm",
-            "sockets of the file system are not listened on",
-        ),
+        ignored("unix_perm", "Unix sockets are not supported"),
     ];
     const META: &[(&str, &str)] = &[
         ("host", "__syslog_message_hostname"),
@@ -454,8 +450,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         "udp" => listener.set("protocol", quote("udp")),
         "tcp" => {}
         _ => {
-            let message =
-                "sockets of the file system are not listened on: set `mode` to `udp` or `tcp`";
+            let message = "Unix sockets are not supported; set `mode` to `udp` or `tcp`";
             converter.report.error(source.settings.line, message);
         }
     }
@@ -473,7 +468,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
     );
 }
 
-/// Where an input listens, as an expression.
+/// Returns an expression for an input's listen address.
 fn address(converter: &Converter, settings: &Node, port: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
@@ -484,7 +479,7 @@ fn address(converter: &Converter, settings: &Node, port: &str) -> String {
 }
 
 fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
-    const ACCOUNT: &str = "the account of the pod is used; see the block `client`";
+    const ACCOUNT: &str = "the pod's service account is used; see the `client` block";
     const FIELDS: &[Field] = &[
         elsewhere("kube_namespace"),
         ignored("kube_url", ACCOUNT),
@@ -492,11 +487,20 @@ fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, sou
         ignored("kube_ca_path", ACCOUNT),
         ignored("kube_token_file", ACCOUNT),
         ignored("kube_token_ttl", ACCOUNT),
-        ignored("kube_request_limit", "events are watched"),
-        ignored("kube_retention_time", "events are watched"),
-        ignored("kube_watch_timeout", "events are watched"),
-        ignored("interval_sec", "events are watched"),
-        ignored("interval_nsec", "events are watched"),
+        ignored(
+            "kube_request_limit",
+            "events are watched rather than polled",
+        ),
+        ignored(
+            "kube_retention_time",
+            "events are watched rather than polled",
+        ),
+        ignored(
+            "kube_watch_timeout",
+            "events are watched rather than polled",
+        ),
+        ignored("interval_sec", "events are watched rather than polled"),
+        ignored("interval_nsec", "events are watched rather than polled"),
     ];
     known(converter, FIELDS, source.settings);
     let mut body = Body::default();
@@ -514,7 +518,7 @@ fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, sou
     );
 }
 
-/// A receiver, which has an output for each signal.
+/// Adds an OTLP receiver with an output for each signal.
 fn telemetry(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
@@ -560,24 +564,24 @@ const SERVER: &[Field] = &[
     elsewhere("listen"),
     elsewhere("port"),
     elsewhere("host"),
-    refused("tls", "set `tls` of the server in the result"),
-    ignored("tag_from_uri", "there are no tags here"),
-    ignored("tag_key", "there are no tags here"),
-    ignored("tag_prefix", "there are no tags here"),
-    ignored("raw_traces", "traces stay as they are"),
+    refused("tls", "set the server's `tls` block in the result"),
+    ignored("tag_from_uri", "Corten does not route by tag"),
+    ignored("tag_key", "Corten does not route by tag"),
+    ignored("tag_prefix", "Corten does not route by tag"),
+    ignored("raw_traces", "traces are forwarded unchanged"),
     ignored(
         "profiles_support",
-        "profiles go to a `pyroscope.receive_http`",
+        "receive profiles with `pyroscope.receive_http`",
     ),
-    ignored("successful_response_code", "clients hear what OTLP says"),
-    ignored("http2", "HTTP/2 is spoken, too"),
-    refused("shared_key", "let a proxy ask for credentials"),
-    refused("security.users", "let a proxy ask for credentials"),
-    refused("self_hostname", "let a proxy ask for credentials"),
-    refused(
-        "unix_path",
-        "sockets of the file system are not listened on",
+    ignored(
+        "successful_response_code",
+        "responses follow the OTLP specification",
     ),
+    ignored("http2", "HTTP/2 is always supported"),
+    refused("shared_key", "authenticate clients in a proxy"),
+    refused("security.users", "authenticate clients in a proxy"),
+    refused("self_hostname", "authenticate clients in a proxy"),
+    refused("unix_path", "Unix sockets are not supported"),
 ];
 
 fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
@@ -601,8 +605,8 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
     const COMPONENT: &str = "otelcol.receiver.fluentforward";
     if !(converter.exists)(COMPONENT) {
         let message = format!(
-            "the input `forward` is not converted: this version has no `{COMPONENT}`; let those who send to it send \
-             OTLP"
+            "the `forward` input is not converted: this version has no `{COMPONENT}`; have its \
+             clients send OTLP"
         );
         converter.report.error(source.settings.line, message);
         return;
@@ -613,7 +617,7 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
     telemetry(pipeline, converter, source, COMPONENT, &["logs"], body);
 }
 
-/// A scrape of some targets.
+/// Adds a scrape of these targets.
 fn series(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
@@ -665,8 +669,8 @@ fn machine(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
 }
 
 fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
-    let message =
-        "metrics have names of their own here: look at dashboards and alerts that use them";
+    let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
+         them";
     converter.report.warn(source.settings.line, message);
     exporter(pipeline, converter, source, "prometheus.exporter.self");
 }
@@ -683,8 +687,11 @@ fn exporter(
         elsewhere("path.sysfs"),
         elsewhere("path.rootfs"),
         elsewhere("path.textfile"),
-        ignored("metrics", "all collectors run; see `disable_collectors`"),
-        ignored("scrape_on_start", "it is asked when it is scraped"),
+        ignored(
+            "metrics",
+            "select collectors with `set_collectors` in the result",
+        ),
+        ignored("scrape_on_start", "metrics are collected on each scrape"),
     ];
     const PATHS: &[Field] = &[
         text("path.procfs").named("procfs_path"),

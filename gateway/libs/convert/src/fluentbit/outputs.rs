@@ -1,4 +1,4 @@
-//! Where Fluent Bit sends records.
+//! Converts Fluent Bit outputs.
 
 use std::collections::BTreeSet;
 
@@ -12,31 +12,31 @@ use crate::{
     yaml::Node,
 };
 
-/// Stands for all labels of pods among the fields that are read.
+/// The field path that stands for all pod labels.
 pub(super) const ALL_LABELS: &str = "kubernetes.labels.*";
 
-/// What to do about outputs that are met often and become nothing.
+/// Alternatives for common outputs that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
     (
         "es",
         "send OTLP to Elasticsearch with an `otelcol.exporter.otlphttp`",
     ),
-    ("forward", "send OTLP with the output `opentelemetry`"),
+    ("forward", "send OTLP with the `opentelemetry` output"),
     (
         "http",
-        "send OTLP with the output `opentelemetry`, if the server takes it",
+        "send OTLP with the `opentelemetry` output, if the server supports it",
     ),
     (
         "opensearch",
-        "send OTLP with the output `opentelemetry` to a Data Prepper",
+        "send OTLP to Data Prepper with the `opentelemetry` output",
     ),
     (
         "prometheus_exporter",
-        "series are sent and not fetched here: use `prometheus_remote_write`",
+        "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
     ),
 ];
 
-/// Who takes data for an output, as it comes; none if it takes no such data, or is nothing here.
+/// Returns an output's consumer for this kind of data, or `None` if it has none.
 pub(super) fn taker(output: &Part<'_>, form: Form) -> Option<Taker> {
     let (form, component) = match (output.plugin.as_str(), form.describe()) {
         ("loki" | "grafana-loki", "logs") => (Form::Lines, "loki.process"),
@@ -52,12 +52,12 @@ pub(super) fn taker(output: &Part<'_>, form: Form) -> Option<Taker> {
     Some(Taker::new(form, component, &output.key))
 }
 
-/// Labels with what they have: a field by its path, or a text.
+/// Returns an output's labels, each with a field path (`Ok`) or a constant (`Err`).
 fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
     let mut found = Vec::new();
     // `$a['b']` is the label `a_b`.
     let own = |path: String| (label_name(&path), Ok(path));
-    // The plugin of Grafana has them in braces, with quotes.
+    // Grafana's plugin uses braces and quotes.
     let labels = settings.text_of("labels").trim_matches(['{', '}']);
     for label in labels
         .split(',')
@@ -86,7 +86,7 @@ fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
     found
 }
 
-/// Adds the fields that an output names.
+/// Collects the fields that an output uses.
 pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
     if settings.text_of("name").to_lowercase().ends_with("loki") {
         read.extend(
@@ -125,25 +125,25 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
                 }
             }
             "null" => {
-                let message = "the output `null` is left out: it takes records and does nothing";
+                let message = "the `null` output is ignored: it discards all records";
                 converter
                     .report
                     .add(Level::Info, output.settings.line, message);
             }
             "prometheus_exporter" if shows_itself(pipeline, output) => {
-                let message = "the output `prometheus_exporter` is left out: its own metrics are at `/metrics` of \
-                               `--server.http.listen-addr`";
+                let message = "the `prometheus_exporter` output is ignored: Corten exposes its own \
+                     metrics at `/metrics` on `--server.http.listen-addr`";
                 converter
                     .report
                     .add(Level::Info, output.settings.line, message);
             }
             plugin => {
                 let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead = instead
-                    .map_or("send OTLP to a Fluent Bit that has it", |(_, instead)| {
-                        instead
-                    });
-                let message = format!("the output `{plugin}` is not converted: {instead}");
+                let instead = instead.map_or(
+                    "keep it in Fluent Bit and send OTLP to that instance",
+                    |(_, instead)| instead,
+                );
+                let message = format!("the `{plugin}` output is not converted: {instead}");
                 converter.report.error(output.settings.line, message);
             }
         }
@@ -151,7 +151,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
     pipeline.outputs = outputs;
 }
 
-const AS_READ: &str = "lines are shown as they were read";
+const AS_READ: &str = "lines are printed as they were read";
 
 const STDOUT: &[Field] = &[
     ignored("format", AS_READ),
@@ -159,7 +159,7 @@ const STDOUT: &[Field] = &[
     ignored("json_date_format", AS_READ),
 ];
 
-/// Whether an output takes nothing but Fluent Bit's metrics about itself.
+/// Whether an output receives only Fluent Bit's internal metrics.
 fn shows_itself(pipeline: &Pipeline<'_>, output: &Part<'_>) -> bool {
     let mut inputs = pipeline
         .inputs
@@ -168,7 +168,7 @@ fn shows_itself(pipeline: &Pipeline<'_>, output: &Part<'_>) -> bool {
     inputs.all(|input| input.plugin == "fluentbit_metrics")
 }
 
-/// An address with a path, as an expression.
+/// Returns an expression for an output's URL.
 fn url(converter: &Converter, settings: &Node, port: &str, uri: &str) -> String {
     let or = |key: &str, default: &str| match settings.text_of(key) {
         "" => default.to_owned(),
@@ -196,14 +196,14 @@ const CLIENT: &[Field] = &[
     elsewhere("tls.crt_file"),
     elsewhere("tls.key_file"),
     elsewhere("tls.vhost"),
-    ignored("tls.debug", "there is one log for all"),
+    ignored("tls.debug", "logging is configured globally"),
     refused(
         "tls.ca_path",
-        "name a file with all of them in `tls.ca_file`",
+        "combine the certificates in one file and set `tls.ca_file`",
     ),
     refused(
         "tls.key_passwd",
-        "keep the key without a password, where nobody else can read it",
+        "store the key unencrypted, with restricted file permissions",
     ),
     elsewhere("http_user"),
     elsewhere("http_passwd"),
@@ -211,10 +211,10 @@ const CLIENT: &[Field] = &[
     elsewhere("bearer_token"),
     refused("proxy", "set `proxy_url` in the result"),
     refused("aws_auth", "set `sigv4` in the result"),
-    ignored("compress", "requests are packed"),
+    ignored("compress", "requests are always compressed"),
     ignored(
         "log_response_payload",
-        "what a backend refuses is kept with its words",
+        "rejected data is stored as dead letters with the backend's response",
     ),
 ];
 
@@ -235,7 +235,7 @@ const BASIC: &[Field] = &[
     text("http_passwd").named("password"),
 ];
 
-/// Credentials, headers and certificates of a client of Prometheus's kind.
+/// Converts credentials, headers and TLS settings for a Prometheus-style HTTP client.
 fn client(converter: &mut Converter, settings: &Node, body: &mut Body) {
     headers(converter, settings, body);
     if settings.get("http_user").is_some() {
@@ -281,17 +281,17 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         elsewhere("drop_single_key"),
         refused(
             "label_map_path",
-            "name the fields in `label_keys`, and convert again",
+            "list the fields in `label_keys` and convert again",
         ),
-        refused("structured_metadata", "write a `stage.structured_metadata`"),
+        refused("structured_metadata", "use `stage.structured_metadata`"),
         refused(
             "structured_metadata_map_keys",
-            "write a `stage.structured_metadata`",
+            "use `stage.structured_metadata`",
         ),
         elsewhere("remove_keys"),
         ignored(
             "tenant_id_key_error_handling",
-            "each tenant has a queue of its own",
+            "each tenant has its own queue",
         ),
     ];
     known(converter, FIELDS, output.settings);
@@ -312,7 +312,7 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
     write(pipeline, converter, output, endpoint);
 }
 
-/// The plugin that Grafana once had, with names of its own.
+/// Converts Grafana's `grafana-loki` plugin, which has different key names.
 fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_>) {
     const FIELDS: &[Field] = &[
         elsewhere("url"),
@@ -322,7 +322,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
         elsewhere("autokuberneteslabels"),
         refused(
             "labelmappath",
-            "name the fields in `LabelKeys`, and convert again",
+            "list the fields in `LabelKeys` and convert again",
         ),
         elsewhere("removekeys"),
         ignored("lineformat", "a line is what was read"),
@@ -335,7 +335,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
         ignored("maxretries", super::ON_DISK),
         ignored(
             "loglevel",
-            "there is one level for all, in the block `logging`",
+            "the level is set globally in the `logging` block",
         ),
         ignored("buffertype", super::ON_DISK),
         ignored("dqueuedir", super::ON_DISK),
@@ -349,7 +349,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
     write(pipeline, converter, output, endpoint);
 }
 
-/// What writes to Loki, behind stages that leave lines the labels that are named.
+/// Adds a `loki.write`, preceded by stages that set the output's labels.
 fn write(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
@@ -371,7 +371,7 @@ fn write(
     }
     let all = ["auto_kubernetes_labels", "autokuberneteslabels"];
     if all.iter().any(|key| is_on(output.settings, key)) {
-        // Which ones there are is not known here, so none is taken away.
+        // The pod labels are not known in advance, so `stage.label_keep` cannot be used.
         events::values("stage.labels", found, &mut stages);
         events::values("stage.static_labels", fixed, &mut stages);
     } else {
@@ -426,15 +426,12 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         elsewhere("metrics_uri"),
         elsewhere("traces_uri"),
         elsewhere("grpc"),
-        ignored("profiles_uri", "profiles go to a `pyroscope.write`"),
-        ignored(
-            "batch_size",
-            "requests are as large as the backend takes them",
-        ),
-        ignored("http2", "HTTP/2 is spoken where the backend does"),
-        ignored("logs_body_key", "the body is the line"),
-        ignored("logs_body_key_attributes", "labels are attributes"),
-        refused("add_label", "write an `otelcol.processor.attributes`"),
+        ignored("profiles_uri", "send profiles with `pyroscope.write`"),
+        ignored("batch_size", "requests are sized automatically"),
+        ignored("http2", "HTTP/2 is used if the backend supports it"),
+        ignored("logs_body_key", "the log line becomes the body"),
+        ignored("logs_body_key_attributes", "labels become attributes"),
+        refused("add_label", "use an `otelcol.processor.attributes`"),
     ];
     known(converter, PATHS, output.settings);
     let settings = output.settings;
@@ -444,7 +441,7 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
     client.set(
         "endpoint",
         match grpc {
-            // A host and a port.
+            // gRPC endpoints have no scheme.
             true => endpoint
                 .replacen("http://", "", 1)
                 .replacen("https://", "", 1),

@@ -1,5 +1,5 @@
-//! What the Agent has in its pipelines beside the Collector's components. Other parts of the Agent that take what
-//! comes out of them are named by the expressions for their receivers.
+//! Pipeline components that exist only in Grafana Agent. They refer to the Agent's metrics and logs
+//! instances by receiver expression.
 
 use super::{Component, Source};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     yaml::Node,
 };
 
-/// Gives spans the labels of the targets that sent them.
+/// Adds the labels of the sending target to spans.
 pub(super) const TARGETS: Component = Component {
     names: &["prom_sd"],
     component: "otelcol.processor.discovery",
@@ -22,7 +22,7 @@ pub(super) const TARGETS: Component = Component {
     companions: Some(targets),
 };
 
-/// Writes lines about spans.
+/// Generates log lines from spans.
 pub(super) const SPANLOGS: Component = Component {
     names: &["automatic_logging"],
     component: "otelcol.connector.spanlogs",
@@ -50,13 +50,13 @@ pub(super) const SPANLOGS: Component = Component {
         elsewhere("backend"),
         elsewhere("logs_instance_name"),
         elsewhere("loki_name"),
-        ignored("timeout", "lines are kept until Loki has them"),
+        ignored("timeout", "log lines are queued until Loki accepts them"),
     ],
     signals: &["logs"],
     companions: None,
 };
 
-/// Hands series on to a part of `metrics`.
+/// Forwards series to a `metrics` instance.
 pub(super) const METRICS: Component = Component {
     names: &["metrics_instance"],
     component: "otelcol.exporter.prometheus",
@@ -65,7 +65,7 @@ pub(super) const METRICS: Component = Component {
     companions: Some(series),
 };
 
-/// Hands lines on to a part of `logs`, or shows them.
+/// Forwards log lines to a `logs` instance, or prints them.
 pub(super) const LOGS: Component = Component {
     names: &["logs_instance"],
     component: "otelcol.exporter.loki",
@@ -101,7 +101,7 @@ fn receivers(source: &Source<'_>) -> Vec<String> {
     receivers.map(str::to_owned).collect()
 }
 
-/// Series keep the names that dashboards for the Agent have.
+/// Keeps the metric names that Agent dashboards expect.
 fn series(converter: &mut Converter, source: &Source<'_>, exporter: &mut Body) -> Vec<Block> {
     let receiver = format!("prometheus.relabel.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));

@@ -1,4 +1,4 @@
-//! What makes metrics of spans.
+//! Converts Collector connectors.
 
 use super::{Component, agent};
 use crate::{
@@ -47,12 +47,12 @@ const COUNT: &[Field] = &[
     elsewhere("spanevents"),
     elsewhere("metrics"),
     elsewhere("datapoints"),
-    // All of them.
+    // This one field converts the counts of all signals.
     custom("logs", counts).absent("one metric"),
-    refused("profiles", "there are no pipelines for profiles here"),
+    refused("profiles", "profiles pipelines are not supported"),
 ];
 
-/// What is counted, and the metric that there is where none is named.
+/// The countable item types and their default metrics.
 const COUNTED: [(&str, &str, &str); 5] = [
     ("spans", "trace.span.count", "spans"),
     ("spanevents", "trace.span.event.count", "span events"),
@@ -61,7 +61,7 @@ const COUNTED: [(&str, &str, &str); 5] = [
     ("logs", "log.record.count", "log records"),
 ];
 
-/// Metrics by their names become blocks.
+/// Converts each named metric to a block.
 fn counts(converter: &mut Converter, connector: &Node, body: &mut Body) {
     const METRIC: &[Field] = &[
         text("description"),
@@ -91,7 +91,7 @@ const SIGNALTOMETRICS: &[Field] = &[
     blocks("spans", METRIC),
     blocks("datapoints", METRIC),
     blocks("logs", METRIC),
-    refused("profiles", "there are no pipelines for profiles here"),
+    refused("profiles", "profiles pipelines are not supported"),
 ];
 
 const METRIC: &[Field] = &[
@@ -155,7 +155,7 @@ const SPANMETRICS: &[Field] = &[
     texts("include_instrumentation_scope"),
 ];
 
-/// There must be a kind of buckets.
+/// Converts `histogram`, which requires a bucket type in the result.
 fn histogram(converter: &mut Converter, connector: &Node, body: &mut Body) {
     const HISTOGRAM: &[Field] = &[
         boolean("disable"),

@@ -1,4 +1,4 @@
-//! Where data goes.
+//! Converts Collector exporters.
 
 use super::{
     Component, agent, kafka, loki, prometheus,
@@ -93,7 +93,7 @@ const OTLPHTTP: &[Field] = &[
     text("traces_endpoint"),
     text("metrics_endpoint"),
     text("logs_endpoint"),
-    refused("profiles_endpoint", "profiles go to a `pyroscope.write`"),
+    refused("profiles_endpoint", "send profiles with `pyroscope.write`"),
 ];
 
 const SYSLOG: &[Field] = &[
@@ -126,8 +126,14 @@ const SPLUNK: &[Field] = &[
                 const TLS: &[Field] = &[
                     boolean("insecure_skip_verify"),
                     refused("ca_file", AUTHORITIES),
-                    refused("cert_file", "clients have no certificates there"),
-                    refused("key_file", "clients have no certificates there"),
+                    refused(
+                        "cert_file",
+                        "client certificates are not supported for this exporter",
+                    ),
+                    refused(
+                        "key_file",
+                        "client certificates are not supported for this exporter",
+                    ),
                 ];
                 if let Some(tls) = exporter.get("tls") {
                     body.append(converter.convert(TLS, tls));
@@ -183,9 +189,9 @@ const SPLUNK: &[Field] = &[
     ),
 ];
 
-const AUTHORITIES: &str = "let the system's certificates have this authority";
+const AUTHORITIES: &str = "add the CA to the system trust store";
 
-/// It may be missing where signals have their own, and is said all the same.
+/// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
 fn endpoint(converter: &mut Converter, exporter: &Node, body: &mut Body) {
     let endpoint = exporter.get("endpoint").cloned();
     body.set(

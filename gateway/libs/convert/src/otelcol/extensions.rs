@@ -1,4 +1,5 @@
-//! Extensions: credentials, and where queues are kept. Others refer to them by name.
+//! Converts Collector extensions for authentication and storage, which other components refer to by
+//! name.
 
 use super::{
     Component, known, label_of, prometheus,
@@ -33,22 +34,22 @@ const ALL: &[Component] = &[
     extension(&["file_storage"], "otelcol.storage.file", STORAGE),
 ];
 
-/// Extensions for those who run a Collector, and what there is for them here.
+/// Operational extensions and their built-in replacements.
 const NOT_NEEDED: &[(&str, &str)] = &[
     (
         "health_check",
-        "`/-/ready` and `/-/healthy` of `--server.http.listen-addr` say how it is",
+        "use `/-/ready` and `/-/healthy` on `--server.http.listen-addr`",
     ),
     (
         "healthcheckv2",
-        "`/-/ready` and `/-/healthy` of `--server.http.listen-addr` say how it is",
+        "use `/-/ready` and `/-/healthy` on `--server.http.listen-addr`",
     ),
-    ("memory_ballast", "memory is bounded by `--memory.budget`"),
-    ("pprof", "there are no Go profiles here"),
+    ("memory_ballast", "memory is limited by `--memory.budget`"),
     (
-        "zpages",
-        "the pages of `--server.http.listen-addr` show what goes through",
+        "pprof",
+        "profiles are served at `/debug/pprof` on `--server.http.listen-addr`",
     ),
+    ("zpages", "use the web UI on `--server.http.listen-addr`"),
 ];
 
 const fn extension(
@@ -70,7 +71,7 @@ const BASIC: &[Field] = &[
     block("htpasswd", &[text("file"), text("inline")]),
 ];
 
-/// A name and a password are arguments; with files, they are a block.
+/// Converts client credentials. Inline values become arguments; files require a block.
 fn client_auth(converter: &mut Converter, extension: &Node, body: &mut Body) {
     const AUTH: &[Field] = &[
         text("username"),
@@ -91,7 +92,7 @@ const BEARER: &[Field] = &[
     text("scheme").default("Bearer"),
     text("header").default("Authorization"),
     custom("token", |converter, auth, body| {
-        // A file wins.
+        // A token file takes precedence.
         if let Some(token) = auth.get("token").filter(|_| auth.get("filename").is_none()) {
             body.set("token", converter.text(token));
         }
@@ -111,7 +112,7 @@ const HEADERS: &[Field] = &[blocks(
 )
 .named("header")];
 
-/// A header that is deleted needs a value all the same.
+/// The result requires a value even for a header that is deleted.
 fn header_value(converter: &mut Converter, header: &Node, body: &mut Body) {
     match header.get("value") {
         Some(value) => body.set("value", converter.text(value)),
@@ -149,7 +150,7 @@ const GOOGLE: &[Field] = &[
     texts("scopes"),
 ];
 
-/// Both servers are there, whether they are named or not.
+/// Both servers are enabled, even if they are not configured.
 const JAEGER_SAMPLING: &[Field] = &[
     custom("http", |converter, sampling, body| {
         const HTTP: &[Field] = &[
@@ -222,7 +223,8 @@ const STORAGE: &[Field] = &[
     ),
 ];
 
-/// Whether an extension is for others than those that write to Prometheus, where it is a part of what writes.
+/// Whether an exporter other than remote write uses this extension. Remote write embeds the signing
+/// settings instead.
 fn signs_otlp(root: &Node, name: &str) -> bool {
     let exporters = root.get("exporters").map(Node::entries).unwrap_or_default();
     exporters.iter().any(|exporter| {
@@ -232,7 +234,7 @@ fn signs_otlp(root: &Node, name: &str) -> bool {
     })
 }
 
-/// Adds what `service` names, and remembers how to refer to it.
+/// Adds the extensions that `service` enables and records their handler expressions.
 pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, body: &mut Body) {
     let nothing = Node::default();
     let all = root.get("extensions").unwrap_or(&nothing);
@@ -243,7 +245,7 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, bo
     {
         let name = id.text().unwrap_or_default();
         let Some(entry) = all.entry(name) else {
-            let message = format!("`{name}` is not among the `extensions`");
+            let message = format!("`{name}` is not defined in `extensions`");
             converter.report.add(Level::Critical, id.line, message);
             continue;
         };
@@ -253,9 +255,9 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, service: &Node, bo
         }
         let Some(extension) = known(ALL, name) else {
             let (level, message) = match NOT_NEEDED.iter().find(|(other, _)| *other == kind) {
-                Some((_, why)) => (Level::Info, format!("`{name}` is left out: {why}")),
+                Some((_, why)) => (Level::Info, format!("`{name}` is ignored: {why}")),
                 None => {
-                    let reason = "there is no such extension";
+                    let reason = "there is no equivalent component";
                     (Level::Error, format!("`{name}` is not converted: {reason}"))
                 }
             };

@@ -1,4 +1,4 @@
-//! Kafka, which is read from and written to with much the same settings.
+//! Converts the Kafka receiver and exporter, which share most settings.
 
 use super::transport::{CLIENT_TLS, QUEUE, RETRY};
 use crate::table::{
@@ -18,7 +18,7 @@ pub(super) const RECEIVER: &[Field] = &[
     text("rack_id"),
     boolean("use_leader_epoch").default("true"),
     custom("group_rebalance_strategy", |converter, receiver, body| {
-        // The Collector's own choice is not that of the component.
+        // The Collector's default differs from the component's.
         const STRATEGY: &[Field] = &[text("group_rebalance_strategy").absent("cooperative-sticky")];
         if receiver.get("group_rebalance_strategies").is_none() {
             body.append(converter.part(STRATEGY, receiver));
@@ -30,10 +30,7 @@ pub(super) const RECEIVER: &[Field] = &[
     block("logs", TOPICS),
     block("metrics", TOPICS),
     block("traces", TOPICS),
-    refused(
-        "topic",
-        "write it as `topics` of `logs`, `metrics` or `traces`",
-    ),
+    refused("topic", "use `topics` under `logs`, `metrics` or `traces`"),
     text("encoding"),
     block(
         "autocommit",

@@ -1,4 +1,4 @@
-//! The exporter for Loki, which is in older configurations. What it writes is a component of its own here.
+//! Converts the deprecated Loki exporter. Its client becomes a separate `loki.write`.
 
 use super::{Source, prometheus};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     yaml::Node,
 };
 
-const ON_DISK: &str = "what waits is in the log, and it is tried until the backend takes it";
+const ON_DISK: &str = "data is queued in the WAL and retried until the backend accepts it";
 
 pub(super) const EXPORTER: &[Field] = &[
     elsewhere("endpoint"),
@@ -17,7 +17,7 @@ pub(super) const EXPORTER: &[Field] = &[
     elsewhere("auth"),
     refused(
         "default_labels_enabled",
-        "drop labels with a rule of a `loki.relabel`",
+        "drop the labels with a `loki.relabel` rule",
     ),
     ignored("retry_on_failure", ON_DISK),
     ignored("sending_queue", ON_DISK),
@@ -33,7 +33,7 @@ const WRITE: &[Field] = &[within(
     ],
 )];
 
-/// The header with the tenant is an argument here.
+/// Converts the headers. The tenant header becomes an argument.
 fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
     const TENANT: &str = "x-scope-orgid";
     const HEADERS: &[Field] = &[map("headers")];
@@ -56,7 +56,7 @@ fn headers(converter: &mut Converter, exporter: &Node, body: &mut Body) {
     body.append(converter.part(HEADERS, &others));
 }
 
-/// The component that writes what an exporter makes.
+/// Builds the component that sends the exporter's output.
 pub(super) fn write(
     converter: &mut Converter,
     source: &Source<'_>,

@@ -1,4 +1,4 @@
-//! What changes data, or drops it.
+//! Converts Collector processors.
 
 mod k8sattributes;
 mod resource;
@@ -138,7 +138,7 @@ const CUMULATIVETODELTA: &[Field] = &[
     text("initial_value").default("auto"),
     block("include", METRICS),
     block("exclude", METRICS),
-    refused("metrics", "name them in `include`, with a `match_type`"),
+    refused("metrics", "list them in `include` with a `match_type`"),
 ];
 
 const METRICS: &[Field] = &[
@@ -180,7 +180,7 @@ const REDACTION: &[Field] = &[
             boolean("sanitize_span_name").default("true"),
             refused(
                 "allow_fallback_without_system",
-                "add `db.system.name` to the spans that lack it, with statements of `transform`",
+                "set `db.system.name` on the spans that lack it with `transform` statements",
             ),
             block("sql", DATABASE),
             block("redis", DATABASE),
@@ -207,7 +207,7 @@ const MEMORY_LIMITER: &[Field] = &[
     duration("max_gc_interval_when_hard_limited").default("30s"),
 ];
 
-/// The Collector takes a fifth of the limit.
+/// The Collector's default is a fifth of the limit.
 fn spike(converter: &mut Converter, processor: &Node, body: &mut Body) {
     const SPIKE: &[Field] = &[number("spike_limit_percentage")];
     let limit = processor.text_of("limit_percentage").parse::<u64>();
@@ -245,7 +245,7 @@ const ATTRIBUTES: &[Field] = &[
     .named("action"),
 ];
 
-/// What a processor is about.
+/// The keys that select the data that a processor applies to.
 const MATCH: &[Field] = &[block("include", PROPERTIES), block("exclude", PROPERTIES)];
 
 const ATTRIBUTE: &[Field] = &[text("key"), any("value")];
@@ -271,7 +271,7 @@ const PROPERTIES: &[Field] = &[
     texts("span_kinds"),
 ];
 
-/// Severities are numbers there and names here, four for each level.
+/// Converts a severity number to its name. Each level has four numbers.
 fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
     let Some(severity) = properties.get("log_severity_number") else {
         return;
@@ -285,7 +285,7 @@ fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
     let Some(number) = number else {
         converter
             .report
-            .error(severity.line, "`min` is a number from 1 to 24");
+            .error(severity.line, "`min` must be a number from 1 to 24");
         return;
     };
     let level = LEVELS[(number - 1) / 4];
@@ -322,7 +322,7 @@ const SPAN: &[Field] = &[
 
 const CONDITIONS: &[Field] = &[text("context"), texts("conditions")];
 
-const OLD_FILTER: &str = "write it as conditions, as in `metric: ['name == \"up\"']`";
+const OLD_FILTER: &str = "rewrite it as OTTL conditions, such as `metric: ['name == \"up\"']`";
 
 const FILTER: &[Field] = &[
     text("error_mode").default("ignore"),
@@ -363,7 +363,7 @@ const TRANSFORM: &[Field] = &[
     }),
 ];
 
-/// Groups of statements, or statements alone, which are one group.
+/// Converts statement groups. A plain list of statements becomes one group.
 fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut Body) {
     const GROUP: &[Field] = &[
         text("context"),
@@ -409,7 +409,7 @@ const RESOURCEDETECTION: &[Field] = &[
     same("system"),
 ];
 
-/// Two have other names here.
+/// Converts the detector list. Two detectors have different names in the result.
 fn detectors(converter: &mut Converter, processor: &Node, body: &mut Body) {
     let detectors = processor
         .get("detectors")

@@ -1,4 +1,5 @@
-//! Where the Collector has Prometheus's scraping and writing inside, there are components for them here.
+//! Converts the Collector's Prometheus receiver and remote write exporter to separate scrape and
+//! write components.
 
 use super::{Source, parts};
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
     yaml::Node,
 };
 
-/// The jobs of a receiver, which hand on to it.
+/// Builds the receiver's scrape jobs, which forward to it.
 pub(super) fn scrapes(converter: &mut Converter, source: &Source<'_>, _: &mut Body) -> Vec<Block> {
     const CONFIG: &[Field] = &[
         group("global", prometheus::GLOBALS),
@@ -41,9 +42,9 @@ pub(super) fn scrapes(converter: &mut Converter, source: &Source<'_>, _: &mut Bo
     parts.into_blocks()
 }
 
-const SENT: &str = "what waits is in the log, and requests are as large as the backend takes them";
+const SENT: &str = "data is queued in the WAL, and requests are sized automatically";
 
-/// What concerns the form of series. Where they go is below.
+/// The settings for translating OTLP to series. The endpoint settings follow below.
 pub(super) const EXPORTER: &[Field] = &[
     boolean("add_metric_suffixes").default("true"),
     group(
@@ -58,7 +59,7 @@ pub(super) const EXPORTER: &[Field] = &[
     ),
     refused(
         "namespace",
-        "write names with a rule of a `prometheus.relabel`",
+        "rename the metrics with a `prometheus.relabel` rule",
     ),
     elsewhere("endpoint"),
     elsewhere("headers"),
@@ -67,15 +68,15 @@ pub(super) const EXPORTER: &[Field] = &[
     elsewhere("tls"),
     elsewhere("auth"),
     elsewhere("protobuf_message"),
-    ignored(
-        "compression",
-        "requests of remote write are always packed with Snappy",
-    ),
+    ignored("compression", "remote write always uses Snappy compression"),
     ignored("max_batch_size_bytes", SENT),
     ignored("max_batch_request_parallelism", SENT),
     ignored("remote_write_queue", SENT),
-    ignored("retry_on_failure", "it is tried until the backend takes it"),
-    ignored("send_metadata", "families are described anyway"),
+    ignored(
+        "retry_on_failure",
+        "requests are retried until the backend accepts them",
+    ),
+    ignored("send_metadata", "metric metadata is always sent"),
     ignored("wal", SENT),
 ];
 
@@ -112,7 +113,7 @@ pub(super) fn tls(converter: &mut Converter, exporter: &Node, body: &mut Body) {
     }
 }
 
-/// The component that writes what an exporter makes.
+/// Builds the component that sends the exporter's output.
 pub(super) fn write(
     converter: &mut Converter,
     source: &Source<'_>,
@@ -125,7 +126,7 @@ pub(super) fn write(
     vec![Block::new("prometheus.remote_write", source.label, write)]
 }
 
-/// Adds the credentials of an exporter to the `endpoint` of what writes for it.
+/// Adds an exporter's credentials to the `endpoint` block of its write component.
 pub(super) fn authorize(
     converter: &mut Converter,
     source: &Source<'_>,
@@ -145,17 +146,18 @@ pub(super) fn authorize(
         Some(credentials) => write.in_block("endpoint", credentials),
         None => {
             let message = format!(
-                "`auth` is not converted: set the credentials in `endpoint` of the `{component}`"
+                "`auth` is not converted: set the credentials in the `endpoint` block of \
+                 `{component}`"
             );
             converter.report.error(name.line, message);
         }
     }
 }
 
-/// The extension that signs for AWS. It becomes a part of what writes, and nothing of its own.
+/// The AWS signing extension. It becomes a block of the write component rather than a component.
 pub(super) const SIGV4: &str = "sigv4auth";
 
-/// What an extension says, as a client of Prometheus has it.
+/// Converts an auth extension to Prometheus HTTP client settings.
 fn credentials(converter: &mut Converter, root: &Node, id: &str, component: &str) -> Option<Body> {
     const BASIC: &[Field] = &[text("username"), text("password"), text("password_file")];
     const BEARER: &[Field] = &[
@@ -171,11 +173,11 @@ fn credentials(converter: &mut Converter, root: &Node, id: &str, component: &str
             &[
                 text("arn").named("role_arn"),
                 text("external_id"),
-                ignored("sts_region", "it is that of `region`"),
+                ignored("sts_region", "`region` is used for STS too"),
             ],
         ),
     ];
-    // One without settings is null.
+    // An extension without settings is null.
     let extension = &root.get("extensions")?.entry(id)?.value;
     let mut body = Body::default();
     match parts(id).0 {

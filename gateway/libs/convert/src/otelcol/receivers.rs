@@ -1,4 +1,4 @@
-//! Where data comes from.
+//! Converts Collector receivers.
 
 mod lines;
 
@@ -187,8 +187,14 @@ const DATADOG: &[Field] = &[
             ),
         ],
     ),
-    ignored("idle_series_timeout", "no series is remembered"),
-    ignored("idle_series_cleanup_interval", "no series is remembered"),
+    ignored(
+        "idle_series_timeout",
+        "the receiver keeps no per-series state",
+    ),
+    ignored(
+        "idle_series_cleanup_interval",
+        "the receiver keeps no per-series state",
+    ),
     also(HTTP_SERVER),
 ];
 

@@ -1,4 +1,4 @@
-//! What clients and servers of the Collector have in common.
+//! Converts the Collector's common client and server settings.
 
 use crate::{
     body::Body,
@@ -34,13 +34,13 @@ pub(super) const CLIENT_TLS: &[Field] = &[
     text("server_name_override").named("server_name"),
 ];
 
-/// An `authenticator` is the handler of a component.
+/// Converts an `authenticator` to a reference to its component's handler.
 fn auth(converter: &mut Converter, map: &Node, body: &mut Body) {
     let name = map.get("auth").and_then(|auth| auth.get("authenticator"));
     refer(converter, name, "auth", body);
 }
 
-/// Sets an argument to what an extension has become.
+/// Sets an argument to the handler of a converted extension.
 pub(super) fn refer(
     converter: &mut Converter,
     name: Option<&Node>,
@@ -54,8 +54,8 @@ pub(super) fn refer(
         Some(handler) => body.set(argument, handler.clone()),
         None => {
             let message = format!(
-                "`{argument}` is not converted: this names an extension that is not in `service`, or that was \
-                 not converted"
+                "`{argument}` is not converted: the extension is not enabled in `service` or \
+                 could not be converted"
             );
             converter.report.error(name.line, message);
         }
@@ -97,7 +97,7 @@ pub(super) const GRPC_SERVER: &[Field] = &[
     custom("auth", auth),
 ];
 
-/// A server of the Collector closes no connection by itself, and takes any time.
+/// By default, Collector servers have no idle or request timeouts.
 pub(super) const HTTP_SERVER: &[Field] = &[
     also(HTTP_SETTINGS),
     duration("idle_timeout").default("1m").absent("0s"),

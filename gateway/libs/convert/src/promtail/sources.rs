@@ -1,4 +1,4 @@
-//! Inputs of Promtail that are no files.
+//! Converts Promtail's non-file inputs.
 
 mod services;
 
@@ -16,8 +16,8 @@ use crate::{
     yaml::Node,
 };
 
-pub(super) const MISSING: &str = "leave this job to Promtail or Alloy, and let that send to a `loki.source.api` of \
-                                  Corten";
+pub(super) const MISSING: &str =
+    "keep this job in Promtail or Alloy and push to a `loki.source.api` in Corten";
 
 const JOURNAL: &[Field] = &[
     boolean("json").named("format_as_json"),
@@ -102,29 +102,32 @@ const GRPC: &[Field] = &[
     block("grpc_tls_config", SERVER_TLS).named("tls"),
 ];
 
-const NO_SUCH: &str = "a push server has no such setting here";
-const FOR_ALL: &str = "it is set for the whole process, in the block `logging`";
+const NO_SUCH: &str = "`loki.source.api` has no equivalent setting";
+const FOR_ALL: &str = "it is set for the whole process in the `logging` block";
 
 const REFUSED: &[Field] = &[
     refused("http_listen_network", NO_SUCH),
     refused("grpc_listen_network", NO_SUCH),
     refused(
         "tls_cipher_suites",
-        "set `cipher_suites` in the block `tls` of the result",
+        "set `cipher_suites` in the `tls` block of the result",
     ),
     refused(
         "tls_min_version",
-        "set `min_version` in the block `tls` of the result",
+        "set `min_version` in the `tls` block of the result",
     ),
     refused(
         "http_path_prefix",
-        "clients push to `/loki/api/v1/push`; let a proxy cut the prefix off",
+        "clients must push to `/loki/api/v1/push`; strip the prefix in a proxy",
     ),
     ignored(
         "register_instrumentation",
-        "metrics of all components are always there",
+        "component metrics are always exposed",
     ),
-    ignored("graceful_shutdown_timeout", "requests under way always end"),
+    ignored(
+        "graceful_shutdown_timeout",
+        "in-flight requests always complete on shutdown",
+    ),
     ignored("grpc_server_keepalive_time", NO_SUCH),
     ignored("grpc_server_keepalive_timeout", NO_SUCH),
     ignored("grpc_server_min_time_between_pings", NO_SUCH),
@@ -150,14 +153,15 @@ pub(super) fn journal(job: &mut Job<'_>, converter: &mut Converter) {
     job.push("loki.source.journal", source);
 }
 
-/// Labels of a source that its component does not take: rules set them instead, before those of the job.
+/// Sets a source's static labels with relabel rules, for components that have no `labels` argument.
 fn set_labels(job: &mut Job<'_>, converter: &mut Converter, source: &Node) {
     let labels = source.get("labels").map(Node::entries).unwrap_or_default();
     for label in labels {
         if !job.targets.is_empty() {
-            // The rules are also those of its files.
+            // The rules would also apply to the job's files.
             let message = format!(
-                "the label `{}` is not set, as this job has files, too; give each a job of its own",
+                "the label `{}` is not set because this job also tails files; split it into \
+                 two jobs",
                 label.key
             );
             converter.report.warn(label.line, message);
@@ -165,7 +169,7 @@ fn set_labels(job: &mut Job<'_>, converter: &mut Converter, source: &Node) {
         }
         let mut rule = Body::default();
         rule.set("target_label", quote(&label.key));
-        // A dollar sign stands for a group in a replacement.
+        // In a replacement, `$` starts a capture group reference.
         let value = converter.text(&label.value).replace('$', "$$");
         rule.set("replacement", value);
         job.presets.push(rule);
@@ -183,7 +187,7 @@ pub(super) fn push_api(job: &mut Job<'_>, converter: &mut Converter) {
     job.push("loki.source.api", source);
 }
 
-/// The settings of a server, which are a block each for HTTP and gRPC.
+/// Converts server settings to `http` and `grpc` blocks.
 fn servers(converter: &mut Converter, settings: &Node, source: &mut Body) {
     const SERVER: &[Field] = &[also(REFUSED), also(HTTP), also(GRPC)];
     let nothing = Node::empty(settings.line);
@@ -216,7 +220,7 @@ pub(super) fn gelf(job: &mut Job<'_>, converter: &mut Converter) {
     job.push("loki.source.gelf", source);
 }
 
-/// Containers are found and read by two components for each engine.
+/// Adds a discovery component and a source for each Docker daemon.
 pub(super) fn docker(job: &mut Job<'_>, converter: &mut Converter) {
     const READ: &[Field] = &[text("host"), duration("refresh_interval").default("60s")];
     let engines = job
@@ -241,7 +245,7 @@ pub(super) fn docker(job: &mut Job<'_>, converter: &mut Converter) {
     }
 }
 
-/// Says who takes the lines of a source, and which rules there are for them.
+/// Sets a source's receivers and relabel rules.
 fn connect(job: &mut Job<'_>, converter: &mut Converter, source: &mut Body) {
     source.set("forward_to", job.receivers(converter));
     if let Some(rules) = job.rules(converter) {

@@ -1,4 +1,4 @@
-//! Stages of Promtail's pipelines.
+//! Converts Promtail pipeline stages.
 
 use crate::{
     body::{Body, quote},
@@ -9,7 +9,7 @@ use crate::{
     yaml::{Content, Node},
 };
 
-/// A stage's name, that of its block, and its keys.
+/// A stage's name, its block name and its keys.
 type Stage = (&'static str, &'static str, &'static [Field]);
 
 const STAGES: &[Stage] = &[
@@ -136,7 +136,7 @@ const STAGES: &[Stage] = &[
     ),
 ];
 
-/// Stages that are a list or a map of names, which becomes `values`.
+/// Stages whose value is a list or map of names, which becomes `values`.
 const VALUES: &[(&str, &str)] = &[
     ("labelallow", "stage.label_keep"),
     ("labeldrop", "stage.label_drop"),
@@ -145,12 +145,11 @@ const VALUES: &[(&str, &str)] = &[
     ("structured_metadata", "stage.structured_metadata"),
 ];
 
-/// Adds the stages of a list to a component or a block.
+/// Adds a list of stages to a component or block.
 pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body) {
     for stage in stages.elements() {
         let [entry] = stage.entries() else {
-            let message =
-                "a stage is a single key with its settings below it, as in `- docker: {}`";
+            let message = "a stage must be a map with a single key, such as `- docker: {}`";
             converter.report.error(stage.line, message);
             continue;
         };
@@ -159,7 +158,8 @@ pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body)
         if let Some((_, block, fields)) = known {
             let before = converter.report.errors();
             let inner = converter.convert(fields, value);
-            // Half a stage would do something else: drop all lines, say. Stages inside of it stand for themselves.
+            // Omit a partly converted stage, which could for example drop every line. The stages
+            // inside `match` are checked individually.
             if converter.report.errors() == before || name == "match" {
                 body.block(block, inner);
             }
@@ -178,7 +178,7 @@ pub(super) fn convert(converter: &mut Converter, stages: &Node, body: &mut Body)
             let help = crate::table::suggestion(name, known);
             converter
                 .report
-                .error(entry.line, format!("there is no stage `{name}`{help}"));
+                .error(entry.line, format!("unknown stage `{name}`{help}"));
         }
     }
 }
@@ -197,17 +197,16 @@ fn nested(converter: &mut Converter, stage: &Node, body: &mut Body) {
     }
 }
 
-/// One name, or several.
+/// Converts `source`, which is a name or a list of names.
 fn sources(converter: &mut Converter, stage: &Node, body: &mut Body) {
     let sources = stage.get("source").map(Node::elements).unwrap_or_default();
     let mut names = Vec::new();
     for source in sources {
         match source.text() {
             Some(name) => names.push(name),
-            None => converter.report.error(
-                source.line,
-                "`source` has names of values, and nothing else",
-            ),
+            None => converter
+                .report
+                .error(source.line, "`source` must be a name or a list of names"),
         }
     }
     if !names.is_empty() {
@@ -215,19 +214,20 @@ fn sources(converter: &mut Converter, stage: &Node, body: &mut Body) {
     }
 }
 
-/// A size that is a number of bytes here.
+/// Converts a size to a number of bytes.
 fn partial_size(converter: &mut Converter, stage: &Node, body: &mut Body) {
     let size: Result<syntax::ByteSize, _> = stage.text_of("max_partial_line_size").parse();
     match size {
         Ok(size) => body.set("max_partial_line_size", size.bytes().to_string()),
         Err(_) => {
-            let message = "the value of `max_partial_line_size` is no size, such as `64KiB`";
+            let message = "`max_partial_line_size` must be a size, such as `64KiB`";
             converter.report.error(stage.line, message);
         }
     }
 }
 
-/// The keys that all metrics have. Promtail's own prefix is written out, so that names stay the same.
+/// The keys of all metric types. Promtail's default prefix is written explicitly to keep the metric
+/// names.
 const METRIC: &[Field] = &[
     text("description"),
     text("source"),
@@ -257,7 +257,7 @@ fn metrics(converter: &mut Converter, metrics: &Node) -> Body {
     for entry in entries {
         let kind = entry.value.text_of("type").to_ascii_lowercase();
         if !matches!(kind.as_str(), "counter" | "gauge" | "histogram") {
-            let message = "the `type` of a metric is `counter`, `gauge` or `histogram`";
+            let message = "the `type` of a metric must be `counter`, `gauge` or `histogram`";
             converter.report.error(entry.line, message);
             continue;
         }

@@ -1,4 +1,5 @@
-//! Promtail's clients, which become a `loki.write` each: they may have different labels.
+//! Converts each Promtail client to its own `loki.write`, because clients can have different
+//! external labels.
 
 use crate::{
     body::{Block, Body, label},
@@ -36,7 +37,7 @@ const ENDPOINT: &[Field] = &[
     custom("drop_rate_limited_batches", retry),
     also(CLIENT),
     elsewhere("external_labels"),
-    ignored("stream_lag_labels", "there is no such metric here"),
+    ignored("stream_lag_labels", "Corten has no stream lag metric"),
 ];
 
 const LIMITS: &[Field] = &[number("max_streams")];
@@ -47,14 +48,14 @@ fn retry(_: &mut Converter, client: &Node, body: &mut Body) {
     }
 }
 
-/// The components, and who takes lines for them.
+/// Returns the write components and their receivers.
 pub(super) fn components(
     converter: &mut Converter,
     root: &Node,
     prefix: &str,
 ) -> (Vec<Block>, Vec<String>) {
     let clients = root.get("clients").map(Node::elements).unwrap_or_default();
-    // The old way to name a single one, which counts beside the others.
+    // The deprecated `client` key is used in addition to `clients`.
     let single = root
         .get("client")
         .filter(|client| !client.text_of("url").is_empty());
@@ -69,8 +70,8 @@ pub(super) fn components(
         receivers.push(format!("loki.write.{label}.receiver"));
     }
     if let Some(wanted) = root.entry("scrape_configs").filter(|_| blocks.is_empty()) {
-        let message = "there are no `clients`, so lines go nowhere; add a `loki.write`, and name its \
-                       `receiver` in `forward_to`";
+        let message = "there are no `clients`, so all lines are discarded; add a `loki.write` and list \
+             its `receiver` in `forward_to`";
         converter.report.warn(wanted.line, message);
     }
     (blocks, receivers)

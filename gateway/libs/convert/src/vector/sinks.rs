@@ -1,4 +1,4 @@
-//! Where Vector sends events.
+//! Converts Vector sinks.
 
 use super::{ON_DISK, Vector, block, template};
 use crate::{
@@ -13,43 +13,47 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-/// What to do about sinks that are met often and become nothing.
+/// Alternatives for common sinks that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
     (
         "elasticsearch",
         "send OTLP to Elasticsearch with an `otelcol.exporter.otlphttp`",
     ),
-    ("file", "let Vector write it"),
+    ("file", "keep it in Vector"),
     (
         "http",
-        "send OTLP with an `otelcol.exporter.otlphttp`, if the server takes it",
+        "send OTLP with an `otelcol.exporter.otlphttp`, if the server supports it",
     ),
     (
         "prometheus_exporter",
-        "series are sent and not fetched here: use `prometheus_remote_write`",
+        "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
     ),
     (
         "vector",
-        "send OTLP to the source `opentelemetry` of the other Vector",
+        "send OTLP to an `opentelemetry` source in the other Vector instance",
     ),
 ];
 
-const OWN_METRICS: &str = "its own metrics are at `/metrics` of `--server.http.listen-addr`";
+const OWN_METRICS: &str =
+    "Corten exposes its own metrics at `/metrics` on `--server.http.listen-addr`";
 
-/// All labels of a pod.
+/// The field that holds all pod labels.
 pub(super) const POD_LABELS: &str = "kubernetes.pod_labels";
 
 const COMMON: &[Field] = &[
     elsewhere("type"),
     elsewhere("inputs"),
     ignored("acknowledgements", ON_DISK),
-    ignored("batch", "requests are as large as the backend takes them"),
+    ignored("batch", "requests are sized automatically"),
     ignored("buffer", ON_DISK),
-    ignored("healthcheck", "a backend that is away is no error here"),
-    ignored("compression", "requests are packed"),
+    ignored(
+        "healthcheck",
+        "an unreachable backend does not prevent startup",
+    ),
+    ignored("compression", "requests are always compressed"),
 ];
 
-/// Who takes data for a sink, as it comes; none if it takes no such data, or is nothing here.
+/// Returns a sink's consumer for this kind of data, or `None` if it has none.
 pub(super) fn taker(sink: &Entry, form: Form) -> Option<Taker> {
     let key = label(&sink.key);
     let (form, component) = match (sink.value.text_of("type"), form.describe()) {
@@ -62,7 +66,7 @@ pub(super) fn taker(sink: &Entry, form: Form) -> Option<Taker> {
     Some(Taker::new(form, component, &key))
 }
 
-/// What shows data, and where it takes it.
+/// The components that print data, and their receiver exports.
 const CONSOLES: [(&str, &str); 3] = [
     ("loki.echo", "receiver"),
     ("prometheus.echo", "receiver"),
@@ -93,17 +97,19 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
             }
         }
         "blackhole" => {
-            let message = format!("`{}` is left out: it takes data and does nothing", sink.key);
+            let message = format!("`{}` is ignored: it discards all events", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
         "prometheus_exporter" if vector.shows_itself(sink) => {
-            let message = format!("`{}` is left out: {OWN_METRICS}", sink.key);
+            let message = format!("`{}` is ignored: {OWN_METRICS}", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
         kind => {
             let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-            let instead =
-                instead.map_or("send OTLP to a Vector that has it", |(_, instead)| instead);
+            let instead = instead.map_or(
+                "keep it in Vector and send OTLP to that instance",
+                |(_, instead)| instead,
+            );
             let message = format!("the sink `{}` is not converted: {instead}", sink.key);
             converter.report.error(sink.line, message);
         }
@@ -114,7 +120,7 @@ fn known(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Bo
     converter.convert(&[also(COMMON), also(fields)], sink)
 }
 
-/// A client's credentials.
+/// Converts a client's credentials.
 pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
     const BASIC: &[Field] = &[
         elsewhere("strategy"),
@@ -153,12 +159,12 @@ const TLS: &[Field] = &[
     elsewhere("enabled"),
     refused(
         "key_pass",
-        "keep the key without a password, where nobody else can read it",
+        "store the key unencrypted, with restricted file permissions",
     ),
-    ignored("alpn_protocols", "they are what the client speaks"),
+    ignored("alpn_protocols", "ALPN is negotiated automatically"),
 ];
 
-/// How a client of Prometheus's kind encrypts.
+/// Converts TLS settings for a Prometheus-style HTTP client.
 pub(super) fn tls(converter: &mut Converter, client: &Node, body: &mut Body) {
     let made = client_tls(converter, client);
     if !made.is_empty() {
@@ -178,10 +184,10 @@ fn client_tls(converter: &mut Converter, client: &Node) -> Body {
     made
 }
 
-/// Headers; the rest of what is said of requests is found out here.
+/// Converts the request headers. Concurrency and retries are automatic.
 fn request(converter: &mut Converter, client: &Node, body: &mut Body) {
-    const FOUND: &str = "how many requests are under way is found out";
-    const TRIED: &str = "it is tried until the backend takes it";
+    const FOUND: &str = "request concurrency adapts automatically";
+    const TRIED: &str = "requests are retried until the backend accepts them";
     const REQUEST: &[Field] = &[
         map("headers"),
         ignored("concurrency", FOUND),
@@ -211,13 +217,16 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         custom("request", request),
         custom("auth", auth),
         custom("tls", tls),
-        ignored("out_of_order_action", "Loki takes lines out of order"),
-        ignored("remove_label_fields", "lines have no fields here"),
+        ignored(
+            "out_of_order_action",
+            "lines are sent with their original timestamps, even if they are out of order",
+        ),
+        ignored("remove_label_fields", "log lines have no named fields"),
         ignored(
             "remove_structured_metadata_fields",
-            "lines have no fields here",
+            "log lines have no named fields",
         ),
-        ignored("remove_timestamp", "lines have no fields here"),
+        ignored("remove_timestamp", "log lines have no named fields"),
         ignored("proxy", "set `proxy_url` in the result"),
     ];
     let mut endpoint = Body::default();
@@ -267,16 +276,19 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         .push(block("loki.write", &sink.key, write));
 }
 
-/// Fields that are not sent are taken out of the line.
+/// Checks the encoding. Only the `text` and `raw_message` codecs send the line unchanged.
 fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
     const ENCODING: &[Field] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
         refused(
             "only_fields",
-            "a line has all that it had: take fields out with a `stage.replace`",
+            "the line keeps all its fields; remove them with `stage.replace`",
         ),
-        ignored("timestamp_format", "a line has its time beside it"),
+        ignored(
+            "timestamp_format",
+            "the timestamp is sent separately from the line",
+        ),
     ];
     let Some(encoding) = sink.value.get("encoding") else {
         return;
@@ -289,9 +301,9 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
     }
 }
 
-/// Stages that leave a line the labels and the metadata that a sink names.
+/// Adds the stages that set a sink's labels and structured metadata.
 fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, stages: &mut Body) {
-    // All that come here are of one kind, or each would need a sink of its own.
+    // `source_type` is a constant only if all upstream sources have the same type.
     let kind = vector.kind_of_sources(sink);
     for key in ["structured_metadata", "labels"] {
         let Some(templates) = sink.value.get(key) else {
@@ -306,19 +318,20 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                 _ => text,
             };
             match template(text).as_slice() {
-                // The source makes them, as far as it knows them.
+                // The Kubernetes source creates these labels.
                 [(true, path)]
                     if key == "labels" && entry.key.ends_with('*') && path == POD_LABELS =>
                 {
                     all = true;
                 }
                 _ if entry.key.contains('*') => {
-                    let message = "this is not converted: name each label by itself";
+                    let message =
+                        "this label is not converted: list each label with a constant name";
                     converter.report.error(entry.line, message);
                 }
                 [(true, path)] if path == "source_type" => {
-                    let message = "this is not converted: several kinds of sources come here; write a \
-                                   `stage.static_labels` behind each";
+                    let message = "`source_type` is not converted, because this sink has sources of \
+                         several types; add a `stage.static_labels` after each source";
                     converter.report.error(entry.line, message);
                 }
                 [(true, path)] => found.push((target, quote(&name(path)))),
@@ -338,7 +351,7 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
             }
         }
         if all {
-            // Which ones there are is not known here, so none is taken away.
+            // The pod labels are not known in advance, so `stage.label_keep` cannot be used.
             events::values("stage.labels", found, stages);
             events::values("stage.static_labels", fixed, stages);
         } else if key == "labels" {
@@ -367,13 +380,16 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
                 }),
             ],
         ),
-        refused("aws", "set `sigv4` in the `endpoint` of the result"),
-        ignored("default_namespace", "metrics have their names already"),
-        ignored("buckets", "histograms stay as they are"),
-        ignored("quantiles", "summaries stay as they are"),
+        refused("aws", "set `sigv4` in the `endpoint` block of the result"),
+        ignored(
+            "default_namespace",
+            "add the prefix with a `prometheus.relabel` rule",
+        ),
+        ignored("buckets", "histograms are forwarded unchanged"),
+        ignored("quantiles", "summaries are forwarded unchanged"),
         ignored(
             "expire_metrics_secs",
-            "series end when nothing comes of them",
+            "series go stale when they stop receiving samples",
         ),
     ];
     let write = known(converter, WRITE, &sink.value);
@@ -390,14 +406,17 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
         elsewhere("auth"),
         elsewhere("tls"),
         elsewhere("request"),
-        ignored("method", "OTLP is posted"),
+        ignored("method", "OTLP always uses POST"),
         ignored("encoding", "OTLP is sent as protobuf"),
         ignored("framing", "OTLP is sent as protobuf"),
         ignored("payload_prefix", "OTLP is sent as protobuf"),
         ignored("payload_suffix", "OTLP is sent as protobuf"),
-        ignored("batch", "requests are as large as the backend takes them"),
-        ignored("compression", "requests are packed"),
-        ignored("healthcheck", "a backend that is away is no error here"),
+        ignored("batch", "requests are sized automatically"),
+        ignored("compression", "requests are always compressed"),
+        ignored(
+            "healthcheck",
+            "an unreachable backend does not prevent startup",
+        ),
         duration("timeout"),
     ];
     const FIELDS: &[Field] = &[elsewhere("protocol")];

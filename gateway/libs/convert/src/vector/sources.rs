@@ -1,4 +1,4 @@
-//! Where Vector's events come from.
+//! Converts Vector sources.
 
 mod lines;
 mod series;
@@ -13,7 +13,7 @@ use crate::{
     yaml::Entry,
 };
 
-/// A source that can be converted: what it hands on, and how.
+/// A supported source type, its data model and its conversion function.
 type Source = (
     &'static str,
     Form,
@@ -35,35 +35,32 @@ const SOURCES: &[Source] = &[
     ("syslog", Form::Lines, lines::syslog),
 ];
 
-/// What to do about sources that are met often and become nothing.
+/// Alternatives for common sources that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
-    ("demo_logs", "leave it out"),
-    ("exec", "let the program write to a file, and read that"),
+    ("demo_logs", "remove it"),
+    ("exec", "write the command's output to a file and tail it"),
     (
         "http",
-        "let clients send OTLP, or push to a `loki.source.api`",
+        "have clients send OTLP, or push to a `loki.source.api`",
     ),
     (
         "http_server",
-        "let clients send OTLP, or push to a `loki.source.api`",
+        "have clients send OTLP, or push to a `loki.source.api`",
     ),
-    ("internal_logs", "set `write_to` in the block `logging`"),
+    ("internal_logs", "set `write_to` in the `logging` block"),
     (
         "socket",
-        "set up an `otelcol.receiver.tcplog`, or a `loki.source.syslog`",
+        "add an `otelcol.receiver.tcplog` or a `loki.source.syslog`",
     ),
-    (
-        "statsd",
-        "set up a `prometheus.exporter.statsd`, and scrape it",
-    ),
-    ("stdin", "write the lines to a file, and read that"),
+    ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
+    ("stdin", "write the lines to a file and tail it"),
     (
         "vector",
-        "let the other Vector send with its sink `opentelemetry`",
+        "use an `opentelemetry` sink in the other Vector instance",
     ),
 ];
 
-/// What a source hands on; none if there is no such source.
+/// Returns a source type's data model, or `None` if it is unsupported.
 pub(super) fn form(kind: &str) -> Option<Form> {
     let source = SOURCES.iter().find(|(other, ..)| *other == kind);
     source.map(|(_, form, _)| *form)
@@ -75,25 +72,28 @@ pub(super) fn convert(vector: &mut Vector<'_>, converter: &mut Converter, source
         Some((.., convert)) => convert(vector, converter, source),
         None => {
             let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-            let instead = instead.map_or("let Vector send it as OTLP", |(_, instead)| instead);
+            let instead = instead.map_or(
+                "keep it in Vector and forward its events as OTLP",
+                |(_, instead)| instead,
+            );
             let message = format!("the source `{}` is not converted: {instead}", source.key);
             converter.report.error(source.line, message);
         }
     }
 }
 
-/// Settings that mean nothing here, and what all sources have.
+/// The settings of every source.
 const COMMON: &[Field] = &[
     elsewhere("type"),
     ignored("acknowledgements", super::ON_DISK),
-    ignored("data_dir", "set the flag `--storage.path`"),
+    ignored("data_dir", "use the `--storage.path` flag"),
 ];
 
 fn known(converter: &mut Converter, fields: &'static [Field], source: &Entry) -> Body {
     converter.convert(&[also(COMMON), also(fields)], &source.value)
 }
 
-/// A number of seconds that is more than none.
+/// Parses a positive number of seconds.
 fn duration(text: &str) -> Option<Duration> {
     let duration = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
     Some(duration).filter(|duration| !duration.is_zero())
@@ -102,11 +102,11 @@ fn duration(text: &str) -> Option<Duration> {
 fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         text("address").named("endpoint"),
-        refused("tls", "let a proxy take connections with TLS"),
-        ignored("connection_limit", "connections have one bound for all"),
+        refused("tls", "terminate TLS in a proxy"),
+        ignored("connection_limit", "the connection limit is global"),
         elsewhere("mode"),
     ];
-    let missing = "let Vector take it and send it as OTLP";
+    let missing = "keep it in Vector and forward its events as OTLP";
     if !converter.has("otelcol.receiver.fluentforward", source, missing) {
         return;
     }
@@ -123,21 +123,24 @@ fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
 fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const SERVER: &[Field] = &[
         text("address").named("endpoint"),
-        refused("tls", "set `tls` of the server in the result"),
-        ignored("keepalive", "connections stay as long as clients want"),
-        ignored("headers", "headers become no fields here"),
+        refused("tls", "set the server's `tls` block in the result"),
+        ignored(
+            "keepalive",
+            "connections stay open until the client closes them",
+        ),
+        ignored("headers", "headers are not copied to fields"),
     ];
     const FIELDS: &[Field] = &[
         section("grpc", SERVER),
         section("http", SERVER),
-        ignored("use_otlp_decoding", "OTLP stays as it is"),
+        ignored("use_otlp_decoding", "OTLP is forwarded unchanged"),
     ];
     let body = known(converter, FIELDS, source);
     let signals = &["metrics", "logs", "traces"];
     telemetry(vector, "otelcol.receiver.otlp", source, body, signals);
 }
 
-/// A receiver, which has an output for each signal.
+/// Adds an OTLP receiver with an output for each signal.
 fn telemetry(
     vector: &mut Vector<'_>,
     component: &str,

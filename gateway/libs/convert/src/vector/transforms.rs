@@ -1,4 +1,4 @@
-//! What changes Vector's events, or drops them.
+//! Converts Vector transforms.
 
 use super::{Vector, block, remap, vrl};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 const LINES: &str = "loki.process";
 const SERIES: &str = "prometheus.relabel";
 
-/// Types of which lines become something here.
+/// The transform types that are converted for logs.
 const FOR_LINES: [&str; 6] = [
     "exclusive_route",
     "filter",
@@ -22,24 +22,21 @@ const FOR_LINES: [&str; 6] = [
     "throttle",
 ];
 
-/// What to do about types that are met often and become nothing.
+/// Alternatives for common transforms that have no equivalent.
 const INSTEAD: &[(&str, &str)] = &[
-    ("dedupe", "let the backend sort out what comes twice"),
-    (
-        "log_to_metric",
-        "write a `stage.metrics` in a `loki.process`",
-    ),
-    ("lua", "write stages of a `loki.process`"),
-    ("reduce", "write a `stage.multiline` in a `loki.process`"),
+    ("dedupe", "deduplicate in the backend"),
+    ("log_to_metric", "use `stage.metrics` in a `loki.process`"),
+    ("lua", "rewrite it as `loki.process` stages"),
+    ("reduce", "use `stage.multiline` in a `loki.process`"),
     (
         "tag_cardinality_limit",
-        "drop labels with a rule of a `prometheus.relabel`",
+        "drop labels with a `prometheus.relabel` rule",
     ),
 ];
 
 const COMMON: &[Field] = &[elsewhere("type"), elsewhere("inputs")];
 
-/// Who takes data for a transform; none if that is passed by.
+/// Returns a transform's consumers, or `None` if it is not converted.
 pub(super) fn takers(transform: &Entry, form: Form) -> Option<Vec<Taker>> {
     let kind = transform.value.text_of("type");
     let key = label(&transform.key);
@@ -61,7 +58,7 @@ pub(super) fn takers(transform: &Entry, form: Form) -> Option<Vec<Taker>> {
     }
 }
 
-/// Calls a function with each field that a transform reads.
+/// Calls `found` with each field that a transform reads.
 pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
     let mut fields = |expression: &vrl::Expr| expression.paths(&mut *found);
     for (_, statement) in vrl::program(transform.text_of("source")) {
@@ -86,14 +83,14 @@ pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
     }
 }
 
-/// A condition is a text, or a map with it.
+/// Returns the source of a condition, which is a string or a map.
 fn text_of_condition(condition: &Node) -> &str {
     condition
         .text()
         .unwrap_or_else(|| condition.text_of("source"))
 }
 
-/// The outputs of a route with their conditions.
+/// Returns a route transform's outputs with their conditions.
 fn routes(transform: &Entry) -> Vec<(&str, &Node)> {
     let named = transform
         .value
@@ -121,9 +118,9 @@ pub(super) fn convert<'a>(
     let form = vector.input_form(transform);
     if takers(transform, form).is_none() {
         let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-        let instead = instead.map_or("write it by hand", |(_, instead)| instead);
+        let instead = instead.map_or("rewrite it manually", |(_, instead)| instead);
         let message = format!(
-            "the transform `{}` is not converted, and what comes to it goes on as it is: {instead}",
+            "the transform `{}` is not converted, and events pass through unchanged: {instead}",
             transform.key
         );
         converter.report.error(transform.line, message);
@@ -144,7 +141,7 @@ fn known(converter: &mut Converter, fields: &'static [Field], transform: &Entry)
     converter.convert(&fields, &transform.value);
 }
 
-/// A component with stages, whose lines go to those who name an output.
+/// Adds a `loki.process` that forwards to the consumers of one output.
 fn lines(vector: &mut Vector<'_>, transform: &Entry, output: &str, mut stages: Body) {
     let receivers = vector.receivers(&transform.key, output, Form::Lines);
     stages.set("forward_to", list(&receivers));
@@ -157,17 +154,23 @@ fn lines(vector: &mut Vector<'_>, transform: &Entry, output: &str, mut stages: B
 
 const REMAP: &[Field] = &[
     elsewhere("source"),
-    refused("file", "paste the program into `source`, and convert again"),
-    refused(
-        "files",
-        "paste the programs into `source`, and convert again",
+    refused("file", "inline the program in `source` and convert again"),
+    refused("files", "inline the programs in `source` and convert again"),
+    ignored(
+        "drop_on_error",
+        "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
-    ignored("drop_on_error", "a line that a stage cannot read goes on"),
-    ignored("drop_on_abort", "a line that a stage cannot read goes on"),
-    ignored("reroute_dropped", "a line that a stage cannot read goes on"),
-    ignored("metric_tag_values", "labels have one value"),
+    ignored(
+        "drop_on_abort",
+        "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
+    ),
+    ignored(
+        "reroute_dropped",
+        "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
+    ),
+    ignored("metric_tag_values", "labels have a single value"),
     ignored("timezone", "set `location` in a `stage.timestamp`"),
-    ignored("runtime", "stages run in one way"),
+    ignored("runtime", "stages have only one runtime"),
 ];
 
 fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
@@ -185,7 +188,7 @@ fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
     lines(vector, transform, "", stages);
 }
 
-/// Labels of series that are set or taken away are rules.
+/// Converts assignments and deletions of metric tags to relabel rules.
 fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
     known(converter, REMAP, transform);
     let tag = |expression: &vrl::Expr| match expression {
@@ -210,7 +213,7 @@ fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
             }
             _ => {
                 let message = format!(
-                    "this statement is not converted: write it as a rule of `{SERIES}.{}`",
+                    "this statement is not converted: rewrite it as a rule in `{SERIES}.{}`",
                     label(&transform.key)
                 );
                 converter.report.error(line, message);
@@ -243,12 +246,13 @@ fn filter(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
 
 fn unreadable(converter: &mut Converter, condition: &Node, label: &str) {
     let message = format!(
-        "this condition is not converted: write it as a `stage.drop` or a `stage.match` in `{LINES}.{label}`"
+        "this condition has no exact equivalent: rewrite it as a `stage.drop` or `stage.match` \
+         in `{LINES}.{label}`"
     );
     converter.report.error(condition.line, message);
 }
 
-/// A component for each output.
+/// Adds one component per route.
 fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("route"),
@@ -282,7 +286,8 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
     let rest = vector.takers(&transform.key, "_unmatched", Form::Lines);
     if !rest.is_empty() {
         let message = format!(
-            "what no route of `{}` takes is not converted: write a `loki.process` that drops what they take",
+            "the `_unmatched` output of `{}` is not converted: add a `loki.process` that drops \
+             the lines that the routes match",
             transform.key
         );
         converter.report.error(transform.line, message);
@@ -293,15 +298,18 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     const FIELDS: &[Field] = &[
         elsewhere("rate"),
         elsewhere("ratio"),
-        refused(
-            "exclude",
-            "write a `stage.match` around the `stage.sampling`",
+        refused("exclude", "wrap the `stage.sampling` in a `stage.match`"),
+        ignored(
+            "key_field",
+            "`stage.sampling` samples each line independently at random",
         ),
-        ignored("key_field", "lines are chosen by chance"),
-        ignored("group_by", "lines are chosen by chance"),
+        ignored(
+            "group_by",
+            "`stage.sampling` samples each line independently at random",
+        ),
         ignored(
             "sample_rate_key",
-            "lines do not say how many they stand for",
+            "the sample rate is not recorded in the lines",
         ),
     ];
     known(converter, FIELDS, transform);
@@ -317,7 +325,7 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
             stages.block("stage.sampling", stage);
         }
         None => {
-            let message = "the `rate` is no number above 0";
+            let message = "`rate` must be a number above 0";
             converter.report.error(transform.line, message);
         }
     }
@@ -329,8 +337,8 @@ fn throttle(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
         elsewhere("threshold"),
         elsewhere("window_secs"),
         elsewhere("key_field"),
-        refused("exclude", "write a `stage.match` around the `stage.limit`"),
-        ignored("internal_metrics", "what is dropped is counted"),
+        refused("exclude", "wrap the `stage.limit` in a `stage.match`"),
+        ignored("internal_metrics", "dropped lines are counted in a metric"),
     ];
     known(converter, FIELDS, transform);
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
@@ -352,7 +360,7 @@ fn throttle(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
             stages.block("stage.limit", stage);
         }
         _ => {
-            let message = "`threshold` and `window_secs` are numbers above 0";
+            let message = "`threshold` and `window_secs` must be numbers above 0";
             converter.report.error(transform.line, message);
         }
     }

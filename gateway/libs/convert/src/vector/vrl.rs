@@ -1,16 +1,16 @@
-//! The part of Vector's language for changes that stages can do: assignments, deletions, parsers and conditions.
-//! Everything else is left to the one who reads the messages.
+//! Parses the subset of the Vector Remap Language (VRL) that stages can express: assignments,
+//! deletions, parsers and conditions. Anything else becomes [`Statement::Other`].
 
 /// An expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expr {
-    /// A text, a number or a truth value.
+    /// A string, number or boolean.
     Literal(String),
     /// A regular expression.
     Pattern(String),
-    /// A field of the event with its path, as in `kubernetes.pod_name`; the event itself is empty.
+    /// An event field by path, such as `kubernetes.pod_name`. The empty path is the whole event.
     Field(String),
-    /// A variable, or a part of what it holds.
+    /// A variable, optionally with a path into it.
     Variable(String),
     Call(String, Vec<Self>),
     List(Vec<Self>),
@@ -26,9 +26,9 @@ pub(super) enum Statement {
     Set(Expr, Expr),
     /// `target |= value`
     Merge(Expr, Expr),
-    /// A call for what it does.
+    /// A call that is evaluated for its side effects.
     Do(Expr),
-    /// What this cannot read.
+    /// Unsupported syntax.
     Other,
 }
 
@@ -43,16 +43,16 @@ enum Token {
     End,
 }
 
-/// Longer ones first.
+/// Longer operators precede their prefixes.
 const SIGNS: &[&str] = &[
     "->", "==", "!=", "&&", "||", "??", "|=", "=", "!", "(", ")", "[", "]", "{", "}", ",", ":",
     ";", "|", "+", "-", "*", "/", "%", "<", ">",
 ];
 
-/// Levels of calls and parentheses in each other.
+/// Maximum nesting depth of calls and parentheses.
 const NESTING_MAX: usize = 50;
 
-/// The statements of a program, each with its line, counted from 0.
+/// Parses a program into statements with zero-based line numbers.
 pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
     let tokens = lex(text);
     let mut statements = Vec::new();
@@ -74,7 +74,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
     statements
 }
 
-/// Whether a statement goes on behind the end of a line.
+/// Whether a statement continues after a line break.
 fn goes_on(tokens: &[(Token, usize)], at: usize) -> bool {
     let operator = |token: Option<&(Token, usize)>| {
         matches!(
@@ -94,7 +94,7 @@ fn goes_on(tokens: &[(Token, usize)], at: usize) -> bool {
             || next_word("else"))
 }
 
-/// A condition; none if this cannot read it.
+/// Parses a condition. Returns `None` for unsupported syntax.
 pub(super) fn condition(text: &str) -> Option<Expr> {
     let tokens: Vec<_> = lex(text)
         .into_iter()
@@ -152,7 +152,7 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
     tokens
 }
 
-/// A text in double quotes, and how long it is.
+/// Lexes a double-quoted string and returns its length.
 fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
     let mut found = String::new();
     let mut letters = text[begin..].char_indices();
@@ -172,7 +172,7 @@ fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
     (Some(Token::Text(found)), text.len())
 }
 
-/// `r'...'` or `s'...'`, in which only a quote is escaped.
+/// Lexes `r'...'` or `s'...'`, in which only the quote is escaped.
 fn raw(text: &str) -> (Option<Token>, usize) {
     let mut escaped = false;
     let end = text[2..].find(|letter: char| {
@@ -189,8 +189,7 @@ fn raw(text: &str) -> (Option<Token>, usize) {
     (Some(token), (end + 1).min(text.len()))
 }
 
-/// A pattern without the spaces and comments that it has for its reader, if it begins with `(?x)`: here nothing else
-/// knows that flag.
+/// Removes the whitespace and comments from a `(?x)` pattern, because Go has no verbose mode.
 fn tight(pattern: &str) -> String {
     let flags = pattern
         .strip_prefix("(?")
@@ -209,7 +208,7 @@ fn tight(pattern: &str) -> String {
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => match letters.next() {
-                // What is escaped for this flag alone.
+                // These are escaped only because of verbose mode.
                 Some(plain @ (' ' | '#')) => tight.push(plain),
                 other => tight.extend([letter].into_iter().chain(other)),
             },
@@ -221,7 +220,7 @@ fn tight(pattern: &str) -> String {
     tight
 }
 
-/// A path such as `.a."b.c"[0]`, without its first dot.
+/// Lexes a path such as `.a."b.c"`, and returns it without the leading dot.
 fn field(text: &str) -> (Option<Token>, usize) {
     let mut path = String::new();
     let mut rest = &text[1..];
@@ -378,7 +377,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Values up to a sign, with commas between. Names of arguments are passed by.
+    /// Parses comma-separated values up to the closing bracket.
     fn list(&mut self, depth: usize, end: &'static str) -> Option<Vec<Expr>> {
         let mut values = Vec::new();
         while !self.takes(end) {
@@ -398,7 +397,7 @@ impl<'a> Parser<'a> {
 // === impl Expr ===
 
 impl Expr {
-    /// The same without functions that only say of which type something is.
+    /// Strips type assertions and other wrappers that do not change the value.
     pub(super) fn bare(&self) -> &Self {
         const TYPES: [&str; 6] = ["string", "to_string", "object", "array", "int", "to_int"];
         match self {
@@ -409,7 +408,7 @@ impl Expr {
         }
     }
 
-    /// Calls a function with the path of each field in it, be it one of the event or of a variable.
+    /// Calls `found` with the path of each event or variable field in the expression.
     pub(super) fn paths(&self, found: &mut dyn FnMut(&str)) {
         match self {
             Self::Field(path) => found(path),
@@ -436,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_read_as_far_as_it_is_simple() {
+    fn parses_supported_statements() {
         let text = "# first\n.env = \"a\\\"b\"\n\ndel(.tag, .x)\n. |= parse_json!(string!(.message))\n\
                     p, err = parse_regex(.message, r'it\\'s (?P<a>\\d+)')\nif .a == 1 {\n  .b = 2\n}\n.c = .d ?? \
                     \"x\"; .\"e f\".g = 1_000\n.h = .i\n  || .j\n";
@@ -469,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_loses_what_it_has_for_its_reader() {
+    fn verbose_patterns_are_compacted() {
         for (pattern, expected) in [
             (r"a b", r"a b"),
             (r"(?i)a b", r"(?i)a b"),
@@ -485,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_have_their_order() {
+    fn conditions_follow_precedence() {
         let found = condition(".a == \"x\" && !exists(.b) || string!(.c) != \"y\"").unwrap();
         let Expr::Binary(left, "||", right) = found else {
             panic!("{found:?}");

@@ -1,10 +1,10 @@
-//! What a cluster knows of a pod.
+//! Converts the `k8sattributes` processor.
 
 use crate::table::{Field, block, blocks, boolean, custom, duration, ignored, text, texts};
 
 pub(super) const FIELDS: &[Field] = &[
     text("auth_type").default("serviceAccount"),
-    ignored("context", "it is that of the `kubeConfig`"),
+    ignored("context", "the kubeconfig's current context is used"),
     boolean("passthrough"),
     block(
         "extract",
@@ -27,7 +27,7 @@ pub(super) const FIELDS: &[Field] = &[
         ],
     ),
     custom("pod_association", |converter, processor, body| {
-        // Those without `sources` are a source themselves, as it once was.
+        // In the legacy form, an association without `sources` is itself a source.
         const SOURCES: &[Field] = &[blocks("sources", SOURCE).named("source")];
         for association in processor
             .get("pod_association")

@@ -1,4 +1,4 @@
-//! Changes of resources, which are statements here.
+//! Converts the `resource` processor to OTTL statements.
 
 use crate::{
     body::{Body, list, quote},
@@ -18,7 +18,7 @@ const ACTION: &[Field] = &[
     text("action"),
 ];
 
-/// The same statements for each signal.
+/// Emits the same statements for each signal.
 fn statements(converter: &mut Converter, processor: &Node, body: &mut Body) {
     let mut statements = Vec::new();
     for action in processor
@@ -30,8 +30,8 @@ fn statements(converter: &mut Converter, processor: &Node, body: &mut Body) {
         match statement(action) {
             Some(statement) => statements.push(converter.variables.expression(&statement)),
             None => {
-                let message = "this action is not converted: write it as a statement of `transform`, and \
-                               convert again";
+                let message = "this action is not converted: rewrite it as a `transform` statement and \
+                     convert again";
                 converter.report.error(action.line, message);
             }
         }
@@ -72,7 +72,7 @@ fn statement(action: &Node) -> Option<String> {
     }
 }
 
-/// A value in the language of statements: numbers and words such as `true` are themselves.
+/// Formats a value as an OTTL literal, keeping the type of numbers and booleans.
 fn literal(value: &Node) -> Option<String> {
     let text = value.text()?;
     let typed =

@@ -1,4 +1,4 @@
-//! Policies by which traces are kept.
+//! Converts tail sampling policies.
 
 use crate::table::{
     Field, also, any, block, blocks, boolean, duration, ignored, number, text, texts,
@@ -17,7 +17,7 @@ pub(super) const FIELDS: &[Field] = &[
     any("decision_cache"),
     ignored(
         "sampling_strategy",
-        "a trace is decided when its time is over",
+        "a trace is always evaluated after `decision_wait`",
     ),
 ];
 

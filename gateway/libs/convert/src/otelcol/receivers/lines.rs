@@ -1,4 +1,4 @@
-//! Receivers that read lines, from files and connections.
+//! Converts the receivers that read log lines from files and sockets.
 
 use crate::{
     otelcol::transport::{SERVER_TLS, refer},
@@ -101,7 +101,7 @@ const TCP: &[Field] = &[
     also(SPLIT),
 ];
 
-/// How lines are told from each other.
+/// The settings for decoding and splitting lines.
 const SPLIT: &[Field] = &[
     text("encoding").default("utf-8"),
     block(
@@ -116,9 +116,9 @@ const SPLIT: &[Field] = &[
     boolean("preserve_trailing_whitespaces"),
 ];
 
-const BEHIND: &str = "write it as statements of an `otelcol.processor.transform` behind it";
+const BEHIND: &str = "rewrite it as statements in a downstream `otelcol.processor.transform`";
 
-/// What these components do not do themselves.
+/// Settings that these components do not support.
 const PLAIN: &[Field] = &[
     refused("attributes", BEHIND),
     refused("resource", BEHIND),

@@ -1,4 +1,4 @@
-//! Inputs of Promtail that are services of others: brokers and clouds.
+//! Converts Promtail's inputs for message brokers and cloud services.
 
 use super::{MISSING, connect, servers};
 use crate::{
@@ -90,7 +90,7 @@ fn kafka(job: &mut Job<'_>, converter: &mut Converter) {
     job.push(COMPONENT, source);
 }
 
-/// It takes no rules itself, so they are a component behind it.
+/// The Cloudflare source has no relabel rules, so they become a separate component.
 fn cloudflare(job: &mut Job<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.cloudflare";
     let entry = job.node.entry("cloudflare");

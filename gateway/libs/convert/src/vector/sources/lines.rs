@@ -1,4 +1,4 @@
-//! Lines of files, containers, journals and devices.
+//! Converts Vector's log sources: files, Kubernetes, journald, Docker, syslog and Kafka.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
     yaml::{Entry, Node},
 };
 
-/// A component whose lines go to those who name the source.
+/// Adds a source component that forwards to the source's consumers.
 fn lines(vector: &mut Vector<'_>, component: &str, source: &Entry, mut body: Body) {
     let receivers = vector.receivers(&source.key, "", Form::Lines);
     body.set("forward_to", list(&receivers));
@@ -41,7 +41,7 @@ fn relabel(vector: &mut Vector<'_>, source: &Entry, rules: Vec<Body>, body: &mut
     }
 }
 
-/// Texts as one pattern for any of them.
+/// Builds a regular expression that matches any of the strings.
 fn one_of(node: &Node) -> String {
     let texts = node.elements().iter().filter_map(Node::text);
     texts.map(escape).collect::<Vec<_>>().join("|")
@@ -58,22 +58,22 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         elsewhere("start_at_beginning"),
         ignored("file_key", "the label is `filename`"),
         ignored("host_key", "the label is `host`"),
-        ignored("fingerprint", "files are known by their text"),
+        ignored("fingerprint", "files are identified by their content"),
         ignored(
             "ignore_checkpoints",
-            "the log says up to where a file was read",
+            "reading always resumes from the position in the WAL",
         ),
-        ignored("ignore_not_found", "what is not there is no error"),
+        ignored("ignore_not_found", "missing files are not an error"),
         ignored(
             "glob_minimum_cooldown_ms",
             "set `sync_period` in `file_match`",
         ),
-        ignored("max_line_bytes", "a line of more than 2 MiB is cut"),
-        ignored("max_read_bytes", "files have their turns"),
-        ignored("oldest_first", "files have their turns"),
-        ignored("rotate_wait_secs", "a file is followed to its end"),
-        refused("remove_after_secs", "let something else remove files"),
-        refused("line_delimiter", "a line ends with a line feed"),
+        ignored("max_line_bytes", "lines longer than 2 MiB are split"),
+        ignored("max_read_bytes", "files are read in round-robin order"),
+        ignored("oldest_first", "files are read in round-robin order"),
+        ignored("rotate_wait_secs", "a rotated file is read to its end"),
+        refused("remove_after_secs", "delete the files with another tool"),
+        refused("line_delimiter", "lines must end with a line feed"),
         elsewhere("encoding"),
     ];
     known(converter, FIELDS, source);
@@ -132,7 +132,7 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
     tail(vector, converter, source, body, Body::default());
 }
 
-/// Files with stages that put lines together, if there are any.
+/// Adds a file source, followed by a `loki.process` if there are stages.
 fn tail(
     vector: &mut Vector<'_>,
     converter: &mut Converter,
@@ -148,7 +148,8 @@ fn tail(
             "start_pattern"
         };
         if !begins {
-            let message = "a block now ends where the next one begins, as `start_pattern` has it";
+            let message = "`multiline` is converted exactly only with `mode: halt_before` and equal \
+                 `start_pattern` and `condition_pattern`; check `firstline` in the result";
             converter.report.warn(multiline.line, message);
         }
         let mut stage = Body::default();
@@ -180,32 +181,32 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
         elsewhere("exclude_paths_glob_patterns"),
         refused(
             "extra_namespace_label_selector",
-            "keep the pods that are wanted with a rule about `__meta_kubernetes_namespace`",
+            "select the pods with a relabel rule on `__meta_kubernetes_namespace`",
         ),
+        ignored("auto_partial_merge", "partial lines are always merged"),
+        ignored("pod_annotation_fields", "use the default field names"),
+        ignored("namespace_annotation_fields", "use the default field names"),
+        ignored("node_annotation_fields", "use the default field names"),
         ignored(
-            "auto_partial_merge",
-            "parts of lines are always put together",
+            "glob_minimum_cooldown_ms",
+            "pods are watched rather than polled",
         ),
-        ignored("pod_annotation_fields", "labels have names of their own"),
-        ignored(
-            "namespace_annotation_fields",
-            "labels have names of their own",
-        ),
-        ignored("node_annotation_fields", "labels have names of their own"),
-        ignored("glob_minimum_cooldown_ms", "pods are watched"),
-        ignored("delay_deletion_ms", "a file is followed to its end"),
+        ignored("delay_deletion_ms", "a rotated file is read to its end"),
         ignored(
             "kube_config_file",
             "set `kubeconfig_file` of `discovery.kubernetes`",
         ),
-        ignored("max_line_bytes", "a line of more than 2 MiB is cut"),
-        ignored("max_read_bytes", "files have their turns"),
-        ignored("read_from", "a file is read from its beginning"),
-        ignored("ignore_older_secs", "only pods that there are are read"),
-        ignored("use_apiserver_cache", "pods are watched"),
+        ignored("max_line_bytes", "lines longer than 2 MiB are split"),
+        ignored("max_read_bytes", "files are read in round-robin order"),
+        ignored("read_from", "set `tail_from_end` in the result"),
+        ignored(
+            "ignore_older_secs",
+            "set `ignore_older_than` in the `file_match` block of the result",
+        ),
+        ignored("use_apiserver_cache", "pods are watched rather than polled"),
         ignored(
             "insert_namespace_fields",
-            "labels are made only where they are read",
+            "only the fields that are used become labels",
         ),
     ];
     const META: &[(&str, &str)] = &[
@@ -244,7 +245,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
     if let Some(labels) = source.value.get("extra_label_selector") {
         selector.set("label", converter.text(labels));
     }
-    // A pod says so itself, as it does for Vector.
+    // As in Vector, a pod can exclude itself with this label.
     let mut rules = vec![choice(
         "__meta_kubernetes_pod_label_vector_dev_exclude",
         "true",
@@ -265,7 +266,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
     for key in ["include_paths_glob_patterns", "exclude_paths_glob_patterns"] {
         if let Some(entry) = source.value.entry(key) {
             let message = format!(
-                "`{key}` is not converted: keep or drop pods with a rule about their names"
+                "`{key}` is not converted: select the pods with a relabel rule on their names"
             );
             converter.report.error(entry.line, message);
         }
@@ -288,23 +289,26 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
         elsewhere("include_matches"),
         refused(
             "exclude_matches",
-            "drop entries with a rule about `__journal_` and the field",
+            "drop the entries with a relabel rule on the field's `__journal_` label",
         ),
         text("journal_directory").named("path"),
-        refused("journal_namespace", "journals of namespaces are not read"),
-        ignored("batch_size", "entries go on as they come"),
+        refused("journal_namespace", "journal namespaces are not supported"),
+        ignored("batch_size", "entries are forwarded as they arrive"),
         ignored(
             "current_boot_only",
-            "entries of the last 7 hours are read; see `max_age`",
+            "the last 7 hours of the journal are read; see `max_age`",
         ),
         ignored(
             "since_now",
-            "entries of the last 7 hours are read; see `max_age`",
+            "the last 7 hours of the journal are read; see `max_age`",
         ),
-        ignored("journalctl_path", "`journalctl` is looked for in `PATH`"),
-        ignored("extra_args", "`journalctl` is called in one way"),
-        ignored("remap_priority", "the label has the number"),
-        ignored("emit_cursor", "positions are in the log"),
+        ignored("journalctl_path", "`journalctl` is looked up in `PATH`"),
+        ignored("extra_args", "the arguments of `journalctl` are fixed"),
+        ignored(
+            "remap_priority",
+            "the priority stays numeric; map it with a relabel rule",
+        ),
+        ignored("emit_cursor", "positions are stored in the WAL"),
     ];
     const UNIT: &str = "__journal__systemd_unit";
     let mut body = known(converter, FIELDS, source);
@@ -365,17 +369,17 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         elsewhere("include_containers"),
         elsewhere("exclude_containers"),
         elsewhere("include_labels"),
-        refused("include_images", "keep containers by their names or labels"),
+        refused("include_images", "select containers by name or label"),
         refused("tls", "set `http_client_config` in the result"),
-        ignored(
-            "auto_partial_merge",
-            "parts of lines are always put together",
-        ),
+        ignored("auto_partial_merge", "partial lines are always merged"),
         ignored(
             "partial_event_marker_field",
-            "parts of lines are always put together",
+            "partial lines are always merged",
         ),
-        ignored("retry_backoff_secs", "it is tried until the engine answers"),
+        ignored(
+            "retry_backoff_secs",
+            "requests are retried until the Docker daemon responds",
+        ),
         ignored("host_key", "the label is `host`"),
         elsewhere("multiline"),
     ];
@@ -411,7 +415,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         ("exclude_containers", "drop"),
     ] {
         if let Some(names) = source.value.get(setting) {
-            // Names begin with a slash, and here with what is said.
+            // Vector matches by prefix, and Docker's names start with a slash.
             let regex = format!("/({}).*", one_of(names));
             choices.push(choice(NAME, &regex, action));
         }
@@ -436,12 +440,12 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
     }
     let mut rules = events::rules(&vector.read, META);
     for rule in &mut rules {
-        // The engine's names begin with a slash.
+        // Docker's names start with a slash.
         rule.set("regex", quote("/?(.*)"));
     }
     relabel(vector, source, rules, &mut body);
     if let Some(multiline) = source.value.entry("multiline") {
-        let message = "`multiline` is not converted: put a `stage.multiline` into a `loki.process`";
+        let message = "`multiline` is not converted: add a `loki.process` with a `stage.multiline`";
         converter.report.error(multiline.line, message);
     }
     lines(vector, "loki.source.docker", source, body);
@@ -454,13 +458,16 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
         number("max_length")
             .named("max_message_length")
             .default("8192"),
-        refused("path", "sockets of the file system are not listened on"),
-        refused("tls", "set `tls_config` of the `listener` in the result"),
+        refused("path", "Unix sockets are not supported"),
+        refused(
+            "tls",
+            "set `tls_config` in the `listener` block of the result",
+        ),
         ignored("host_key", "the label is `host`"),
-        ignored("connection_limit", "connections have one bound for all"),
+        ignored("connection_limit", "the connection limit is global"),
         ignored(
             "receive_buffer_bytes",
-            "the buffer is as large as the system allows",
+            "the largest buffer that the system allows is used",
         ),
     ];
     const META: &[(&str, &str)] = &[
@@ -490,19 +497,19 @@ pub(super) fn kafka(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         elsewhere("decoding"),
         refused("sasl", "set `authentication` in the result"),
         refused("tls", "set `authentication` in the result"),
-        refused("librdkafka_options", "there are no such settings here"),
+        refused("librdkafka_options", "Corten does not use librdkafka"),
         ignored(
             "commit_interval_ms",
-            "an offset is committed when its lines are on the disk",
+            "offsets are committed once their lines are in the WAL",
         ),
-        ignored("session_timeout_ms", "the brokers' own time counts"),
-        ignored("fetch_wait_max_ms", "the brokers' own time counts"),
+        ignored("session_timeout_ms", "this timeout is not configurable"),
+        ignored("fetch_wait_max_ms", "this timeout is not configurable"),
     ];
     const META: &[(&str, &str)] = &[
         ("partition", "__meta_kafka_partition"),
         ("topic", "__meta_kafka_topic"),
     ];
-    let missing = "let Vector read it and send it as OTLP";
+    let missing = "keep it in Vector and forward its events as OTLP";
     if !converter.has("loki.source.kafka", source, missing) {
         return;
     }

@@ -1,4 +1,4 @@
-//! Metrics that are scraped or written.
+//! Converts Vector's metric sources.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ const INTERVALS: &[Field] = &[
     elsewhere("scrape_timeout_secs"),
 ];
 
-/// A scrape of some targets.
+/// Adds a scrape of these targets.
 fn series(vector: &mut Vector<'_>, source: &Entry, targets: String, mut body: Body) {
     body.set("targets", targets);
     let receivers = vector.receivers(&source.key, "", Form::Series);
     body.set("forward_to", list(&receivers));
     let time = |key| duration(source.value.text_of(key));
-    // Vector's own choice.
+    // This is Vector's default interval.
     let interval = time("scrape_interval_secs").unwrap_or(Duration::from_secs(15));
     pipes::interval(interval, time("scrape_timeout_secs"), &mut body);
     vector
@@ -40,8 +40,14 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
         custom("auth", sinks::auth),
         custom("tls", sinks::tls),
         texts_map("query").named("params"),
-        ignored("instance_tag", "the label is `instance`"),
-        ignored("endpoint_tag", "the label is `instance`"),
+        ignored(
+            "instance_tag",
+            "the target's address is in the `instance` label; rename it with a relabel rule",
+        ),
+        ignored(
+            "endpoint_tag",
+            "the target's address is in the `instance` label; rename it with a relabel rule",
+        ),
     ];
     let body = known(converter, FIELDS, source);
     let mut targets = Vec::new();
@@ -61,7 +67,7 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
 }
 
 const NAMES: &str =
-    "metrics have names of their own here: look at dashboards and alerts that use them";
+    "the metrics have different names in Corten; update the dashboards and alerts that use them";
 
 pub(super) fn host(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     own(vector, converter, source, "prometheus.exporter.unix");
@@ -76,7 +82,10 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
         also(INTERVALS),
         ignored("namespace", NAMES),
         ignored("tags", NAMES),
-        ignored("collectors", "all collectors run; see `disable_collectors`"),
+        ignored(
+            "collectors",
+            "select collectors with `set_collectors` in the result",
+        ),
         ignored("cgroups", NAMES),
         ignored("disk", NAMES),
         ignored("filesystem", NAMES),
@@ -84,10 +93,10 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
         ignored("process", NAMES),
     ];
     known(converter, FIELDS, source);
-    // Nothing takes them but what is not converted, such as an exporter of them.
+    // This happens if the only consumer is an unconverted sink, such as `prometheus_exporter`.
     if vector.takers(&source.key, "", Form::Series).is_empty() {
         let message = format!(
-            "`{}` is left out: nothing that is converted takes it",
+            "`{}` is ignored: no converted component consumes it",
             source.key
         );
         converter.report.add(Level::Info, source.line, message);
@@ -106,9 +115,12 @@ pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source
     const FIELDS: &[Field] = &[
         elsewhere("address"),
         elsewhere("path"),
-        refused("auth", "let a proxy ask for credentials"),
-        refused("tls", "set `tls` in the block `http` of the result"),
-        ignored("keepalive", "connections stay as long as clients want"),
+        refused("auth", "authenticate clients in a proxy"),
+        refused("tls", "set `tls` in the `http` block of the result"),
+        ignored(
+            "keepalive",
+            "connections stay open until the client closes them",
+        ),
     ];
     known(converter, FIELDS, source);
     let mut http = Body::default();
@@ -118,12 +130,12 @@ pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source
             http.set("listen_port", port);
         }
         None => {
-            let message =
-                "the `address` is no host with a port; set `listen_address` and `listen_port`";
+            let message = "`address` must be a host and port; set `listen_address` and `listen_port` in \
+                 the result";
             converter.report.error(source.value.line, message);
         }
     }
-    let message = "clients write to the path `/api/v1/metrics/write` here";
+    let message = "`path` is not converted: clients must write to `/api/v1/metrics/write`";
     converter.report.warn(source.line, message);
     let mut body = Body::default();
     body.block("http", http);
