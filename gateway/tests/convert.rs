@@ -109,5 +109,5 @@ fn no_component_is_forgotten() {
         }
     }
     let forgotten = used.iter().find(|component| !VOCABULARY.has(component));
-    assert_eq!(forgotten, None, "there is no such component");
+    assert_eq!(forgotten, None, "there is no equivalent component");
 }

@@ -577,7 +577,7 @@ async fn every_page_is_there_and_tells_no_secret() {
     gateway.configure(&(configuration(gateway.grpc, "basic") + HOSTILE));
     assert_eq!(gateway.get("/-/reload").await.0, 200);
     for (path, expected) in [
-        ("/", "7 components run"),
+        ("/", "7 components are running"),
         ("/graph", "/component/otelcol.receiver.otlp.r"),
         ("/graph/m.x", "/component/m.x/otelcol.exporter.debug.inner"),
         (
@@ -586,21 +586,21 @@ async fn every_page_is_there_and_tells_no_secret() {
         ),
         ("/component/prometheus.remote_write.w", "X-Api-Key"),
         ("/component/discovery.relabel.r", "&lt;script&gt;alert"),
-        ("/queues", "No destination has rejected anything"),
+        ("/queues", "No dead letters are stored"),
         ("/live", "livedebugging {"),
         ("/live/otelcol.receiver.otlp.r", "livedebugging {"),
         (
             "/missing?q=10.0.4.3",
             "Rule 1 of discovery.relabel.r drops it.",
         ),
-        ("/missing?q=10.9.9.9", "No discovery has found it."),
+        ("/missing?q=10.9.9.9", "No matching target"),
         (
             "/missing?q=4bf92f3577b34da6a3ce929d0e0e4736",
-            "No node knows anything of this trace.",
+            "No node has a record of this trace.",
         ),
         ("/debug/pprof/", "profile?seconds=30"),
-        ("/clustering", "This node is alone."),
-        ("/remotecfg", "Nothing runs here."),
+        ("/clustering", "Clustering is disabled."),
+        ("/remotecfg", "No components are running."),
         ("/assets/style.css", "prefers-color-scheme"),
         (
             "/api/v0/web/components/prometheus.remote_write.w",

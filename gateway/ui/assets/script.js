@@ -1,9 +1,9 @@
-// Pages are whole without this. It keeps them fresh and finds rows while one types.
+// Progressive enhancement: auto-refresh, filtering, the live view and the block editor. Pages work without it.
 "use strict";
 
 const REFRESH = 5000;
 
-// Rows of a table that have all words of a text in them.
+// Hides the table rows that do not contain all search terms.
 function filter(input) {
   const words = input.value.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length) document.querySelector(input.dataset.filter)?.closest("details")?.setAttribute("open", "");
@@ -17,18 +17,18 @@ document.addEventListener("input", (event) => {
   if (event.target.dataset.filter) filter(event.target);
 });
 
-// What is wider than its box can be moved by keyboard.
-function reach() {
+// Makes overflowing containers focusable, so that they can be scrolled by keyboard.
+function markScrollable() {
   for (const box of document.querySelectorAll(".scroll, .graph, .live > li")) {
     if (box.scrollWidth > box.clientWidth || box.scrollHeight > box.clientHeight) box.tabIndex = 0;
     else box.removeAttribute("tabindex");
   }
 }
 
-addEventListener("resize", reach);
-reach();
+addEventListener("resize", markScrollable);
+markScrollable();
 
-// What people are at work on stays as it is.
+// Whether a refresh would interrupt the user.
 function isBusy(box) {
   const selected = getSelection();
   const isTyped = (input) => input.value !== input.defaultValue;
@@ -37,24 +37,24 @@ function isBusy(box) {
     || selected && !selected.isCollapsed;
 }
 
-// Puts what a page shows by now into the box that it has for it.
+// Replaces the page's refreshable section with its current content.
 async function refresh() {
   const box = document.querySelector("[data-fresh]");
   if (box && !isBusy(box)) {
     try {
-      const answer = await fetch(box.dataset.fresh || location.href, { headers: { Accept: "text/html" } });
-      const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+      const response = await fetch(box.dataset.fresh || location.href, { headers: { Accept: "text/html" } });
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
       const fresh = page.getElementById(box.id);
-      if (answer.ok && fresh && !isBusy(box)) {
+      if (response.ok && fresh && !isBusy(box)) {
         const places = [...box.querySelectorAll(".graph, .scroll")].map((one) => [one.scrollLeft, one.scrollTop]);
         box.replaceChildren(...fresh.childNodes);
         box.querySelectorAll(".graph, .scroll").forEach((one, number) => {
           if (places[number]) [one.scrollLeft, one.scrollTop] = places[number];
         });
         document.querySelectorAll("[data-filter]").forEach(filter);
-        reach();
+        markScrollable();
       }
-      document.body.classList.toggle("away", !answer.ok);
+      document.body.classList.toggle("away", !response.ok);
     } catch {
       document.body.classList.add("away");
     }
@@ -64,24 +64,24 @@ async function refresh() {
 
 setTimeout(refresh, REFRESH);
 
-// Shows what passes a component: parts of a page, each as a text of JSON in a line, in an answer that does not end.
-const SHOWN = 100;
+// Batches kept in the live view. They arrive as a stream of lines, each a JSON string with an HTML fragment.
+const BATCHES_MAX = 100;
 
-// How long nothing is typed before it is looked at, in milliseconds.
-const QUIET = 400;
+// Debounce delay for validation, in milliseconds.
+const VALIDATION_DELAY = 400;
 
 async function watch(form) {
   const list = document.getElementById("batches"), status = document.getElementById("watched");
   const { text, label, tenant, share, pause } = form.elements;
   let seen = 0, reading;
 
-  // Hides the lines, samples, traces and profiles of a batch that are not asked for.
+  // Hides the items of a batch that do not match the filters.
   function choose(batch) {
     const [words, pair, owner] = [text, label, tenant].map((input) => input.value.trim().toLowerCase());
-    const isMeant = (item) => item.textContent.toLowerCase().includes(words)
+    const matches = (item) => item.textContent.toLowerCase().includes(words)
       && (!pair || [...item.querySelectorAll(".label")].some((one) => one.textContent.toLowerCase().startsWith(pair)));
     const items = [...batch.querySelectorAll(".item")];
-    for (const item of items) item.hidden = !isMeant(item);
+    for (const item of items) item.hidden = !matches(item);
     batch.hidden = !batch.dataset.tenant.toLowerCase().includes(owner) || items.every((item) => item.hidden);
   }
   form.addEventListener("input", () => [...list.children].forEach(choose));
@@ -100,18 +100,18 @@ async function watch(form) {
     choose(batch);
     if (batch.dataset.tenant) tenant.hidden = false;
     list.prepend(batch);
-    reach();
-    while (list.children.length > SHOWN) list.lastChild.remove();
-    status.textContent = `Batches so far: ${seen}. The last ${list.children.length} are here, the newest first.`;
+    markScrollable();
+    while (list.children.length > BATCHES_MAX) list.lastChild.remove();
+    status.textContent = `Batches received: ${seen}. Showing the last ${list.children.length}, newest first.`;
   }
 
   async function read() {
     reading?.abort();
     const mine = reading = new AbortController();
     try {
-      const answer = await fetch(form.dataset.stream + "?share=" + share.value, { signal: mine.signal });
-      if (!answer.ok) throw new Error(await answer.text());
-      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+      const response = await fetch(form.dataset.stream + "?share=" + share.value, { signal: mine.signal });
+      if (!response.ok) throw new Error(await response.text());
+      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = ""; ;) {
         const { done, value } = await reader.read();
         if (done) break;
@@ -119,58 +119,58 @@ async function watch(form) {
         rest = texts.pop();
         texts.forEach(show);
       }
-      status.textContent = "The component is gone, or live debugging was switched off.";
+      status.textContent = "The component was removed, or live debugging was disabled.";
     } catch (error) {
-      if (!mine.signal.aborted) status.textContent = `Nothing can be shown: ${error.message}`;
+      if (!mine.signal.aborted) status.textContent = `Cannot stream data: ${error.message}`;
     }
   }
   read();
 }
 
-// Says while one types what is wrong with a changed component, and copies it.
-function attempt(form) {
+// Validates the edited block while the user types, and enables the copy button.
+function setUpEditor(form) {
   const { block, copy } = form.elements, faults = document.getElementById("faults");
   let last = 0;
   block.addEventListener("input", async () => {
     const mine = ++last;
-    await new Promise((done) => setTimeout(done, QUIET));
+    await new Promise((done) => setTimeout(done, VALIDATION_DELAY));
     if (mine !== last) return;
     const body = new URLSearchParams({ block: block.value, check: "1" });
-    const answer = await fetch(form.action, { method: "POST", body }).catch(() => null);
-    const page = new DOMParser().parseFromString(answer?.ok ? await answer.text() : "", "text/html");
+    const response = await fetch(form.action, { method: "POST", body }).catch(() => null);
+    const page = new DOMParser().parseFromString(response?.ok ? await response.text() : "", "text/html");
     const found = page.getElementById("faults");
     if (mine === last && found) faults.replaceChildren(...found.childNodes);
   });
   copy.hidden = false;
   copy.addEventListener("click", () => {
     block.select();
-    // Works without HTTPS, too.
+    // Unlike the Clipboard API, this works without HTTPS.
     document.execCommand("copy");
     copy.textContent = "Copied";
   });
 }
 
-// How long nothing is typed before something is offered, in milliseconds.
-const MOMENT = 80;
+// Debounce delay for completion, in milliseconds.
+const COMPLETION_DELAY = 80;
 
-// How wide a tab is, as in the style sheet.
+// The tab width, which must match the style sheet.
 const TAB = 4;
 
-// Offers what can be written where one writes. Arrows choose, Enter and Tab take what is chosen, Escape sends the list
-// away. Nothing is chosen by itself, so that all keys are what they always are for who does not look at it.
-function offer(block) {
-  const told = document.createElement("p"), place = block.parentElement;
+// Shows completions at the cursor. The arrow keys select, Enter and Tab accept, and Escape closes the list.
+// Nothing is preselected, so keys behave normally for users who ignore the list.
+function setUpCompletion(block) {
+  const announcement = document.createElement("p"), place = block.parentElement;
   let list = null, chosen = -1, last = 0, text = "";
-  told.className = "hidden";
-  told.setAttribute("role", "status");
-  place.append(told);
+  announcement.className = "hidden";
+  announcement.setAttribute("role", "status");
+  place.append(announcement);
   block.setAttribute("aria-autocomplete", "list");
 
   function close() {
     last++;
     list?.remove();
     list = null;
-    told.textContent = "";
+    announcement.textContent = "";
     block.removeAttribute("aria-activedescendant");
     block.removeAttribute("aria-controls");
   }
@@ -184,35 +184,35 @@ function offer(block) {
     block.setAttribute("aria-activedescendant", item.id);
   }
 
-  // Below the beginning of the word: in a text of one font it is where its line and its column are.
-  function put() {
+  // Positions the list below the start of the word. The font is monospaced, so line and column suffice.
+  function position() {
     const { before } = list.dataset, style = getComputedStyle(block);
     const lines = block.value.slice(0, block.selectionStart - before).split("\n");
-    const column = [...lines.at(-1)].reduce((sum, letter) => sum + (letter === "\t" ? TAB - sum % TAB : 1), 0);
+    const column = [...lines.at(-1)].reduce((sum, character) => sum + (character === "\t" ? TAB - sum % TAB : 1), 0);
     list.style.top = `calc(${style.paddingTop} + ${lines.length} * ${style.lineHeight} - ${block.scrollTop}px)`;
     list.style.left = `max(0px, min(${style.paddingLeft} + ${column}ch - ${block.scrollLeft}px, 100% - 26rem))`;
   }
 
-  // Of what was offered before the last letters nothing fits any more.
+  // Completions are stale once the text has changed.
   const isFresh = () => list && block.value === text;
 
   function show() {
     text = block.value;
-    put();
+    position();
     place.append(list);
     block.setAttribute("aria-controls", list.id);
     const { length } = list.children;
-    told.textContent = length === 1 ? "1 suggestion" : `${length} suggestions`;
+    announcement.textContent = length === 1 ? "1 suggestion" : `${length} suggestions`;
   }
 
-  async function ask(asked) {
+  async function requestCompletions(asked) {
     const mine = ++last;
-    await new Promise((done) => setTimeout(done, asked ? 0 : MOMENT));
+    await new Promise((done) => setTimeout(done, asked ? 0 : COMPLETION_DELAY));
     if (mine !== last) return;
     const at = block.selectionStart;
     const body = new URLSearchParams({ before: block.value.slice(0, at), behind: block.value.slice(at), asked });
-    const answer = await fetch(block.dataset.offers, { method: "POST", body }).catch(() => null);
-    const page = new DOMParser().parseFromString(answer?.ok ? await answer.text() : "", "text/html");
+    const response = await fetch(block.dataset.offers, { method: "POST", body }).catch(() => null);
+    const page = new DOMParser().parseFromString(response?.ok ? await response.text() : "", "text/html");
     if (mine !== last || document.activeElement !== block) return;
     close();
     list = page.getElementById("offers");
@@ -221,33 +221,33 @@ function offer(block) {
     else list = null;
   }
 
-  function take(item) {
+  function accept(item) {
     const { before, behind } = list.dataset, { text, rest } = item.dataset, at = block.selectionStart;
     block.setSelectionRange(at - before, at + Number(behind));
-    // Can be undone, as what is typed.
+    // Inserting this way keeps the undo history.
     document.execCommand("insertText", false, text + rest);
     const next = block.selectionStart - rest.length;
     block.setSelectionRange(next, next);
-    if (text.endsWith("= ")) ask("1");
+    if (text.endsWith("= ")) requestCompletions("1");
     else close();
   }
 
-  block.addEventListener("input", () => ask(""));
+  block.addEventListener("input", () => requestCompletions(""));
   block.addEventListener("blur", close);
   block.addEventListener("click", close);
-  block.addEventListener("scroll", () => list && put());
+  block.addEventListener("scroll", () => list && position());
   place.addEventListener("mousedown", (event) => {
     const item = event.target.closest("[role=option]");
     if (!list?.contains(event.target)) return;
     event.preventDefault();
-    if (item && isFresh()) take(item);
+    if (item && isFresh()) accept(item);
   });
   block.addEventListener("keydown", (event) => {
     const steps = { ArrowDown: 1, ArrowUp: -1 }, { key } = event;
     if (event.isComposing) return;
-    if (key === " " && event.ctrlKey) ask("1");
+    if (key === " " && event.ctrlKey) requestCompletions("1");
     else if (isFresh() && steps[key]) choose(chosen < 0 && key === "ArrowUp" ? -1 : chosen + steps[key]);
-    else if (isFresh() && chosen >= 0 && (key === "Enter" || key === "Tab")) take(list.children[chosen]);
+    else if (isFresh() && chosen >= 0 && (key === "Enter" || key === "Tab")) accept(list.children[chosen]);
     else if (list && key === "Escape") close();
     else {
       if (["ArrowLeft", "ArrowRight", "Home", "End", "PageUp", "PageDown"].includes(key)) close();
@@ -260,6 +260,6 @@ function offer(block) {
 const watched = document.getElementById("watch"), tried = document.getElementById("trial");
 if (watched) watch(watched);
 if (tried) {
-  attempt(tried);
-  offer(tried.elements.block);
+  setUpEditor(tried);
+  setUpCompletion(tried.elements.block);
 }

@@ -1,5 +1,5 @@
-//! Writes pages with made-up data into a folder, to look at them without a gateway:
-//! `cargo run --package ui --example pages -- FOLDER`.
+//! Writes the pages with sample data to a directory, for previewing them without a gateway:
+//! `cargo run --package ui --example pages -- DIRECTORY`.
 
 use std::{
     fs, io,
@@ -89,7 +89,7 @@ fn cost() -> Cost {
     }
 }
 
-/// A wave, so that charts have something to show.
+/// Generates a periodic series for the charts.
 fn wave(height: f64, phase: f64) -> History {
     let value = |number: u32| {
         let at = f64::from(number);
@@ -99,7 +99,7 @@ fn wave(height: f64, phase: f64) -> History {
     History((0..360).map(value).collect())
 }
 
-/// Something that begins and ends within the hour.
+/// Generates a burst within the hour.
 fn outage(height: f64) -> History {
     let value = |number: u32| match number {
         200..330 => height * f64::from(number - 200) / 130.0,
@@ -258,7 +258,7 @@ fn shop() -> Pipeline {
     }
 }
 
-/// So many components, in pipelines of five.
+/// Generates components in pipelines of five.
 fn many(count: usize) -> Pipeline {
     let names = [
         "discovery.relabel",

@@ -1,51 +1,52 @@
-//! What became of everything that a destination was owed.
+//! The delivery totals of each destination.
 
 use maud::{Markup, html};
 
 use crate::{Frame, State, frame::name, units};
 
-/// The account of a destination and a signal: accepted = delivered + queued + dropped + dead-lettered.
+/// The totals for one destination and signal: accepted = delivered + queued + dropped +
+/// dead-lettered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// The component's id, with the endpoint behind a `#` if it has several.
+    /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// Items that it was owed.
+    /// Items accepted for the destination.
     pub accepted: u64,
-    /// Items that it has.
+    /// Items delivered.
     pub delivered: u64,
-    /// Items that wait for it on the disk.
+    /// Items queued in the WAL.
     pub queued: u64,
-    /// Items that were given up, by reason.
+    /// Items dropped, by reason.
     pub dropped: Vec<(String, u64)>,
-    /// Items that it refused for good, by reason.
+    /// Items permanently rejected, by reason.
     pub dead_lettered: Vec<(String, u64)>,
 }
 
-/// The width of the bar that shows an account.
+/// Width of the stacked bar.
 const WIDTH: f64 = 200.0;
 
-/// What is there at all is seen, however little it is.
+/// Minimum width of a non-zero segment, so that it stays visible.
 const WIDTH_MIN: f64 = 2.0;
 
 impl Account {
-    /// Items that were given up.
+    /// Returns the number of dropped items.
     pub fn lost(&self) -> u64 {
         sum(&self.dropped)
     }
 
-    /// Items that are or were dead letters.
+    /// Returns the number of items that were ever dead-lettered.
     pub fn refused(&self) -> u64 {
         sum(&self.dead_lettered)
     }
 
-    /// Whether everything is accounted for.
+    /// Whether the outcomes add up to the accepted items.
     pub(crate) fn balances(&self) -> bool {
         self.accepted == self.delivered + self.queued + self.lost() + self.refused()
     }
 
-    /// The account as a bar.
+    /// Renders the totals as a stacked bar.
     fn bar(&self) -> Markup {
         let parts = [
             ("delivered", self.delivered),
@@ -83,7 +84,7 @@ fn sum(items: &[(String, u64)]) -> u64 {
     items.iter().map(|(_, items)| items).sum()
 }
 
-/// All accounts as a table.
+/// Renders the totals of all destinations.
 pub(crate) fn table(frame: &Frame, accounts: &[Account]) -> Markup {
     html! {
         div.scroll {
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_adds_up_or_does_not() {
+    fn totals_balance_only_if_they_add_up() {
         let mut account = Account {
             accepted: 100,
             delivered: 90,
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_little_that_is_lost_is_seen() {
+    fn small_losses_stay_visible() {
         let account = Account {
             accepted: 1_000_000,
             delivered: 999_999,

@@ -1,7 +1,7 @@
-//! What passed a component at once: log lines, samples, traces or profiles, each with its labels.
+//! Renders one batch of log lines, samples, traces or profiles for the live view.
 //!
-//! A batch is a part of a page, not a page: the script puts it into the list, and finds in it by the class `item` what
-//! a filter keeps or hides.
+//! A batch is an HTML fragment. The script inserts it into the list and filters its elements of
+//! class `item`.
 
 use std::time::SystemTime;
 
@@ -9,18 +9,18 @@ use maud::{Markup, html};
 
 use crate::{flame, missing::Labels, trace, units, value::labels};
 
-/// What passed a component at once.
+/// A batch that passed through a component.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// When it passed.
+    /// When it was observed.
     pub at: SystemTime,
-    /// Whose data it is; may be empty.
+    /// The tenant, which may be empty.
     pub tenant: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// Log records, samples, profiles or spans.
+    /// The number of log records, samples, profiles or spans.
     pub items: u64,
-    /// The first of these.
+    /// The first items of the batch.
     pub content: Content,
 }
 
@@ -31,20 +31,20 @@ pub enum Content {
     Lines(Vec<Line>),
     /// Samples.
     Samples(Vec<Sample>),
-    /// Spans, of however many traces.
+    /// Spans of any number of traces.
     Spans(Vec<Span>),
     /// Profiles.
     Profiles(Vec<Profile>),
-    /// Why there is nothing to see.
+    /// The reason why the content cannot be shown.
     Hidden(String),
 }
 
 /// A log line.
 #[derive(Clone, Debug, Default)]
 pub struct Line {
-    /// When it was written, in nanoseconds since 1970.
+    /// The timestamp in Unix nanoseconds.
     pub time: u64,
-    /// `ERROR`; may be empty.
+    /// The severity, such as `ERROR`. It may be empty.
     pub severity: String,
     /// The line.
     pub text: String,
@@ -52,14 +52,14 @@ pub struct Line {
     pub labels: Labels,
 }
 
-/// A value of a series.
+/// A metric sample.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
-    /// When it was measured, in nanoseconds since 1970.
+    /// The timestamp in Unix nanoseconds.
     pub time: u64,
-    /// The metric.
+    /// The metric name.
     pub name: String,
-    /// The value, or what a histogram holds.
+    /// The value, or a summary of a histogram.
     pub value: String,
     /// Its labels.
     pub labels: Labels,
@@ -68,21 +68,21 @@ pub struct Sample {
 /// A span of a trace.
 #[derive(Clone, Debug, Default)]
 pub struct Span {
-    /// The id of its trace.
+    /// The trace ID.
     pub trace: String,
-    /// Its own id.
+    /// The span ID.
     pub id: String,
-    /// The id of the span around it; empty if there is none.
+    /// The parent span's ID, or empty for a root span.
     pub parent: String,
-    /// Its name.
+    /// The dead letter's ID.
     pub name: String,
-    /// The service that it is of.
+    /// The service name.
     pub service: String,
-    /// When it began, in nanoseconds since 1970.
+    /// The start time in Unix nanoseconds.
     pub start: u64,
-    /// When it ended.
+    /// The end time in Unix nanoseconds.
     pub end: u64,
-    /// Whether it failed.
+    /// Whether the span has an error status.
     pub is_error: bool,
     /// Its attributes and those of its resource.
     pub labels: Labels,
@@ -93,29 +93,29 @@ pub struct Span {
 pub struct Profile {
     /// Its labels.
     pub labels: Labels,
-    /// `cpu`; empty if it is in a form that is not looked into.
+    /// The sample type, such as `cpu`. It is empty if the format is not decoded.
     pub kind: String,
     /// `nanoseconds`, `bytes`, `count`.
     pub unit: String,
     /// Its size in bytes.
     pub size: u64,
-    /// All functions, under one without a name.
+    /// The call tree, under an unnamed root.
     pub whole: Call,
 }
 
-/// A function, as it was called by the one around it.
+/// A node in a profile's call tree.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
     /// Its name; may be empty.
     pub name: String,
-    /// How much it and all that it calls took.
+    /// The total value, including callees.
     pub value: u64,
-    /// What it calls.
+    /// The callees.
     pub calls: Vec<Self>,
 }
 
 impl Batch {
-    /// The item of the list.
+    /// Renders the batch as a list item.
     pub fn render(&self) -> String {
         let shown = match &self.content {
             Content::Lines(lines) => lines.len(),
@@ -129,7 +129,7 @@ impl Batch {
                 p.note {
                     (units::clock(self.at)) " · " (units::items(self.items, &self.signal))
                     @if !self.tenant.is_empty() { " of " (self.tenant) }
-                    @if shown > 0 && shown < self.items { ", the first " (units::whole(shown)) }
+                    @if shown > 0 && shown < self.items { ", showing the first " (units::whole(shown)) }
                 }
                 @match &self.content {
                     Content::Lines(lines) => @for line in lines { (line.draw()) },
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_and_labels_are_text() {
+    fn lines_and_labels_are_escaped() {
         let line = Line {
             time: 1_500_000_000,
             severity: "ERROR".into(),

@@ -1,4 +1,4 @@
-//! Small charts of the last hour, or of as much of it as is known.
+//! Small time series charts of up to one hour.
 
 use std::{fmt::Write, time::Duration};
 
@@ -6,24 +6,24 @@ use maud::{Markup, html};
 
 use crate::units;
 
-/// The size of a chart in its own units; it is stretched to the place that it gets.
+/// The chart's size in SVG units. It is stretched to fit its container.
 const WIDTH: f64 = 120.0;
 const HEIGHT: f64 = 28.0;
 
-/// Points that a chart has at most: more are not seen at its size.
+/// Maximum number of points per chart. More would not be visible.
 const POINTS_MAX: usize = 60;
 
-/// Values that are of the present still.
+/// Number of values that count as recent.
 const LATELY: usize = 12;
 
-/// The times that a chart may span, in seconds.
+/// The possible time ranges of a chart, in seconds.
 const SPANS: [u64; 6] = [60, 120, 300, 900, 1800, 3600];
 
-/// Values at equal intervals, the newest last.
+/// Values at equal intervals, oldest first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History(pub Vec<f64>);
 
-/// How a series is drawn: over which time, and how many values make a point.
+/// A chart's time range and the number of values per point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) seconds: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// The shortest span that holds so many values.
+    /// Returns the shortest time range that covers this many values.
     pub(crate) fn of(values: usize, interval: Duration) -> Self {
         let interval = interval.as_secs().max(1);
         let known = values as u64 * interval;
@@ -49,12 +49,12 @@ impl Span {
 }
 
 impl History {
-    /// The newest value.
+    /// Returns the latest value.
     pub fn last(&self) -> f64 {
         self.0.last().copied().unwrap_or_default()
     }
 
-    /// The highest of the newest values.
+    /// Returns the maximum of the recent values.
     pub(crate) fn lately(&self) -> f64 {
         self.0
             .iter()
@@ -64,12 +64,13 @@ impl History {
             .fold(0.0, f64::max)
     }
 
-    /// The mean over all values.
+    /// Returns the mean of all values.
     pub(crate) fn mean(&self) -> f64 {
         self.0.iter().sum::<f64>() / self.0.len().max(1) as f64
     }
 
-    /// The points of a chart, the oldest first: the highest of its values each, so that nothing short is lost.
+    /// Downsamples the values, oldest first. Each point is a maximum, so that short spikes stay
+    /// visible.
     fn points(&self, span: Span) -> Vec<f64> {
         let known = self.0.rchunks(span.values).take(span.points);
         let points = known.map(|values| values.iter().copied().fold(0.0, f64::max));
@@ -78,7 +79,7 @@ impl History {
         points
     }
 
-    /// The chart, as high as `top`.
+    /// Renders the chart with a y axis from 0 to `top`.
     pub(crate) fn draw(&self, span: Span, top: f64, what: &str) -> Markup {
         let points = self.points(span);
         let highest = points.iter().copied().fold(0.0, f64::max);
@@ -95,7 +96,7 @@ impl History {
             let _ = write!(line, "{letter}{} {}", tenths(x), tenths(y));
         }
         let area = format!("{line}V{HEIGHT}H{}z", tenths(first));
-        let label = format!("{what}, at most {}", units::short(highest));
+        let label = format!("{what}, maximum {}", units::short(highest));
         html! {
             svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                 aria-label=(label) {
@@ -110,13 +111,13 @@ impl History {
         }
     }
 
-    /// The highest point of the chart.
+    /// Returns the chart's maximum.
     pub(crate) fn top(&self, span: Span) -> f64 {
         self.points(span).into_iter().fold(0.0, f64::max)
     }
 }
 
-/// A number with one digit behind the point, if it needs it.
+/// Rounds to one decimal place.
 pub(crate) fn tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
@@ -128,7 +129,7 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_chart_spans_what_is_known() {
+    fn time_range_covers_available_values() {
         for (values, seconds, points) in [(0, 60, 6), (30, 300, 30), (31, 900, 45), (999, 3600, 60)]
         {
             let span = Span::of(values, INTERVAL);
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_peak_is_seen() {
+    fn short_spikes_survive_downsampling() {
         let mut values = vec![1.0; 360];
         values[100] = 90.0;
         let history = History(values);
@@ -145,7 +146,7 @@ mod tests {
         assert_eq!(history.top(span), 90.0);
         assert_eq!(history.points(span).len(), 60);
         let drawn = history.draw(span, 90.0, "lines").into_string();
-        assert!(drawn.contains("lines, at most 90"), "{drawn}");
+        assert!(drawn.contains("lines, maximum 90"), "{drawn}");
         assert!(
             History::default()
                 .draw(span, 0.0, "x")

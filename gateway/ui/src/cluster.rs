@@ -1,4 +1,4 @@
-//! Who is in the cluster, and how it stands.
+//! The cluster page: members and their state.
 
 use maud::{Markup, html};
 
@@ -11,54 +11,55 @@ use crate::{
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// Its name.
+    /// The dead letter's ID.
     pub name: String,
-    /// Who is there.
+    /// The known members.
     pub members: Vec<Member>,
-    /// What is not as it should be.
+    /// Problems that need attention.
     pub faults: Vec<String>,
-    /// What may be as it should be.
+    /// Observations that may be intentional.
     pub remarks: Vec<String>,
-    /// Members that are not heard any more and did not say that they leave.
+    /// Members that became unreachable without leaving.
     pub missing: Vec<String>,
-    /// What somebody wants to know the owner of.
+    /// The owner lookup.
     pub sought: Sought,
 }
 
 /// A member.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// Its name.
+    /// The dead letter's ID.
     pub name: String,
-    /// Where it gossips.
+    /// The gossip address.
     pub address: String,
-    /// Whether it is the node that shows the page.
+    /// Whether this member serves the page.
     pub is_self: bool,
     /// `viewer`, `participant` or `terminating`.
     pub state: String,
-    /// The version of its program.
+    /// The Corten version.
     pub version: String,
     /// The hash of its configuration.
     pub configuration: String,
-    /// Bytes that it owes to destinations.
+    /// Bytes queued for destinations.
     pub owed: u64,
     /// Share of its memory budget in use, in percent.
     pub memory: u8,
-    /// Bytes a second of what is shared out.
+    /// Throughput of its distributed work, in bytes per second.
     pub rate: u64,
 }
 
-/// Digits of a hash that tell configurations apart.
+/// Number of digits shown of a configuration hash.
 const HASH_SHOWN: usize = 8;
 
 impl Cluster {
-    /// The page; without a cluster it says how to get one.
+    /// Renders the page. Without a cluster, it explains how to enable clustering.
     pub fn render(cluster: Option<&Self>, frame: &Frame) -> String {
         let content = match cluster {
             Some(cluster) => cluster.content(frame),
             None => html! {
                 h1 { "Cluster" }
-                (nothing("This node is alone. Nodes that are started with --cluster.enabled share targets and data out among them."))
+                (nothing("Clustering is disabled. Nodes that are started with --cluster.enabled \
+                     distribute targets and data among themselves."))
             },
         };
         frame.page(Tab::Cluster, "Cluster", &content)
@@ -72,20 +73,20 @@ impl Cluster {
             .count();
         let (state, sentence) = match (self.faults.is_empty(), self.missing.len()) {
             (false, _) => (State::Bad, "The cluster needs your attention.".to_owned()),
-            (true, 0) => (State::Good, format!("{active} nodes work as one.")),
+            (true, 0) => (State::Good, format!("{active} nodes are active.")),
             (true, 1) => (
                 State::Waiting,
-                format!("{active} nodes work, and one is missing."),
+                format!("{active} nodes are active, and one is missing."),
             ),
             (true, many) => (
                 State::Waiting,
-                format!("{active} nodes work, and {many} are missing."),
+                format!("{active} nodes are active, and {many} are missing."),
             ),
         };
         let more = html! {
-            @if !self.name.is_empty() { p { "Its name is " (self.name) "." } }
+            @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
             @for said in self.faults.iter().chain(&self.remarks) { p { (said) } }
-            @if !self.missing.is_empty() { p { "Not heard any more: " (self.missing.join(", ")) } }
+            @if !self.missing.is_empty() { p { "Unreachable: " (self.missing.join(", ")) } }
         };
         html! {
             (verdict(state, &sentence, &more))

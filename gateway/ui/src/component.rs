@@ -1,4 +1,4 @@
-//! One component: how it is, what it was given, what it offers, who is around it.
+//! The page of a component: health, arguments, exports and dependencies.
 
 use std::time::SystemTime;
 
@@ -11,83 +11,83 @@ use crate::{
     units, value,
 };
 
-/// Lines of the configuration that a page has: a module may stand in a component as one text.
+/// Maximum number of source lines shown. A component may embed a whole module as a string.
 const LINES_MAX: usize = 400;
 
-/// All that is known of a component.
+/// The data for a component's page.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
-    /// Its id.
+    /// The component ID.
     pub id: String,
-    /// The module that it is in; empty outside of modules.
+    /// The enclosing module's ID, or empty at the top level.
     pub module: String,
-    /// `prometheus.scrape`
+    /// The component type, such as `prometheus.scrape`.
     pub name: String,
-    /// What such a component is for, in a sentence.
+    /// A one-sentence description of the component type.
     pub purpose: String,
-    /// How it is, and how it was: the newest first.
+    /// The health history, newest first.
     pub health: Vec<Change>,
-    /// Items a second that it takes, by signal.
+    /// Items received per second, by signal.
     pub rates: Vec<(String, f64)>,
-    /// Those that it refers to.
+    /// The components that it references.
     pub refers_to: Vec<Neighbour>,
-    /// Those that refer to it.
+    /// The components that reference it.
     pub referred_by: Vec<Neighbour>,
-    /// The modules inside of it.
+    /// The IDs of the modules that it contains.
     pub modules: Vec<String>,
-    /// What stands in its block, evaluated.
+    /// The evaluated arguments.
     pub arguments: Vec<Statement>,
-    /// Its lines in the configuration.
+    /// The component's source text.
     pub source: Source,
-    /// What it offers.
+    /// The exports.
     pub exports: Vec<Statement>,
-    /// What it says of itself.
+    /// The debug information.
     pub info: Vec<Statement>,
-    /// Words that are searched for in that.
+    /// The search terms for the debug information.
     pub search: String,
-    /// What became of what it was owed, if it is a destination.
+    /// The delivery totals, if it is a destination.
     pub accounts: Vec<Account>,
-    /// Whether what flows through it can be watched.
+    /// Whether it supports live debugging.
     pub can_be_watched: bool,
-    /// Whether a change of it can be tried out.
+    /// Whether it supports "Try a change".
     pub can_be_tried: bool,
 }
 
-/// Lines of the configuration, without their secrets.
+/// An excerpt of the configuration, with secrets redacted.
 #[derive(Clone, Debug, Default)]
 pub struct Source {
-    /// The file that they are in.
+    /// The file name.
     pub file: String,
-    /// The number of the first.
+    /// The number of the first line.
     pub line: u32,
-    /// The lines.
+    /// The source text.
     pub text: String,
 }
 
-/// How a component was from a moment on.
+/// A change of a component's health.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// From when on.
+    /// The time of the change.
     pub at: SystemTime,
-    /// How it was.
+    /// The new state.
     pub state: State,
-    /// Why.
+    /// The health message.
     pub message: String,
 }
 
-/// A component beside another.
+/// A dependency or dependent.
 #[derive(Clone, Debug)]
 pub struct Neighbour {
-    /// Its id.
+    /// The component ID.
     pub id: String,
-    /// Its name there.
+    /// The ID within its module.
     pub local: String,
-    /// How it is.
+    /// The health state.
     pub state: State,
 }
 
 impl Details {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
@@ -108,7 +108,7 @@ impl Details {
             }
             section {
                 h2 { "Arguments" }
-                @if self.arguments.is_empty() { (nothing("All are at their defaults.")) }
+                @if self.arguments.is_empty() { (nothing("All arguments have their default values.")) }
                 @else { (value::code(&self.arguments)) }
             }
             @if !self.exports.is_empty() { section { h2 { "Exports" } (value::code(&self.exports)) } }
@@ -181,12 +181,13 @@ impl Source {
                         }
                     }
                 }
-                @if self.text.lines().count() > LINES_MAX { p.note { "The first " (LINES_MAX) " lines. The file has all." } }
+                @if self.text.lines().count() > LINES_MAX { p.note { "Showing the first " (LINES_MAX) " lines." } }
             }
         }
     }
 
-    /// What stands before the first line, with which the text begins behind it: the same as before the last.
+    /// Returns the indentation of the first line, which the excerpt omits. It equals that of the
+    /// last line.
     fn margin(&self) -> &str {
         let last = self.text.lines().skip(1).last().unwrap_or_default();
         &last[..last.len() - last.trim_start().len()]
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_have_the_numbers_that_they_have_in_their_file() {
+    fn source_lines_keep_their_numbers() {
         let source = |text: &str| Source {
             file: "a.alloy".into(),
             line: 12,

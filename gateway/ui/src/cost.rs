@@ -1,4 +1,4 @@
-//! What brings most data, and what would cut it.
+//! The cost page: the largest sources of data, and rules to reduce them.
 
 use std::time::Duration;
 
@@ -11,58 +11,59 @@ use crate::{
     units,
 };
 
-/// Who brings how much to destinations.
+/// The data for the cost page.
 #[derive(Clone, Debug, Default)]
 pub struct Cost {
-    /// How long was looked, an hour at most.
+    /// The time covered, at most one hour.
     pub lasted: Duration,
-    /// A table each.
+    /// The tables.
     pub parts: Vec<Part>,
 }
 
-/// Those of one kind.
+/// The table for one dimension.
 #[derive(Clone, Debug, Default)]
 pub struct Part {
-    /// What they are: `Services`.
+    /// The title, such as `Services`.
     pub title: String,
-    /// Those that bring most, the first of them most of all.
+    /// The top entries, in descending order.
     pub spenders: Vec<Spender>,
-    /// How many others there are.
+    /// The number of entries that are not shown.
     pub more: usize,
 }
 
 /// A service, a metric, a label or a tenant.
 #[derive(Clone, Debug, Default)]
 pub struct Spender {
-    /// What it is called; may be empty.
+    /// The name, which may be empty.
     pub name: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// Items that are of it.
+    /// The number of items.
     pub items: u64,
-    /// Bytes of these without compression.
+    /// The uncompressed size in bytes.
     pub bytes: u64,
-    /// The share of all bytes.
+    /// The fraction of all bytes.
     pub share: f64,
-    /// How many values a label has.
+    /// The number of distinct values of a label, or of series of a metric.
     pub values: Option<usize>,
-    /// The component into which the rule belongs.
+    /// The component type that the rule belongs in.
     pub component: Option<String>,
-    /// What would cut it.
+    /// A rule that drops this data.
     pub rule: Option<String>,
 }
 
 impl Cost {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
-            h1 { "What does it cost?" }
+            h1 { "Cost" }
             @if self.parts.is_empty() {
-                (nothing("Nothing was sent to a destination in the last hour. This page fills within a minute once something is."))
+                (nothing("No destination has received data in the last hour. Results appear within \
+                     a minute of the first data."))
             } @else {
                 p.note {
-                    "What this node sent to destinations in the last " (units::duration(self.lasted))
-                    ", estimated from samples, without compression."
+                    "Data that this node accepted for its destinations in the last " (units::duration(self.lasted))
+                    ". Sizes are uncompressed, and all figures are estimated from samples."
                 }
             }
             @for part in &self.parts { (part.table()) }
@@ -102,7 +103,7 @@ impl Spender {
         let percent = self.share * 100.0;
         html! {
             tr {
-                td.id { @if self.name.is_empty() { span.opaque { "without a name" } } @else { (self.name) } }
+                td.id { @if self.name.is_empty() { span.opaque { "(unnamed)" } } @else { (self.name) } }
                 td { (self.signal) }
                 td.number { (units::bytes(self.bytes)) }
                 td.nowrap {
@@ -133,7 +134,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn names_are_text_and_rules_can_be_copied() {
+    fn names_are_escaped_and_rules_are_shown() {
         let spender = Spender {
             name: "<b>shop</b>".into(),
             share: 0.25,
@@ -156,7 +157,7 @@ mod tests {
             "25 %",
             "stage.match { }",
             "last 30 min",
-            "without a name",
+            "(unnamed)",
             "and 3 more",
         ] {
             assert!(page.contains(expected), "{expected}: {page}");
@@ -164,7 +165,7 @@ mod tests {
         assert!(
             Cost::default()
                 .render(&frame())
-                .contains("Nothing was sent")
+                .contains("No destination has received")
         );
     }
 }

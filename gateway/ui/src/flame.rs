@@ -1,4 +1,4 @@
-//! Profiles as flame graphs: each function as wide as what it took, above what it calls.
+//! Renders profiles as flame graphs, with callers above their callees.
 
 use std::collections::HashMap;
 
@@ -11,23 +11,23 @@ use crate::{
     value::labels,
 };
 
-/// The width of the whole, and the height of a function.
+/// The total width, and the height of one frame.
 const WIDTH: f64 = 1000.0;
 const HEIGHT: usize = 18;
 
-/// Functions that are less wide are left out.
+/// Narrower frames are omitted.
 const WIDTH_MIN: f64 = 1.0;
 
-/// About the width of a letter.
+/// Approximate width of a character.
 const LETTER: f64 = 6.4;
 
-/// Functions inside of each other that are drawn.
+/// Maximum stack depth that is drawn.
 const DEPTH_MAX: usize = 40;
 
-/// Colours in the style sheet.
+/// Number of frame colours in the style sheet.
 const COLOURS: usize = 4;
 
-/// Functions that are named in words.
+/// Number of functions in the text summary.
 const NAMED: usize = 3;
 
 pub(crate) fn draw(profile: &Profile) -> Markup {
@@ -48,7 +48,7 @@ pub(crate) fn draw(profile: &Profile) -> Markup {
             }
             (labels(&profile.labels))
             @if height > 0 {
-                p.note { "Most itself: " (most(whole)) }
+                p.note { "Highest self value: " (most(whole)) }
                 div.scroll {
                     svg.flame viewBox={ "0 0 " (WIDTH) " " (height) } role="img" aria-label="Flame graph" {
                         @for found in &boxes { (found.draw(&profile.unit, whole.value)) }
@@ -59,7 +59,7 @@ pub(crate) fn draw(profile: &Profile) -> Markup {
     }
 }
 
-/// A function and where it is.
+/// A frame with its position.
 struct Placed<'a> {
     call: &'a Call,
     left: f64,
@@ -92,7 +92,7 @@ fn place<'a>(call: &'a Call, whole: u64, left: f64, depth: usize, boxes: &mut Ve
 impl Placed<'_> {
     fn draw(&self, unit: &str, whole: u64) -> Markup {
         let name = named(&self.call.name);
-        // Paths of packages say least.
+        // The package path is the least informative part.
         let short = name.rsplit('/').next().unwrap_or(name);
         let room = ((self.width - 6.0) / LETTER).max(0.0) as usize;
         let is_cut = short.chars().count() > room;
@@ -117,12 +117,12 @@ impl Placed<'_> {
 
 fn named(name: &str) -> &str {
     match name {
-        "" => "without a name",
+        "" => "(unnamed)",
         name => name,
     }
 }
 
-/// The functions that took most themselves, in words.
+/// Lists the functions with the highest self values.
 fn most(whole: &Call) -> String {
     let (mut own, mut open) = (HashMap::<&str, u64>::new(), vec![whole]);
     while let Some(call) = open.pop() {
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_function_is_as_wide_as_what_it_took() {
+    fn frame_width_is_proportional_to_value() {
         let call = |name: &str, value, calls| Call {
             name: name.into(),
             value,

@@ -1,4 +1,4 @@
-//! What is around each page: the head, the way to the other pages, and the files that a page needs.
+//! The layout shared by all pages: the head, the navigation and the static assets.
 
 use std::time::SystemTime;
 
@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{State, units};
 
-/// What stays as it is in a path: all but letters that end it or mean something there.
+/// Characters to percent-encode in a URL path.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'.')
@@ -15,18 +15,18 @@ const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'~');
 
-/// A file beside the pages.
+/// A static file.
 #[derive(Clone, Copy, Debug)]
 pub struct Asset {
-    /// Its name below `assets/`.
+    /// The file name under `assets/`.
     pub name: &'static str,
     /// Its content type.
     pub kind: &'static str,
-    /// What is in it.
+    /// The file's contents.
     pub text: &'static str,
 }
 
-/// All files that pages refer to.
+/// Returns all static files.
 pub fn assets() -> &'static [Asset] {
     const ASSETS: &[Asset] = &[
         Asset {
@@ -48,20 +48,20 @@ pub fn assets() -> &'static [Asset] {
     ASSETS
 }
 
-/// What all pages of a moment have in common.
+/// The context that every page is rendered with.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// What stands before all paths: empty, or with a slash before it and none behind.
+    /// The path prefix. It is empty, or has a leading slash and no trailing slash.
     pub prefix: String,
-    /// The machine's name.
+    /// The hostname.
     pub node: String,
-    /// The program's version.
+    /// The Corten version.
     pub version: String,
-    /// Now.
+    /// The current time.
     pub now: SystemTime,
 }
 
-/// The parts of the interface.
+/// The navigation tabs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tab {
     Overview,
@@ -84,68 +84,68 @@ const TABS: [(Tab, &str, &str); 7] = [
 ];
 
 impl Tab {
-    /// Whether its pages show a moment, which passes. The others show what somebody has asked for, or say themselves
-    /// what of them passes.
+    /// Whether the tab's pages refresh as a whole by default. The others show query results or
+    /// refresh only a part.
     fn is_fresh(self) -> bool {
         !matches!(self, Self::Queues | Self::Live | Self::Missing)
     }
 }
 
 impl Frame {
-    /// The address of a page.
+    /// Returns the URL of a page.
     pub(crate) fn link(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
-    /// The address of a component's page.
+    /// Returns the URL of a component's page.
     pub(crate) fn component(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/component/{id}", self.prefix)
     }
 
-    /// The address of the graph inside of a module.
+    /// Returns the URL of a module's graph.
     pub(crate) fn module(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/graph/{id}", self.prefix)
     }
 
-    /// The address of the page that shows what passes a component.
+    /// Returns the URL of a component's live view.
     pub(crate) fn live(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/live/{id}", self.prefix)
     }
 
-    /// The address of the page that tries a change of a component out.
+    /// Returns the URL of a component's "Try a change" page.
     pub(crate) fn trial(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/try/{id}", self.prefix)
     }
 
-    /// Where it is said what can be written into a component's block.
+    /// Returns the URL of the completions for a component's block.
     pub(crate) fn offers(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/complete/{id}", self.prefix)
     }
 
-    /// Where what passes a component comes as parts of a page.
+    /// Returns the URL that streams a component's batches as HTML fragments.
     pub(crate) fn watch(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/watch/{id}", self.prefix)
     }
 
-    /// Where what passes a component can be read as it passes.
+    /// Returns the URL that streams a component's batches as plain text.
     pub(crate) fn stream(&self, id: &str) -> String {
         let id = utf8_percent_encode(id, IN_PATH);
         format!("{}/api/v0/web/debug/{id}", self.prefix)
     }
 
-    /// For how long something has been so, with the moment in full for who points at it.
+    /// Renders the time since `then`, with the absolute time as a tooltip.
     pub(crate) fn ago(&self, then: SystemTime) -> Markup {
         let (since, moment) = (units::since(self.now, then), units::moment(then));
         html! { time title=(moment) { (units::duration(since)) } }
     }
 
-    /// A page that says that there is none, with the way to the others.
+    /// Renders a "not found" page.
     pub fn missing(&self, sentence: &str) -> String {
         let content = html! {
             h1 { (sentence) }
@@ -154,7 +154,7 @@ impl Frame {
         self.page(Tab::Pipeline, "Not found", &content)
     }
 
-    /// A whole page.
+    /// Renders a complete page.
     pub(crate) fn page(&self, tab: Tab, title: &str, content: &Markup) -> String {
         let page = html! {
             (DOCTYPE)
@@ -170,7 +170,7 @@ impl Frame {
                     @if tab.is_fresh() { noscript { meta http-equiv="refresh" content="30"; } }
                 }
                 body {
-                    a.skip href="#content" { "To the content" }
+                    a.skip href="#content" { "Skip to content" }
                     header {
                         a.brand href=(self.link("/")) {
                             img src=(self.link("/assets/icon.svg")) alt="" width="22" height="22";
@@ -193,22 +193,22 @@ impl Frame {
     }
 }
 
-/// An id, which may be broken behind a dot or a slash where there is little room.
+/// Renders an ID that can wrap after each dot or slash.
 pub(crate) fn name(id: &str) -> Markup {
     html! { @for part in id.split_inclusive(['.', '/']) { (part) wbr; } }
 }
 
-/// A note that takes the place of what is not there.
+/// Renders the placeholder for an empty section.
 pub(crate) fn nothing(text: &str) -> Markup {
     html! { p.nothing { (text) } }
 }
 
-/// A shape and a sentence.
+/// Renders a status banner with an icon and a headline.
 pub(crate) fn verdict(state: State, sentence: &str, more: &Markup) -> Markup {
     html! {
         section.verdict.(state.class()) {
             (state.mark())
-            // An id has no space in it.
+            // A headline without spaces is an ID.
             div { h1 { @if sentence.contains(' ') { (sentence) } @else { (name(sentence)) } } (more) }
         }
     }
@@ -229,7 +229,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn all_addresses_are_below_the_prefix() {
+    fn all_urls_use_the_prefix() {
         let page = frame().page(Tab::Overview, "<title>", &html! {});
         for name in ["href=\"", "src=\""] {
             for rest in page.split(name).skip(1) {

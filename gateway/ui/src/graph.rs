@@ -1,21 +1,21 @@
-//! Where the nodes of a graph stand: in columns, from sources to destinations, with few crossings.
+//! Lays out the component graph in columns, from sources to destinations, with few edge crossings.
 //!
-//! What hangs together is laid out by itself and put below the one before it. An edge over several columns gets a
-//! place in each of them, so that it goes around the nodes between.
+//! Each connected subgraph is laid out separately, below the previous one. An edge that spans
+//! several columns gets a slot in each, so that it avoids the nodes between.
 
-/// The size of a node, and what is free between two.
+/// Node size and spacing.
 pub(crate) const WIDTH: f64 = 204.0;
 pub(crate) const HEIGHT: f64 = 42.0;
 const GAP: f64 = 14.0;
 const COLUMN_GAP: f64 = 52.0;
 
-/// The height that an edge takes in a column that it passes.
+/// Height of an edge's slot in a column that it crosses.
 const PASSING: f64 = 4.0;
 
-/// How often nodes are put nearer to their neighbours; more changes nothing that is seen.
+/// Number of crossing-reduction sweeps. More make no visible difference.
 const SWEEPS: usize = 6;
 
-/// Where everything is.
+/// The positions of all nodes and edges.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Layout {
     pub(crate) width: f64,
@@ -26,16 +26,16 @@ pub(crate) struct Layout {
     pub(crate) edges: Vec<Vec<(f64, f64)>>,
 }
 
-/// A place in a column: a node's, or that of an edge on its way.
+/// A slot in a column, for a node or a crossing edge.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     column: usize,
     height: f64,
-    /// Its middle.
+    /// The vertical centre.
     y: f64,
 }
 
-/// Lays out so many nodes with these edges.
+/// Lays out a graph with this many nodes and these edges.
 pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
     let columns = columns(nodes, edges);
     let mut places: Vec<Place> = columns
@@ -97,11 +97,11 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
     }
 }
 
-/// The column of each node: behind all that it gets something from, and sources next to whom they feed. An edge
-/// that closes a circle counts for nothing.
+/// Assigns each node a column after all its predecessors, and moves sources next to their
+/// consumers. Edges that close a cycle are ignored.
 fn columns(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let mut columns = vec![0; nodes];
-    // In a graph without circles the longest way has fewer steps than there are nodes.
+    // The longest path in an acyclic graph has fewer edges than the graph has nodes.
     for _ in 0..nodes {
         let mut changed = false;
         for (from, to) in edges {
@@ -139,7 +139,7 @@ impl Neighbours {
         Self { left, right }
     }
 
-    /// What hangs together, the largest first.
+    /// Returns the connected subgraphs, largest first.
     fn groups(&self) -> Vec<Vec<usize>> {
         let mut seen = vec![false; self.left.len()];
         let mut groups = Vec::new();
@@ -161,7 +161,7 @@ impl Neighbours {
     }
 }
 
-/// Gives the places of a group their heights, from `top` on. Where it ends.
+/// Positions a subgraph's slots vertically, starting at `top`. Returns its bottom edge.
 fn arrange(places: &mut [Place], neighbours: &Neighbours, group: &[usize], top: f64) -> f64 {
     let last = group
         .iter()
@@ -210,8 +210,8 @@ fn arrange(places: &mut [Place], neighbours: &Neighbours, group: &[usize], top: 
     end
 }
 
-/// Puts the places of a column as near to where they wish to be as their order and their heights allow: the least
-/// squares, found by joining neighbours that want to pass each other.
+/// Places a column's slots as close to their preferred positions as their order and heights allow.
+/// This is a least-squares fit by the pool-adjacent-violators algorithm.
 fn spread(places: &mut [Place], column: &[usize], wishes: Option<&[f64]>) {
     let mut offset = 0.0;
     let mut offsets = Vec::with_capacity(column.len());
@@ -221,7 +221,7 @@ fn spread(places: &mut [Place], column: &[usize], wishes: Option<&[f64]>) {
         }
         offsets.push(offset);
     }
-    // Blocks of places that stand together: the sum of what they wish, and how many they are.
+    // Runs of adjacent slots, each with the sum of its preferred positions and its length.
     let mut blocks: Vec<(f64, usize)> = Vec::new();
     for (number, offset) in offsets.iter().enumerate() {
         let wish = wishes.map_or(0.0, |wishes| wishes[number] - offset);
@@ -259,7 +259,7 @@ mod tests {
         }
         assert_eq!(
             layout.nodes[4].0, layout.nodes[2].0,
-            "next to whom it feeds"
+            "a source is next to its consumer"
         );
         for one in 0..6 {
             for other in 0..one {
@@ -268,7 +268,11 @@ mod tests {
             }
         }
         let passing = &layout.edges[3];
-        assert_eq!(passing.len(), 6, "it has a place in both columns between");
+        assert_eq!(
+            passing.len(),
+            6,
+            "the edge has a slot in both columns that it crosses"
+        );
         let bottom = layout
             .nodes
             .iter()
@@ -282,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_circles_are_laid_out_too() {
+    fn empty_and_cyclic_graphs_are_laid_out() {
         assert_eq!(layout(0, &[]), Layout::default());
         let circle = layout(2, &[(0, 1), (1, 0)]);
         assert_eq!((circle.nodes.len(), circle.edges.len()), (2, 2));

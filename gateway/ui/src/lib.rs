@@ -1,13 +1,13 @@
-//! The pages of the gateway's web interface: plain structs in, HTML and SVG out.
+//! Renders the web UI's pages from plain structs to HTML and SVG.
 //!
 //! ```text
-//! Overview, Pipeline, Details, ... --render(&Frame)--> a whole page
-//!                   `-- graph: layers, order, heights -> SVG
+//! Overview, Pipeline, ComponentDetails, ... --render(&Frame)--> a complete page
+//!                   `-- graph: columns, order, positions -> SVG
 //! ```
 //!
-//! Labels, log lines and names come from strangers. They are text here and stay text: the template escapes
-//! whatever is put into it, and nothing in this crate goes around it. There is no script and no style inside a
-//! page, so that a browser can be told to run none.
+//! Labels, log lines and names are untrusted. The templates escape every value, and nothing in this
+//! crate bypasses that. Pages have no inline scripts or styles, which allows a strict Content
+//! Security Policy.
 
 mod account;
 mod batch;

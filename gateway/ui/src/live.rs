@@ -1,4 +1,4 @@
-//! What passes a component, while it passes.
+//! The live debugging page.
 
 use maud::{Markup, html};
 
@@ -11,29 +11,29 @@ use crate::{
     value::labels,
 };
 
-/// What can be watched, and what is watched.
+/// The data for the live debugging page.
 #[derive(Clone, Debug, Default)]
 pub struct Live {
-    /// Whether the configuration allows it.
+    /// Whether live debugging is enabled.
     pub is_allowed: bool,
-    /// The id of the component that is watched; empty if none was chosen.
+    /// The ID of the selected component, or empty if there is none.
     pub component: String,
-    /// Its module; empty outside of modules.
+    /// The enclosing module's ID, or empty at the top level.
     pub module: String,
-    /// The ids of all components that data flow through.
+    /// The IDs of all components that handle data.
     pub components: Vec<String>,
-    /// The ids of all components that offer targets.
+    /// The IDs of all components that export targets.
     pub discoveries: Vec<String>,
-    /// The targets that the component offers, if it is one of those.
+    /// The selected component's targets, if it exports any.
     pub targets: Option<Vec<Labels>>,
-    /// Words that are searched for in the targets.
+    /// The search terms for the targets.
     pub search: String,
 }
 
-/// Targets that are shown; nobody reads more.
+/// Maximum number of targets shown.
 const TARGETS_MAX: usize = 1000;
 
-/// Shares of the batches that can be asked for.
+/// The selectable sampling rates.
 const SHARES: [(&str, &str); 3] = [
     ("1", "every batch"),
     ("0.1", "one in ten"),
@@ -41,7 +41,7 @@ const SHARES: [(&str, &str); 3] = [
 ];
 
 impl Live {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             @if self.component.is_empty() {
@@ -58,7 +58,7 @@ impl Live {
                     @if self.component.is_empty() { (choice(frame, "Targets", &self.discoveries)) }
                 }
                 (None, true, "") => {
-                    @if self.components.is_empty() { (nothing("No data flow through any component.")) }
+                    @if self.components.is_empty() { (nothing("No component handles data.")) }
                     (choice(frame, "Data", &self.components))
                     (choice(frame, "Targets", &self.discoveries))
                 }
@@ -78,7 +78,8 @@ fn choice(frame: &Frame, title: &str, ids: &[String]) -> Markup {
     }
 }
 
-/// The targets that have all words of a search. Those that a browser filters are only the ones that it has.
+/// Renders the targets that match all search terms. The server filters them, because the browser
+/// only has those that are shown.
 fn offered(targets: &[Labels], search: &str) -> Markup {
     let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
     let is_meant = |target: &&Labels| {
@@ -94,9 +95,9 @@ fn offered(targets: &[Labels], search: &str) -> Markup {
         div #targets data-fresh="" {
             p.note {
                 (units::whole(targets.len() as u64)) @if targets.len() == 1 { " target" } @else { " targets" }
-                @if targets.len() > TARGETS_MAX { ", the first " (units::whole(TARGETS_MAX as u64)) }
+                @if targets.len() > TARGETS_MAX { ", showing the first " (units::whole(TARGETS_MAX as u64)) }
             }
-            @if targets.is_empty() { (nothing("It has found nothing yet.")) } @else {
+            @if targets.is_empty() { (nothing("No targets have been discovered yet.")) } @else {
                 div.scroll { table { tbody { @for target in targets.iter().take(TARGETS_MAX) { tr { td { (labels(target)) } } } } } }
             }
         }
@@ -106,7 +107,8 @@ fn offered(targets: &[Labels], search: &str) -> Markup {
 fn forbidden() -> Markup {
     html! {
         p.nothing {
-            "What flows may be nobody's business, so it is not shown unless the configuration allows it. Add this and reload:"
+            "Telemetry can be sensitive, so live debugging is disabled by default. To enable \
+             it, add this block and reload:"
         }
         pre.code { "livedebugging {\n  enabled = true\n}" }
     }
@@ -119,14 +121,14 @@ fn watch(frame: &Frame, component: &str) -> Markup {
             input type="search" name="text" placeholder="Text" aria-label="Filter by text";
             input type="search" name="label" placeholder="Label or attribute=value" aria-label="Filter by label or attribute";
             input type="search" name="tenant" placeholder="Tenant" aria-label="Filter by tenant" hidden;
-            select name="share" aria-label="How much is shown" {
+            select name="share" aria-label="Sampling rate" {
                 @for (share, name) in SHARES { option value=(share) { (name) } }
             }
             button type="button" name="pause" aria-pressed="false" { "Pause" }
         }
         p.note role="status" #watched { "Waiting for data." }
-        noscript { p { a href=(stream) { "Show it as plain text" } ", which needs no script." } }
-        ol.live #batches aria-label="What passed, the newest first" {}
+        noscript { p { a href=(stream) { "Show it as plain text" } ", which works without JavaScript." } }
+        ol.live #batches aria-label="Batches, newest first" {}
     }
 }
 
@@ -136,7 +138,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn targets_are_shown_without_a_permission_and_data_only_with_it() {
+    fn only_data_requires_live_debugging() {
         let mut live = Live {
             component: "discovery.dns.a".into(),
             targets: Some(vec![vec![("app".into(), "<b>".into())]]),

@@ -1,4 +1,5 @@
-//! Why is a target missing, or a trace? Where it was found, which rule changed or dropped it, and what it said last.
+//! The "Why missing?" page: where a target, metric, log stream, service or trace was seen, and what
+//! dropped it.
 
 use maud::{Markup, html};
 
@@ -11,92 +12,96 @@ use crate::{
 /// Labels of a target.
 pub type Labels = Vec<(String, String)>;
 
-/// What was searched for, and what is known of it.
+/// A search and its results.
 #[derive(Clone, Debug, Default)]
 pub struct Missing {
-    /// A part of an address or of a label.
+    /// The search terms.
     pub query: String,
-    /// Components that were looked through.
+    /// The number of components that were searched.
     pub looked: usize,
-    /// Where it was found.
+    /// The matching discovered targets.
     pub found: Vec<Found>,
-    /// Which rules it went through.
+    /// The matching label sets with the effect of their relabel rules.
     pub relabelled: Vec<Relabelled>,
-    /// Who asks it.
+    /// The matching targets that are scraped or read.
     pub asked: Vec<Asked>,
-    /// Whether there is more than is shown.
+    /// Whether the results were truncated.
     pub is_cut: bool,
-    /// What is known of the trace, if it is the id of one.
+    /// The result of the trace lookup, if the query is a trace ID.
     pub trace: Option<Traced>,
 }
 
-/// A target that a component found.
+/// A discovered target.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Who found it.
+    /// The ID of the discovery component.
     pub component: String,
-    /// What it found.
+    /// The target's labels.
     pub labels: Labels,
 }
 
-/// A target on its way through rules.
+/// A label set and the effect of one component's relabel rules on it.
 #[derive(Clone, Debug)]
 pub struct Relabelled {
-    /// Whose rules they are.
+    /// The ID of the relabel component.
     pub component: String,
-    /// How it came in.
+    /// The labels before relabeling.
     pub labels: Labels,
-    /// The rules that did something, in their order.
+    /// The rules that had an effect, in order.
     pub steps: Vec<Step>,
-    /// How it went out; none if it was dropped.
+    /// The labels after relabeling, or `None` if they were dropped.
     pub output: Option<Labels>,
 }
 
-/// What a rule did.
+/// The effect of one relabel rule.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// Its number, from 1 on.
+    /// The one-based number of the rule.
     pub number: usize,
     /// The rule.
     pub rule: Vec<Statement>,
-    /// The labels that it wrote, each with its new value; none where it took the label away.
+    /// The labels that it changed, with their new values. `None` means that the label was removed.
     pub changed: Vec<(String, Option<String>)>,
     /// Whether it dropped the target.
     pub dropped: bool,
 }
 
-/// A target that is asked for its data.
+/// A target that a component scrapes or reads.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// By whom.
+    /// The ID of that component.
     pub component: String,
-    /// Where.
+    /// The target's URL, address or path.
     pub address: String,
     /// Its labels.
     pub labels: Labels,
-    /// How it is.
+    /// The health state.
     pub state: State,
-    /// When it was asked last.
+    /// The time of the last scrape.
     pub last: String,
-    /// Why it failed, if it did.
+    /// The last error, if any.
     pub error: String,
-    /// The other node of the cluster that asks it, if one does.
+    /// The cluster member that owns the target, if it is not this node.
     pub node: String,
 }
 
 impl Missing {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             h1 { "Why is it missing?" }
             form.search.wide role="search" {
-                input type="search" name="q" value=(self.query) placeholder="10.0.4.3:9090, shop, app=shop, 4bf92f3577b34da6a3ce929d0e0e4736" autofocus
-                    aria-label="A part of an address or a label, or a trace id";
+                input type="search" name="q" value=(self.query) placeholder="10.0.4.3:9090, app=shop, http_requests_total, \
+                     4bf92f3577b34da6a3ce929d0e0e4736" autofocus
+                    aria-label="An address, label, metric name, service name or trace ID";
                 button { "Find" }
             }
             @if self.query.is_empty() {
-                p.note { "Type a part of a target's address, or of a label. You see which discovery found it, which relabel rule changed or dropped it, and the last scrape." }
-                p.note { "Or type a trace id. You see which components had its spans, what was sampled, queued or refused, and which node owns it." }
+                p.note { "Search for a target's address or label, a metric name or a service name. \
+                     The results show where it was discovered, which relabel rule changed or \
+                     dropped it, and whether it reaches a destination." }
+                p.note { "Or search for a trace ID, to see which components received its spans, \
+                     whether they were sampled, queued or refused, and which node owns it." }
             } @else if let Some(trace) = &self.trace {
                 (trace.draw(frame))
             } @else {
@@ -104,13 +109,13 @@ impl Missing {
                 (self.found(frame))
                 (self.relabelled(frame))
                 (self.asked(frame))
-                @if self.is_cut { p.note { "There is more; type more of the address to see the rest." } }
+                @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
             }
         };
         frame.page(Tab::Missing, "Why is it missing?", &content)
     }
 
-    /// The answer in a sentence.
+    /// Returns the headline.
     pub(crate) fn sentence(&self) -> (State, String) {
         let dropped = self.relabelled.iter().find(|way| way.output.is_none());
         let rule = |way: &Relabelled| way.steps.last().map_or(0, |step| step.number);
@@ -118,20 +123,20 @@ impl Missing {
         match (down, self.asked.first(), dropped) {
             (Some(down), _, _) => (State::Bad, format!("The scrape fails: {}", down.error)),
             (_, Some(asked), _) if asked.state == State::Good => {
-                let text =
-                    "It is scraped. If its data is missing, look at the queue of its destination.";
+                let text = "The target is healthy. If its data is missing, check its destination's \
+                     queue.";
                 (State::Good, text.to_owned())
             }
             (_, Some(asked), _) if !asked.node.is_empty() => (
                 State::Unknown,
                 format!(
-                    "It is scraped by {}, another node of this cluster: look there.",
+                    "The target is scraped by the cluster member {}. Search on that node.",
                     asked.node
                 ),
             ),
             (_, Some(_), _) => (
                 State::Unknown,
-                "It is known, and was not scraped yet.".to_owned(),
+                "The target has not been scraped yet.".to_owned(),
             ),
             (_, _, Some(way)) => (
                 State::Bad,
@@ -139,9 +144,12 @@ impl Missing {
             ),
             _ if !self.found.is_empty() || !self.relabelled.is_empty() => (
                 State::Bad,
-                "It was discovered, but no component scrapes it.".to_owned(),
+                "The target was discovered, but no component scrapes it.".to_owned(),
             ),
-            _ => (State::Bad, "No discovery has found it.".to_owned()),
+            _ => (
+                State::Bad,
+                "No matching target or recent data was found.".to_owned(),
+            ),
         }
     }
 
@@ -150,7 +158,9 @@ impl Missing {
         let more = html! {
             p { (self.looked) " components were searched." }
             @if self.found.is_empty() && self.relabelled.is_empty() && self.asked.is_empty() {
-                p { "Check that its discovery is configured, and may see the target." }
+                p { "For a target or file, check the discovery component's settings and \
+                     permissions. Metrics and services are found only in sampled batches, so \
+                     data with a low volume can be missed; use the Live page to be sure." }
             }
         };
         verdict(state, &sentence, &more)
@@ -200,7 +210,7 @@ impl Missing {
                             (asked.state.mark()) " "
                             a.id href=(frame.component(&asked.component)) { (name(&asked.component)) }
                             " scrapes " b { (asked.address) }
-                            @if !asked.node.is_empty() { " on the node " b { (asked.node) } }
+                            @if !asked.node.is_empty() { " on node " b { (asked.node) } }
                             @if !asked.last.is_empty() { ", last at " (moment(&asked.last)) }
                             @if !asked.error.is_empty() { p.error { (asked.error) } }
                             div { (labels(&asked.labels)) }
@@ -239,12 +249,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_thing_that_happened_to_it_is_the_answer() {
+    fn headline_reflects_the_furthest_stage() {
         let mut missing = Missing {
             query: "shop".into(),
             ..Missing::default()
         };
-        assert!(missing.sentence().1.contains("No discovery"));
+        assert!(missing.sentence().1.contains("No matching target"));
         missing.found.push(Found {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),

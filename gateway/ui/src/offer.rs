@@ -1,31 +1,32 @@
-//! What can be written where somebody changes a component: a list beside the text, which its script moves through.
+//! The completion list of the block editor.
 
 use maud::html;
 
-/// All that is offered at a place.
+/// The completions at a cursor position.
 #[derive(Clone, Debug, Default)]
 pub struct Offered {
-    /// How many bytes before and behind the place each of them replaces: names, which have one unit for each.
+    /// The number of bytes before and after the cursor that a completion replaces. Names are ASCII,
+    /// so these are also UTF-16 lengths.
     pub replaces: (usize, usize),
-    /// The best first.
+    /// The completions, best match first.
     pub all: Vec<Offer>,
 }
 
-/// Something that can be written.
+/// One completion.
 #[derive(Clone, Debug, Default)]
 pub struct Offer {
-    /// Its name.
+    /// The dead letter's ID.
     pub label: String,
-    /// What it is, in a few words.
+    /// A short description, such as the type.
     pub detail: String,
-    /// What it is for.
+    /// The documentation.
     pub about: String,
-    /// What is written before and behind the place where one goes on.
+    /// The text to insert, split at the new cursor position.
     pub text: (String, String),
 }
 
 impl Offered {
-    /// The list, a part of a page.
+    /// Renders the list as an HTML fragment.
     pub fn render(&self) -> String {
         let (before, behind) = self.replaces;
         let list = html! {
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_offered_is_text() {
+    fn completions_are_escaped() {
         let offer = Offer {
             label: "<b>".into(),
             text: ("\"a\" {\n\t".into(), "\n}".into()),

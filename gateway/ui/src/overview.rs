@@ -1,4 +1,4 @@
-//! The first page: is anything wrong, is anything lost, and how long does it last?
+//! The overview page: problems, rates, delivery totals and remaining disk capacity.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,79 +11,80 @@ use crate::{
     units,
 };
 
-/// Below this an outage is no longer survived by much.
+/// The outage tolerance below which it is highlighted.
 const ROOM_SHORT: Duration = Duration::from_secs(3600);
 
-/// Troubles that are seen at once: mostly the others come of the same.
+/// Number of problems shown without expanding the list. The rest usually have the same cause.
 const TROUBLES_SHOWN: usize = 6;
 
-/// All that the first page shows.
+/// The data for the overview page.
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
-    /// What is not as it should be.
+    /// The current problems.
     pub troubles: Vec<Trouble>,
-    /// Components with targets that cannot be scraped. They work, and nothing that was accepted is at stake.
+    /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
+    /// risk.
     pub targets_down: Vec<Trouble>,
-    /// Components that run.
+    /// The number of running components.
     pub components: usize,
-    /// Members of the cluster that work, of all that it knows; none without a cluster.
+    /// The number of active and of known cluster members, or `None` without a cluster.
     pub members: Option<(usize, usize)>,
-    /// The signals that came, each with its last hour.
+    /// The last hour of each signal that has been received.
     pub flows: Vec<Flow>,
-    /// How far the values of a flow are apart.
+    /// The interval between the values of a [`Flow`].
     pub interval: Duration,
-    /// What became of everything, by destination and signal.
+    /// The delivery totals by destination and signal.
     pub accounts: Vec<Account>,
-    /// The disk.
+    /// The WAL's disk usage.
     pub room: Room,
-    /// Dead letters that are kept now.
+    /// The number of items currently stored as dead letters.
     pub dead_letters: u64,
 }
 
-/// Something that is not as it should be.
+/// A problem with the node or a component.
 #[derive(Clone, Debug)]
 pub struct Trouble {
-    /// How bad it is.
+    /// The severity.
     pub state: State,
-    /// The component's id, if it is one's.
+    /// The component ID, if the problem concerns a component.
     pub component: Option<String>,
-    /// What is wrong.
+    /// The description.
     pub message: String,
-    /// Since when, if that is known.
+    /// When it started, if known.
     pub since: Option<SystemTime>,
 }
 
-/// A signal over the last hour: items in a second, and items that wait.
+/// The rates and backlog of one signal over the last hour.
 #[derive(Clone, Debug, Default)]
 pub struct Flow {
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// Taken by sources.
+    /// Items accepted by sources, per second.
     pub received: History,
-    /// Delivered to destinations.
+    /// Items delivered to destinations, per second.
     pub delivered: History,
-    /// Owed to destinations, in items.
+    /// Items queued for destinations.
     pub queued: History,
-    /// Refused by sources: the sender has them still.
+    /// Items refused by sources, per second. The clients still have them.
     pub refused: History,
-    /// Dropped, or refused by a destination for good.
+    /// Items dropped or permanently rejected, per second.
     pub lost: History,
 }
 
-/// The log's place on the disk.
+/// The WAL's disk usage and remaining capacity.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Room {
-    /// Bytes owed to destinations.
+    /// Bytes queued for destinations.
     pub owed: u64,
-    /// Bytes that may come before new data is refused.
+    /// Bytes that can be added before new data is refused.
     pub free: Option<u64>,
-    /// For how long that is enough if nothing is delivered any more and as much comes as lately; none as long as
-    /// nothing came.
+    /// How long the free space would last at the recent ingest rate if all delivery stopped. `None`
+    /// until data has arrived.
     pub lasts: Option<Duration>,
 }
 
 impl Overview {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let (state, sentence) = self.sentence();
         let content = html! {
@@ -94,11 +95,11 @@ impl Overview {
             section {
                 h2 { "Delivery" }
                 @if self.accounts.is_empty() {
-                    (nothing("Nothing was accepted for any destination yet."))
+                    (nothing("No data has been accepted for any destination yet."))
                 } @else {
                     p.note {
-                        "Counted in the commits that hold the data, across restarts: accepted = delivered + queued + \
-                         dead-lettered + dropped."
+                        "The counters are committed with the data and survive restarts: \
+                         accepted = delivered + queued + dead-lettered + dropped."
                     }
                     (account::table(frame, &self.accounts))
                 }
@@ -107,12 +108,12 @@ impl Overview {
         frame.page(Tab::Overview, "Overview", &content)
     }
 
-    /// All that is not as it should be, the worst first.
+    /// Returns all problems, most severe first.
     pub fn problems(&self) -> impl Iterator<Item = &Trouble> {
         self.troubles.iter().chain(&self.targets_down)
     }
 
-    /// How it goes, in a sentence.
+    /// Returns the overall state and a headline.
     pub fn sentence(&self) -> (State, String) {
         let worst = self.troubles.iter().map(|trouble| trouble.state).max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
@@ -133,7 +134,7 @@ impl Overview {
                 State::Bad,
             ),
             _ if refused => {
-                let text = "Senders are refused and have to retry.";
+                let text = "Some requests are being refused; clients must retry.";
                 (text.to_owned(), State::Waiting)
             }
             State::Waiting => match number(State::Waiting) {
@@ -168,7 +169,7 @@ impl Overview {
         (state, sentence)
     }
 
-    /// What stands below the sentence.
+    /// Renders the summary below the headline.
     fn more(&self) -> Markup {
         let healthy = match self
             .troubles
@@ -176,17 +177,17 @@ impl Overview {
             .filter(|trouble| trouble.component.is_some() && trouble.state != State::Paused)
             .count()
         {
-            0 => format!("{} components run", self.components),
+            0 => format!("{} components are running", self.components),
             1 => format!("1 of {} components is failing", self.components),
             ill => format!("{ill} of {} components are failing", self.components),
         };
         let cluster = match self.members {
             None => String::new(),
-            Some((active, all)) if active == all => format!(", {all} nodes work together"),
-            Some((active, all)) => format!(", {active} of {all} nodes work"),
+            Some((active, all)) if active == all => format!(", all {all} nodes are active"),
+            Some((active, all)) => format!(", {active} of {all} nodes are active"),
         };
         let balance = match self.accounts.iter().all(Account::balances) {
-            true => ", and every item that was accepted is accounted for.",
+            true => ", and every accepted item is accounted for.",
             false => ".",
         };
         html! { p { (healthy) (cluster) (balance) } }
@@ -239,7 +240,7 @@ impl Overview {
             section {
                 h2 { (title) }
                 @if self.flows.is_empty() {
-                    (nothing("Nothing has come yet. As soon as a source takes something, it is drawn here."))
+                    (nothing("No data has been received yet."))
                 } @else {
                     div.flows {
                         @for flow in &self.flows { (flow.row(span)) }
@@ -267,7 +268,7 @@ impl Trouble {
 
 impl Flow {
     fn row(&self, span: Span) -> Markup {
-        // In and out are compared with each other; the others are another matter each.
+        // In and out share a scale so that they can be compared. The others have their own.
         let top = self.received.top(span).max(self.delivered.top(span));
         let cell = |name: &str, class: &str, history: &History, top: f64, unit: &str| {
             let what = format!("{name}, {}", self.signal);
@@ -295,7 +296,7 @@ impl Room {
     fn figure(&self) -> Markup {
         let free = match self.free {
             Some(free) => format!("{} free", units::bytes(free)),
-            None => "without a bound".to_owned(),
+            None => "no limit".to_owned(),
         };
         let note = format!("of all destinations at this rate; {free}");
         let lasts = self.lasts.map_or_else(|| "–".to_owned(), units::duration);
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_is_said_first() {
+    fn headline_reflects_the_worst_problem() {
         let mut overview = Overview::default();
         assert_eq!(overview.sentence().0, State::Good);
         overview.targets_down.push(trouble(State::Waiting));

@@ -1,4 +1,4 @@
-//! Whose a trace or a tenant is in the cluster.
+//! Looks up the cluster members that own a trace or hold a tenant's data.
 
 use std::time::SystemTime;
 
@@ -6,63 +6,64 @@ use maud::{Markup, html};
 
 use crate::{Frame, State, frame::nothing, units};
 
-/// What somebody wants to know the owner of, and what is known.
+/// An owner lookup and its result.
 #[derive(Clone, Debug, Default)]
 pub struct Sought {
-    /// What was typed.
+    /// The search text.
     pub query: String,
-    /// Whose the trace of this id is, if it can be one.
+    /// The trace's owner, if the query is a trace ID.
     pub trace: Option<Owned>,
-    /// The members that have something of the tenant of this name.
+    /// The members that have data of the tenant with this name.
     pub holders: Vec<Holder>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     pub silent: Vec<String>,
 }
 
-/// Whose something is.
+/// The current and previous owner of a trace.
 #[derive(Clone, Debug, Default)]
 pub struct Owned {
-    /// Whose it is; none while no member is active.
+    /// The current owner, or `None` if no member is active.
     pub now: Option<String>,
-    /// Whose it was until the members last changed.
+    /// The owner before the last membership change, and the time of that change.
     pub before: Option<(String, SystemTime)>,
 }
 
-/// A member that has something of a tenant.
+/// A member that has data of a tenant.
 #[derive(Clone, Debug, Default)]
 pub struct Holder {
-    /// Its name.
+    /// The dead letter's ID.
     pub node: String,
-    /// Items that it has taken.
+    /// Items accepted.
     pub taken: u64,
-    /// Items that it owes to destinations.
+    /// Items queued for destinations.
     pub queued: u64,
-    /// Bytes of these, as stored.
+    /// The stored size of the queued items, in bytes.
     pub bytes: u64,
 }
 
 impl Sought {
-    /// The field, and what is known of what was typed into it.
+    /// Renders the search field and the result.
     pub(crate) fn draw(&self, frame: &Frame) -> Markup {
         html! {
-            h2 #owner { "Who owns it?" }
+            h2 #owner { "Find an owner" }
             form.search.wide role="search" action="#owner" {
                 input type="search" name="q" value=(self.query) placeholder="4bf92f3577b34da6a3ce929d0e0e4736, team-a"
-                    aria-label="A trace id or a tenant";
+                    aria-label="A trace ID or a tenant";
                 button { "Find" }
             }
             @if self.query.is_empty() {
                 p.note {
-                    "Type a trace id or a tenant. "
-                    a href=(frame.link("/missing")) { "Why missing?" } " says who scrapes a target."
+                    "Enter a trace ID or a tenant. "
+                    a href=(frame.link("/missing")) { "Why missing?" } " shows which node scrapes a target."
                 }
             } @else {
                 @if let Some(owned) = &self.trace { (owned.draw(frame)) }
                 @if !self.holders.is_empty() { (self.tenant()) }
                 @if self.trace.is_none() && self.holders.is_empty() {
-                    (nothing("It is no trace id, which has 32 hexadecimal digits, and no node has taken anything of a tenant of this name."))
+                    (nothing("This is not a trace ID (32 hexadecimal digits), and no node has \
+                         accepted data for a tenant with this name."))
                 }
-                @if !self.silent.is_empty() { p.note { "No answer from " (self.silent.join(", ")) "." } }
+                @if !self.silent.is_empty() { p.note { "No response from " (self.silent.join(", ")) "." } }
             }
         }
     }
@@ -70,7 +71,8 @@ impl Sought {
     fn tenant(&self) -> Markup {
         html! {
             p.note {
-                "Nodes share data out by trace, resource or service and not by tenant, so several have a part of "
+                "Data is distributed by trace, resource or service rather than by tenant, so \
+                 several nodes can hold data of "
                 (self.query) "."
             }
             div.scroll {
@@ -98,17 +100,18 @@ impl Owned {
             p #trace {
                 @match &self.now {
                     Some(now) => { (State::Good.mark()) " " b { (now) } " owns this trace" },
-                    None => { (State::Waiting.mark()) " Nobody owns this trace: no member is active" },
+                    None => { (State::Waiting.mark()) " This trace has no owner: no member is active" },
                 }
                 @match &self.before {
-                    Some((before, _)) if Some(before) == self.now.as_ref() => ", and did before the members last changed.",
+                    Some((before, _)) if Some(before) == self.now.as_ref() => ", as it did before the last membership change.",
                     Some((before, until)) => {
                         "; until the members changed " (frame.ago(*until)) " ago, " b { (before) } " did."
                     },
                     None => ".",
                 }
             }
-            p.note { "So it is for receivers that share traces out by their id, which is the default, and for tail sampling." }
+            p.note { "This applies to tail sampling, and to receivers that route by trace ID, which \
+                 is the default." }
         }
     }
 }
@@ -118,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owner_now_and_before_is_named() {
+    fn shows_current_and_previous_owner() {
         let frame = crate::frame::tests::frame();
         let draw = |now: &str, before: Option<&str>| {
             let owned = Owned {
@@ -128,7 +131,7 @@ mod tests {
             owned.draw(&frame).into_string()
         };
         assert!(draw("a", None).contains("<b>a</b> owns this trace."));
-        assert!(draw("a", Some("a")).contains("and did before"));
+        assert!(draw("a", Some("a")).contains("as it did before"));
         assert!(draw("a", Some("b<i>")).contains("<b>b&lt;i&gt;</b> did."));
         let unknown = Sought {
             query: "x".into(),
@@ -137,7 +140,7 @@ mod tests {
         };
         let page = unknown.draw(&frame).into_string();
         assert!(
-            page.contains("no trace id") && page.contains("No answer from c"),
+            page.contains("not a trace ID") && page.contains("No response from c"),
             "{page}"
         );
     }

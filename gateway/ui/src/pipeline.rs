@@ -1,4 +1,4 @@
-//! The components and how data flow through them: as a graph, and as a list.
+//! The pipeline page: the components as a graph and as a list.
 
 use std::{collections::HashMap, fmt::Write, ops::Range};
 
@@ -12,58 +12,59 @@ use crate::{
     units,
 };
 
-/// Components that a browser lays out at once without a delay that one notices.
+/// Number of components that a browser lays out without a noticeable delay.
 const FEW: usize = 100;
 
-/// Of more, it lays out only the bands in sight. Each is so high, and overlaps the next by a node; the style says the same.
+/// Larger graphs are split into bands, and the browser lays out only the visible ones. The band
+/// height and overlap must match the style sheet.
 const BAND: f64 = 560.0;
 const OVERLAP: f64 = 64.0;
 
-/// The components of a space: the configuration, or the inside of a module.
+/// The components of the top-level configuration or of one module.
 #[derive(Clone, Debug, Default)]
 pub struct Pipeline {
-    /// The id of the module; empty outside of modules.
+    /// The module ID, or empty at the top level.
     pub module: String,
-    /// What stands in it.
+    /// The components.
     pub nodes: Vec<Node>,
-    /// What is searched for.
+    /// The search terms.
     pub search: String,
 }
 
-/// A component among others.
+/// A component in the graph.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
-    /// Its id.
+    /// The component ID.
     pub id: String,
-    /// What it is called in its space, to which others refer.
+    /// The ID within its module, which other components refer to.
     pub local: String,
-    /// `prometheus.scrape`
+    /// The component type, such as `prometheus.scrape`.
     pub name: String,
-    /// `default`, or nothing.
+    /// The label, such as `default`. It may be empty.
     pub label: String,
-    /// How it is.
+    /// The health state.
     pub state: State,
-    /// Why it is so.
+    /// The health message.
     pub message: String,
-    /// Items that it takes in a second, or hands on where it is a source; none where no data flow.
+    /// Items received per second, or emitted for a source. `None` if it handles no data.
     pub rate: Option<f64>,
-    /// The names of those to whom its data go.
+    /// The local IDs of the components that it sends data to.
     pub sends_to: Vec<String>,
-    /// The modules inside of it.
+    /// The IDs of the modules that it contains.
     pub modules: Vec<String>,
 }
 
-/// Up to this width a graph is drawn smaller where there is less room; a wider one is moved.
+/// A graph up to this width is scaled to fit. A wider one scrolls.
 const WIDTH_FITTED: f64 = 1700.0;
 
-/// Letters that mostly fit into a node: of its title, beside a rate and alone, and of what stands below. In a wide
-/// font the last ones are cut off.
+/// Approximate character limits for a node's title with and without a rate, and for its second
+/// line. Wide fonts are clipped.
 const BESIDE_RATE_MAX: usize = 19;
 const TITLE_MAX: usize = 25;
 const NAME_MAX: usize = 31;
 
 impl Pipeline {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let found = self
             .nodes
@@ -80,12 +81,12 @@ impl Pipeline {
                 }
             }
             @if self.nodes.is_empty() {
-                (nothing("Nothing runs here."))
+                (nothing("No components are running."))
             } @else {
                 @if !self.search.is_empty() { p { (found) " of " (self.nodes.len()) " components" } }
-                // Each node is a stop on the way of who goes by keyboard.
-                a.skip href="#components" { "Past the graph, to the list" }
-                div.graph tabindex="0" role="group" aria-label="Components and where their data go" {
+                // Each node is a tab stop, so keyboard users need a way past the graph.
+                a.skip href="#components" { "Skip to the component list" }
+                div.graph tabindex="0" role="group" aria-label="Data flow between components" {
                     (self.draw(frame))
                 }
                 h2 { "All " (self.nodes.len()) }
@@ -115,7 +116,7 @@ impl Pipeline {
                 known.map(move |to| (from, *to))
             })
             .collect();
-        // Blocks and what is used by nobody are in the list alone.
+        // Configuration blocks and unconnected components appear only in the list.
         let is_drawn = |number: usize| {
             edges
                 .iter()
@@ -178,7 +179,7 @@ impl Pipeline {
         }
     }
 
-    /// The edges, those that are equally strong in one path.
+    /// Builds one SVG path for each edge thickness.
     fn paths(
         &self,
         drawn: &[usize],
@@ -222,7 +223,7 @@ impl Pipeline {
                                     @match node.modules.as_slice() {
                                         [] => {},
                                         [module] => { " " a.inside href=(frame.module(module)) { "inside" } },
-                                        // Its page names them.
+                                        // The component's page lists them.
                                         modules => { " " a.inside href=(frame.component(&node.id)) { (modules.len()) " inside" } },
                                     }
                                 }
@@ -237,7 +238,7 @@ impl Pipeline {
     }
 }
 
-/// Where one is, with the way back.
+/// Renders the breadcrumb trail.
 pub(crate) fn trail(frame: &Frame, module: &str) -> Markup {
     let ends = module
         .match_indices('/')
@@ -260,7 +261,7 @@ pub(crate) fn trail(frame: &Frame, module: &str) -> Markup {
 }
 
 impl Node {
-    /// Whether it is one of those that are searched for.
+    /// Whether the component matches all search terms.
     fn matches(&self, search: &str) -> bool {
         let search = search.to_lowercase();
         let texts = [&self.id, &self.message, self.state.word()].map(str::to_lowercase);
@@ -269,7 +270,7 @@ impl Node {
             .all(|word| texts.iter().any(|text| text.contains(word)))
     }
 
-    /// The node in the graph. What has one inside leads to it.
+    /// Renders the node. A component with a single module links to that module's graph.
     fn draw(&self, frame: &Frame, x: f64, y: f64, search: &str) -> Markup {
         let address = match self.modules.as_slice() {
             [module] => frame.module(module),
@@ -304,7 +305,7 @@ impl Node {
     }
 }
 
-/// A name that fits.
+/// Truncates a name.
 fn cut(name: &str, letters_max: usize) -> String {
     match name.char_indices().nth(letters_max) {
         Some((end, _)) => format!("{}…", &name[..end]),
@@ -312,7 +313,7 @@ fn cut(name: &str, letters_max: usize) -> String {
     }
 }
 
-/// Adds a line through these points that leaves and arrives level.
+/// Appends a curve through these points that starts and ends horizontally.
 fn curve(path: &mut String, way: &[(f64, f64)]) {
     let Some(((x, y), rest)) = way.split_first() else {
         return;
@@ -350,9 +351,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_names_that_would_be_markup_are_drawn() {
+    fn handles_empty_graphs_and_escapes_names() {
         let empty = Pipeline::default().render(&frame());
-        assert!(empty.contains("Nothing runs here."), "{empty}");
+        assert!(empty.contains("No components are running."), "{empty}");
         let nodes = vec![node("a", &["b", "gone"]), node("b", &[])];
         let page = Pipeline {
             nodes,
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn one_module_is_gone_into_and_several_are_looked_up() {
+    fn single_modules_are_linked_directly() {
         let with = |id: &str, modules: &[&str]| Node {
             modules: modules.iter().map(|module| (*module).into()).collect(),
             ..node(id, &[])
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn five_hundred_components_are_light() {
+    fn large_graphs_stay_small() {
         let id = |number: usize| format!("prometheus.remote_write.team_{number}");
         let nodes = (0..500).map(|number| match number % 5 {
             4 => node(&id(number), &[]),

@@ -1,4 +1,4 @@
-//! What waits for each destination, and what destinations refused for good.
+//! The queues page: each destination's backlog and dead letters.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,115 +15,117 @@ use crate::{
 /// All queues, and the dead letters.
 #[derive(Clone, Debug, Default)]
 pub struct Queues {
-    /// One for each destination, signal and tenant; those of a destination stand beside each other.
+    /// One queue per destination, signal and tenant, grouped by destination.
     pub queues: Vec<Queue>,
-    /// What was refused, the newest first. There may be more than are shown.
+    /// The newest dead letters. The list may be truncated.
     pub letters: Vec<Letter>,
-    /// Letters that are kept, by destination, with their items.
+    /// The number of dead-lettered items per destination.
     pub kept: Vec<(String, u64)>,
-    /// What was just done with letters.
+    /// The action to confirm, if the operator has just performed one.
     pub done: Option<Done>,
 }
 
 /// A queue.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
-    /// The component's id, with the endpoint behind a `#` if it has several.
+    /// The component ID, followed by `#endpoint` if it has several endpoints.
     pub destination: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
     pub signal: String,
-    /// Whose data it is; empty for nobody's.
+    /// The tenant, or empty for the default tenant.
     pub tenant: String,
-    /// Items that wait.
+    /// The number of queued items.
     pub items: u64,
-    /// Bytes of these, as stored.
+    /// Stored bytes delivered per second, over the last minute.
     pub bytes: u64,
-    /// When the oldest of it came.
+    /// When the oldest queued item was accepted.
     pub oldest: Option<SystemTime>,
-    /// Items that were delivered in a second, over the last minute.
+    /// Items delivered per second, over the last minute.
     pub items_rate: f64,
-    /// Bytes of these, as stored.
+    /// Stored bytes delivered per second, over the last minute.
     pub bytes_rate: f64,
-    /// The share of its own bound that is used, if it has one.
+    /// The fraction of the queue's budget in use, if it has a budget.
     pub used: Option<f64>,
-    /// How long its room lasts as it goes at present; none if it does not fill up.
+    /// The time until the queue is full at the current rate, or `None` if it is not growing.
     pub lasts: Option<Duration>,
-    /// What an operator has paused, this destination or its component, and since when.
+    /// The paused destination or component, and when it was paused.
     pub paused: Option<(String, SystemTime)>,
-    /// Whether an operator can hold it back.
+    /// Whether delivery can be paused.
     pub can_be_paused: bool,
-    /// Why it is not delivered.
+    /// The current delivery failure, if any.
     pub setback: Option<RetryableFailure>,
 }
 
-/// Why a destination gets nothing at the moment.
+/// A delivery failure that is being retried.
 #[derive(Clone, Debug)]
 pub struct RetryableFailure {
-    /// What the last attempt came to.
+    /// The error of the last attempt.
     pub message: String,
-    /// Since when nothing went through.
+    /// When the failures began.
     pub since: Option<SystemTime>,
-    /// When it is tried again.
+    /// The time of the next retry.
     pub again: SystemTime,
 }
 
-/// A request, or a part of one, that a destination refused for good.
+/// A request, or part of one, that a destination permanently rejected.
 #[derive(Clone, Debug)]
 pub struct Letter {
-    /// Its name.
+    /// The dead letter's ID.
     pub id: String,
-    /// Who refused it.
+    /// The destination that rejected it.
     pub destination: String,
     /// Its signal.
     pub signal: String,
-    /// Whose it is.
+    /// The tenant.
     pub tenant: String,
-    /// Items in it.
+    /// The number of items.
     pub items: u64,
-    /// Bytes of it, as stored.
+    /// The stored size in bytes.
     pub bytes: u64,
-    /// A name for the reason.
+    /// The reason code.
     pub reason: String,
-    /// The destination's own words.
+    /// The destination's error message.
     pub words: String,
-    /// When it was refused.
+    /// When it was rejected.
     pub refused: SystemTime,
 }
 
-/// What an operator has just done, and with how many letters.
+/// An action that an operator has just performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// Put back into the queues of their destinations.
+    /// This many dead letters were requeued.
     Replayed(u64),
-    /// Removed.
+    /// This many dead letters were deleted.
     Removed(u64),
-    /// A destination gets nothing more.
+    /// Delivery to this destination was paused.
     Paused,
-    /// A destination gets what is its own again.
+    /// Delivery to this destination was resumed.
     Resumed,
 }
 
 impl Queues {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             h1 { "Queues" }
             @if let Some(done) = self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
-            // Dead letters are read from the disk, which is not done again and again.
+            // Only the queues refresh automatically, because dead letters are read from disk.
             section #queued data-fresh=(frame.link("/queues?only=queues")) {
                 @if self.queues.is_empty() {
-                    (nothing("No destination has a queue yet. It gets one with the first data for it."))
+                    (nothing("There are no queues yet. A destination's queue is created with its \
+                         first data."))
                 } @else {
-                    p.note { "Accepted data stays on disk until its destination has it." }
+                    p.note { "Accepted data stays on disk until it has been delivered." }
                     (self.table(frame))
                 }
             }
             h2 #dead-letters { "Dead letters" }
             @if self.kept.is_empty() {
-                (nothing("No destination has rejected anything."))
+                (nothing("No dead letters are stored."))
             } @else {
                 p.note {
-                    "Rejected by their destination, which would reject them again. Repair the cause and replay them, or delete them."
+                    "The destination permanently rejected this data. Fix the cause and replay \
+                     it, or delete it."
                 }
                 @for (destination, items) in &self.kept { (self.refused(frame, destination, *items)) }
             }
@@ -161,7 +163,7 @@ impl Queues {
         }
     }
 
-    /// The letters of a destination.
+    /// Renders the dead letters of one destination.
     fn refused(&self, frame: &Frame, destination: &str, items: u64) -> Markup {
         let letters: Vec<&Letter> = self
             .letters
@@ -177,7 +179,7 @@ impl Queues {
                 }
                 div.scroll {
                     table {
-                        thead { tr { th { "Response" } th { "Content" } th { "Rejected" } th { span.hidden { "What to do" } } } }
+                        thead { tr { th { "Response" } th { "Content" } th { "Rejected" } th { span.hidden { "Actions" } } } }
                         tbody { @for letter in letters { (letter.row(frame)) } }
                     }
                 }
@@ -186,7 +188,7 @@ impl Queues {
     }
 }
 
-/// The component of a destination.
+/// Returns the component ID of a destination.
 fn component(destination: &str) -> &str {
     destination.split('#').next().unwrap_or_default()
 }
@@ -195,7 +197,7 @@ fn escaped(text: &str) -> impl std::fmt::Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-/// What can be done with the letters that a query names. What cannot be undone takes two steps.
+/// Renders the buttons for the dead letters that a query selects. Deleting needs a second click.
 fn actions(frame: &Frame, query: &str, what: &str) -> Markup {
     html! {
         div.actions {
@@ -205,7 +207,7 @@ fn actions(frame: &Frame, query: &str, what: &str) -> Markup {
             details {
                 summary { "Delete " (what) }
                 form method="post" action={ (frame.link("/queues/remove")) "?" (query) } {
-                    button.danger { "Delete for good" }
+                    button.danger { "Delete permanently" }
                 }
             }
         }
@@ -213,7 +215,7 @@ fn actions(frame: &Frame, query: &str, what: &str) -> Markup {
 }
 
 impl Queue {
-    /// A row. The first of a destination says whose so many rows are.
+    /// Renders a table row. The first row of a destination has a name cell that spans `rows` rows.
     fn row(&self, frame: &Frame, has_tenants: bool, rows: Option<usize>) -> Markup {
         let oldest = self.oldest.filter(|_| self.items > 0);
         html! {
@@ -238,7 +240,8 @@ impl Queue {
                     @match (&self.paused, &self.setback) {
                         (Some((_, since)), _) => {
                             (State::Paused.mark()) " paused for " (frame.ago(*since))
-                            p.note { "What comes is kept. Whoever may open this page can resume it." }
+                            p.note { "New data is queued. Anyone with access to this page can \
+                                 resume delivery." }
                         },
                         (None, None) => { (State::Good.mark()) " delivering" },
                         (None, Some(setback)) => {
@@ -254,7 +257,7 @@ impl Queue {
         }
     }
 
-    /// What stops the delivery to its destination, or lets it go on.
+    /// Renders the pause or resume button.
     fn switch(&self, frame: &Frame) -> Markup {
         let (path, word, meant) = match &self.paused {
             Some((paused, _)) => ("/queues/resume", "Resume", paused),
@@ -266,7 +269,7 @@ impl Queue {
                 form.actions method="post" action=(action) {
                     button {
                         (word)
-                        // All endpoints of a component go on if they were paused together.
+                        // Endpoints that were paused together are resumed together.
                         @if *meant == self.destination { span.hidden { " the delivery to " (meant) } } @else { " " (meant) }
                     }
                 }
@@ -278,7 +281,7 @@ impl Queue {
         html! {
             @if let Some(used) = self.used {
                 svg.meter viewBox="0 0 100 8" preserveAspectRatio="none" role="img"
-                    aria-label=(format!("{:.0} % of its bound", used * 100.0)) {
+                    aria-label=(format!("{:.0} % of its budget", used * 100.0)) {
                     rect.queued width=(tenths(used.min(1.0) * 100.0)) height="8" {}
                 }
             }
@@ -337,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_destination_is_paused_as_a_whole() {
+    fn one_pause_button_per_destination() {
         let queue = |destination: &str, signal: &str, paused| Queue {
             destination: destination.into(),
             signal: signal.into(),
@@ -373,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_s_words_and_names_stay_text() {
+    fn backend_messages_and_names_are_escaped() {
         let hostile = "\"><script>alert(1)</script>";
         let letter = Letter {
             id: hostile.into(),

@@ -1,25 +1,25 @@
-//! How something is, told by shape and by colour, so that neither is needed to see the other.
+//! Health states. Each has its own shape as well as a colour, for accessibility.
 
 use maud::{Markup, html};
 
-/// From best to worst.
+/// A health state, ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Works as it should.
+    /// Healthy.
     #[default]
     Good,
-    /// Nothing is known yet.
+    /// Not known yet.
     Unknown,
-    /// An operator holds it back.
+    /// Paused by an operator.
     Paused,
-    /// Goes on by itself: it waits for somebody and tries again.
+    /// Failing, and retrying automatically.
     Waiting,
-    /// Somebody has to do something.
+    /// Requires operator action.
     Bad,
 }
 
 impl State {
-    /// The class in the style sheet, and the name of the shape.
+    /// Returns the CSS class.
     pub(crate) fn class(self) -> &'static str {
         match self {
             Self::Good => "good",
@@ -30,7 +30,7 @@ impl State {
         }
     }
 
-    /// The word for those who hear the page.
+    /// Returns the state's name, for screen readers and the API.
     pub fn word(self) -> &'static str {
         match self {
             Self::Good => "healthy",
@@ -41,7 +41,7 @@ impl State {
         }
     }
 
-    /// The shape as a picture in a text.
+    /// Renders the inline icon.
     pub(crate) fn mark(self) -> Markup {
         html! {
             svg.mark.(self.class()) viewBox="0 0 12 12" role="img" aria-label=(self.word()) {
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    /// The shape in a field of 12 by 12.
+    /// Renders the icon's shape in a 12 by 12 box.
     pub(crate) fn shape(self) -> Markup {
         html! {
             @match self {

@@ -1,4 +1,4 @@
-//! Traces as waterfalls: each span below the one that it is in, with a bar for its time.
+//! Renders traces as waterfall charts.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,16 +6,16 @@ use maud::{Markup, html};
 
 use crate::{batch::Span, chart::tenths, units, value::labels};
 
-/// The width of all bars.
+/// Width of the timeline.
 const WIDTH: f64 = 1000.0;
 
-/// What took no time is seen too.
+/// Minimum bar width, so that zero-length spans stay visible.
 const WIDTH_MIN: f64 = 4.0;
 
-/// Levels that are set off from each other.
+/// Maximum indentation level.
 const LEVELS_MAX: usize = 12;
 
-/// The traces in the order of their first spans.
+/// Renders the traces in the order of their first spans.
 pub(crate) fn draw(spans: &[Span]) -> Markup {
     let mut traces: Vec<(&str, Vec<&Span>)> = Vec::new();
     for span in spans {
@@ -72,8 +72,8 @@ fn waterfall(id: &str, spans: &[&Span]) -> Markup {
     }
 }
 
-/// Each span behind the one that it is in, with its level; those beside each other by their time. One whose parent is
-/// not there is at the top, and so is the first of a circle.
+/// Orders spans depth-first with their levels, and siblings by start time. A span with a missing
+/// parent, and the first span of a cycle, become roots.
 fn order<'a>(spans: &[&'a Span]) -> Vec<(usize, &'a Span)> {
     let mut sorted = spans.to_vec();
     sorted.sort_by_key(|span| span.start);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_stand_below_what_they_are_in() {
+    fn children_follow_their_parents() {
         let spans = [
             span("c", "b", 30, 40),
             span("a", "", 0, 100),

@@ -1,4 +1,4 @@
-//! Why is a trace missing? What is known of it, on all nodes.
+//! The result of a trace lookup across all nodes.
 
 use std::time::SystemTime;
 
@@ -9,29 +9,30 @@ use crate::{
     frame::{name, verdict},
 };
 
-/// What is known of a trace.
+/// The recorded events of a trace.
 #[derive(Clone, Debug, Default)]
 pub struct Traced {
-    /// Node by node, in the order in which it happened.
+    /// The events, grouped by node and in chronological order.
     pub findings: Vec<Finding>,
-    /// Whose it is in the cluster; none without one.
+    /// The trace's owner, or `None` without a cluster.
     pub owner: Option<Owned>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     pub silent: Vec<String>,
 }
 
-/// Something that is known.
+/// An event or note about a trace.
 #[derive(Clone, Debug, Default)]
 pub struct Finding {
-    /// The other node that knows it; empty for this one.
+    /// The node that recorded it, or empty for this node.
     pub node: String,
-    /// The component that it is about; empty if it is about none.
+    /// The component ID, if any.
     pub component: String,
-    /// Good where the trace went on, waiting where it waits, bad where it got no further; unknown for a remark.
+    /// `Good` if the trace was forwarded, `Waiting` if it is queued, `Bad` if it was stopped, and
+    /// `Unknown` for a note.
     pub state: State,
-    /// What it did with it.
+    /// A description of the event.
     pub text: String,
-    /// When.
+    /// The time of the event.
     pub at: Option<SystemTime>,
 }
 
@@ -46,7 +47,7 @@ impl Traced {
             @for remark in remarks {
                 p { @if !remark.node.is_empty() { "On " (remark.node) ": " } (remark.text) }
             }
-            @if !self.silent.is_empty() { p { "No answer from " (self.silent.join(", ")) "." } }
+            @if !self.silent.is_empty() { p { "No response from " (self.silent.join(", ")) "." } }
         };
         let known = || {
             self.findings
@@ -57,24 +58,26 @@ impl Traced {
             (verdict(state, &sentence, &more))
             @if let Some(owner) = &self.owner { h2 { "Owner" } (owner.draw(frame)) }
             @if known().next().is_some() {
-                h2 { "What is known" }
+                h2 { "Events" }
                 ul #findings .ways { @for finding in known() { li { (finding.draw(frame)) } } }
             }
         }
     }
 
-    /// The answer in a sentence: what is worst, and of that the last.
+    /// Returns the headline, which is the latest of the most severe events.
     fn sentence(&self) -> (State, String) {
         let known = self.findings.iter();
         let known = known
             .filter(|finding| !finding.component.is_empty() && finding.state != State::Unknown);
         match known.max_by_key(|finding| finding.state) {
             None => {
-                let text = "No node knows anything of this trace. If it comes again, or one like it, its way is noted now.";
+                let text = "No node has a record of this trace. Tracking is now enabled, so send it \
+                     or a similar trace again.";
                 (State::Unknown, text.to_owned())
             }
             Some(finding) if finding.state == State::Good => {
-                let text = "Nothing has kept it. If it is missing, look at its destination.";
+                let text = "No component dropped or held this trace. If it is missing, check its \
+                     destination.";
                 (State::Good, text.to_owned())
             }
             Some(finding) => (
@@ -93,7 +96,7 @@ impl Finding {
             @if self.node.is_empty() {
                 a.id href=(frame.component(id)) { (name(&self.component)) }
             } @else {
-                span.id { (name(&self.component)) } " on the node " b { (self.node) }
+                span.id { (name(&self.component)) } " on node " b { (self.node) }
             }
             " " (self.text)
             @if let Some(at) = self.at { ", " (frame.ago(at)) " ago" }
@@ -106,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_that_has_happened_is_the_answer() {
+    fn headline_is_the_most_severe_event() {
         let finding = |component: &str, state: State, text: &str| Finding {
             component: component.into(),
             state,
@@ -114,13 +117,13 @@ mod tests {
             ..Finding::default()
         };
         let mut traced = Traced::default();
-        assert!(traced.sentence().1.starts_with("No node knows"));
+        assert!(traced.sentence().1.starts_with("No node has"));
         traced.findings.push(finding("", State::Unknown, "remark"));
-        assert!(traced.sentence().1.starts_with("No node knows"));
+        assert!(traced.sentence().1.starts_with("No node has"));
         traced
             .findings
             .push(finding("a", State::Good, "took 1 span"));
-        assert!(traced.sentence().1.starts_with("Nothing has kept it"));
+        assert!(traced.sentence().1.starts_with("No component dropped"));
         traced
             .findings
             .push(finding("b", State::Bad, "has refused <i>"));
@@ -133,7 +136,7 @@ mod tests {
         );
         traced.findings[2].node = "node-2".into();
         let page = traced.draw(&crate::frame::tests::frame()).into_string();
-        assert!(page.contains("on the node <b>node-2</b>"), "{page}");
+        assert!(page.contains("on node <b>node-2</b>"), "{page}");
         assert!(!page.contains("<i>") && page.contains("/ui/component/a"));
     }
 }

@@ -1,4 +1,5 @@
-//! A component's block to change, and what the change does to data.
+//! The "Try a change" page: an editor for a component's block, and the effect of the edit on sample
+//! data.
 
 use std::collections::HashMap;
 
@@ -10,54 +11,55 @@ use crate::{
     pipeline::trail,
 };
 
-/// What can be given to a component.
-const WRITTEN: &str = "Write an item in each line: a log line, a sample, a request of OTLP in JSON, or the labels of a profile.";
+/// The help text for the input field.
+const WRITTEN: &str = "Enter one item per line: a log line, a sample, an OTLP request in JSON, or a profile's \
+     labels.";
 
-/// A change of a component that is tried out.
+/// The data for the "Try a change" page.
 #[derive(Clone, Debug, Default)]
 pub struct Trial {
     /// The component's id.
     pub component: String,
-    /// Its module; empty outside of modules.
+    /// The enclosing module's ID, or empty at the top level.
     pub module: String,
-    /// Its block, with the change.
+    /// The edited block.
     pub block: String,
-    /// What it is given: an item in each line, as in a test.
+    /// The input, with one item per line as in `corten test`.
     pub input: String,
-    /// Whose data that is; may be empty.
+    /// The input's tenant, which may be empty.
     pub tenant: String,
-    /// Whether what passes the component may be shown.
+    /// Whether live debugging is enabled, so that real data can be captured.
     pub is_allowed: bool,
-    /// What is wrong with the block.
+    /// The diagnostics for the block.
     pub faults: Vec<Fault>,
-    /// Why nothing was tried out; empty if it was.
+    /// The reason why the dry run failed, or empty.
     pub failure: String,
-    /// What came out, once it was tried.
+    /// The result of the dry run, once it has run.
     pub outcome: Option<Outcome>,
 }
 
-/// Something that is wrong with a block.
+/// A diagnostic for the edited block.
 #[derive(Clone, Debug, Default)]
 pub struct Fault {
     /// Its line.
     pub line: u32,
-    /// Whether nothing can run with it.
+    /// Whether it is an error rather than a warning.
     pub is_error: bool,
-    /// What is wrong.
+    /// The description.
     pub message: String,
 }
 
-/// What comes out of a component.
+/// The component's output before and after the change.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// As it runs, or why nothing does.
+    /// The output of the running configuration, or an error.
     pub before: Result<Vec<String>, String>,
-    /// With the change.
+    /// The output of the edited block, or an error.
     pub after: Result<Vec<String>, String>,
 }
 
 impl Trial {
-    /// The page.
+    /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let rows = self.block.lines().count().clamp(8, 30);
         let content = html! {
@@ -100,18 +102,18 @@ impl Trial {
         }
     }
 
-    /// Where the input is from, or can come from.
+    /// Renders the note on where the input comes from.
     fn source(&self, frame: &Frame) -> Markup {
         let wait = format!("{}?wait=60", frame.trial(&self.component));
         html! {
             p.note {
                 @if !self.is_allowed {
-                    (WRITTEN) " With livedebugging enabled, they are taken of what passes."
+                    (WRITTEN) " With livedebugging enabled, the input is captured from real traffic."
                 } @else if self.input.is_empty() {
-                    "Nothing has passed this component just now. " a href=(wait) { "Wait for the next data" }
+                    "This component received no data just now. " a href=(wait) { "Wait for the next data" }
                     ". " (WRITTEN)
                 } @else {
-                    "The last that this component got, one item in each line. " a href=(wait) { "Take the next" }
+                    "The latest data that this component received, one item per line. " a href=(wait) { "Capture again" }
                 }
             }
         }
@@ -132,7 +134,7 @@ impl Outcome {
     }
 }
 
-/// Whether each item is on its own side alone.
+/// Returns, for each item, whether it is missing from the other side.
 fn alone(own: &[String], other: &[String]) -> Vec<bool> {
     let mut left: HashMap<&str, usize> = HashMap::new();
     for item in other {
@@ -154,7 +156,7 @@ fn side(title: &str, outcome: &Result<Vec<String>, String>, alone: &[bool], clas
             h2 { (title) @if let Ok(items) = outcome { " " small { (items.len()) } } }
             @match outcome {
                 Err(why) => p.error { (why) },
-                Ok(items) if items.is_empty() => (nothing("Nothing comes out.")),
+                Ok(items) if items.is_empty() => (nothing("No output.")),
                 Ok(items) => ul.items {
                     @for (item, is_alone) in items.iter().zip(alone) {
                         li.(if *is_alone { class } else { "same" }) {
@@ -174,7 +176,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
-    fn what_is_different_is_marked() {
+    fn differences_are_highlighted() {
         let items = |items: &[&str]| Ok(items.iter().map(|item| (*item).to_owned()).collect());
         let trial = Trial {
             component: "loki.process.a".into(),

@@ -1,4 +1,4 @@
-//! Numbers, bytes and times in the form in which a person takes them in at a glance.
+//! Compact formatting of numbers, sizes and times.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +10,7 @@ const BYTES: [(f64, &str); 4] = [
     (1024.0, "KiB"),
 ];
 
-/// Longer than this nobody plans ahead.
+/// Durations from this length on are shown as "forever".
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86400);
 
 /// `950`, `12.3k`, `4.56M`
@@ -36,7 +36,7 @@ pub(crate) fn whole(number: u64) -> String {
     text
 }
 
-/// What the items of a signal are: `12 spans`.
+/// Formats an item count with the signal's unit, such as `12 spans`.
 pub(crate) fn items(number: u64, signal: &str) -> String {
     let (one, many) = match signal {
         "logs" => ("log record", "log records"),
@@ -74,7 +74,7 @@ pub(crate) fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
     match () {
-        () if duration >= FOREVER => "for ever".to_owned(),
+        () if duration >= FOREVER => "forever".to_owned(),
         () if days >= 3 => format!("{} days", whole(days)),
         () if hours >= 10 => format!("{hours} h"),
         () if hours >= 1 && minutes % 60 > 0 => format!("{hours} h {} min", minutes % 60),
@@ -85,7 +85,8 @@ pub(crate) fn duration(duration: Duration) -> String {
     }
 }
 
-/// `850 ns`, `12.3 µs`, `350 ms`, `1.25 s`, and longer times as [`duration`] has them.
+/// Formats a short duration, such as `850 ns`, `12.3 µs` or `1.25 s`. From one minute on, it uses
+/// [`duration`].
 pub(crate) fn brief(nanoseconds: u64) -> String {
     let time = nanoseconds as f64;
     match nanoseconds {
@@ -97,12 +98,12 @@ pub(crate) fn brief(nanoseconds: u64) -> String {
     }
 }
 
-/// The moment of so many nanoseconds since 1970.
+/// Converts Unix nanoseconds to a time.
 pub(crate) fn at(nanoseconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds)
 }
 
-/// The time of the day: `12:00:05.250`
+/// Formats the time of day, such as `12:00:05.250`.
 pub(crate) fn clock(time: SystemTime) -> String {
     let since = time.duration_since(SystemTime::UNIX_EPOCH);
     let (since, moment) = (since.unwrap_or_default(), moment(time));
@@ -110,7 +111,7 @@ pub(crate) fn clock(time: SystemTime) -> String {
     format!("{time}.{:03}", since.subsec_millis())
 }
 
-/// How long ago something was; nothing if it is still to come.
+/// Returns the time since `then`, or zero if it is in the future.
 pub(crate) fn since(now: SystemTime, then: SystemTime) -> Duration {
     now.duration_since(then).unwrap_or_default()
 }
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short() {
+    fn formats_numbers() {
         for (number, expected) in [
             (0.0, "0"),
             (0.04, "0"),
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_at_a_glance() {
+    fn formats_durations_and_times() {
         for (seconds, expected) in [
             (0, "0 ms"),
             (59, "59 s"),

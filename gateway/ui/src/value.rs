@@ -1,5 +1,5 @@
-//! Arguments, exports and what a component says of itself, as text of the configuration language. Blocks of which
-//! there are several become a table.
+//! Renders arguments, exports and debug information in configuration syntax. Repeated blocks become
+//! tables.
 
 use maud::{Markup, html};
 
@@ -8,11 +8,11 @@ use crate::{frame::name, units};
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// `null`, a number, `true`: what is written as it is.
+    /// `null`, a number or a boolean, shown verbatim.
     Plain(String),
-    /// A text.
+    /// A string.
     Text(String),
-    /// What has no text: a secret, or a handle to a component.
+    /// A value that cannot be displayed: a secret or a capsule.
     Opaque(String),
     /// `[...]`
     Array(Vec<Self>),
@@ -20,39 +20,39 @@ pub enum Value {
     Object(Vec<(String, Self)>),
 }
 
-/// What stands in a body.
+/// An attribute or a block.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
     /// `name = value`
     Attribute(String, Value),
     /// `name "label" { ... }`
     Block {
-        /// Its name.
+        /// The dead letter's ID.
         name: String,
-        /// Its label, or nothing.
+        /// The label, which may be empty.
         label: String,
-        /// What is in it.
+        /// The statements in the block.
         body: Vec<Self>,
     },
 }
 
-/// Items of an array that are shown at once; the others are behind a click.
+/// Number of array items shown without expanding the list.
 const ITEMS_SHOWN: usize = 8;
 
-/// Items of an array and rows of a table that a page has: who needs others searches for them, or asks the API. Browsers
-/// are slow with thousands, and pages come anew every few seconds.
+/// Maximum number of array items or table rows on a page. Browsers are slow with thousands, and
+/// pages refresh every few seconds. The rest are available through search and the API.
 const SHOWN_MAX: usize = 200;
 
-/// Letters of a text that a page has.
+/// Maximum number of characters shown of a string.
 const LETTERS_MAX: usize = 2000;
 
-/// Longer than this a value gets lines of its own.
+/// A longer value is split across lines.
 const LINE_LENGTH: usize = 72;
 
-/// Rows from which on a table has its search.
+/// Minimum number of rows for a table to get a search field.
 const ROWS_SEARCHED: usize = 8;
 
-/// A body as text, each statement in its line.
+/// Renders a body with one statement per line.
 pub(crate) fn code(body: &[Statement]) -> Markup {
     html! { div.code { (statements(body)) } }
 }
@@ -121,35 +121,35 @@ fn shown(value: &Value) -> Markup {
     }
 }
 
-/// A text in quotes; of a long one the beginning.
+/// Renders a quoted string, truncated if it is long.
 fn written(text: &str) -> Markup {
     html! {
         @match text.char_indices().nth(LETTERS_MAX) {
             None => i { (quoted(text)) },
             Some((end, _)) => {
                 i { (quoted(&text[..end])) } " "
-                span.opaque { "and " (units::bytes((text.len() - end) as u64)) " more, which the API has" }
+                span.opaque { "and " (units::bytes((text.len() - end) as u64)) " more (see the API)" }
             },
         }
     }
 }
 
-/// The same of a text that is shown as it is.
+/// Truncates an unquoted string if it is long.
 fn beginning(text: &str) -> String {
     match text.char_indices().nth(LETTERS_MAX) {
         None => text.to_owned(),
         Some((end, _)) => {
             let more = units::bytes((text.len() - end) as u64);
-            format!("{} and {more} more, which the API has", &text[..end])
+            format!("{} and {more} more (see the API)", &text[..end])
         }
     }
 }
 
-/// Says that a list goes on, if it does.
+/// Renders a note if a list was truncated.
 fn cut(count: usize, what: &str) -> Markup {
     html! {
         @if count > SHOWN_MAX {
-            p.note { "The first " (SHOWN_MAX) " of " (units::whole(count as u64)) " " (what) ". The API has all." }
+            p.note { "Showing the first " (SHOWN_MAX) " of " (units::whole(count as u64)) " " (what) ". The API returns all of them." }
         }
     }
 }
@@ -169,7 +169,7 @@ fn length(value: &Value) -> usize {
     }
 }
 
-/// A text as the language writes it.
+/// Quotes a string in configuration syntax.
 fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for letter in text.chars() {
@@ -185,8 +185,8 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-/// What a component says of itself: blocks of the same name are rows of a table. Of many those are shown that have all
-/// words of a search.
+/// Renders debug information, with blocks of the same name as table rows. Large tables are filtered
+/// by the search terms.
 pub(crate) fn tables(body: &[Statement], search: &str) -> Markup {
     let mut names: Vec<&str> = Vec::new();
     let mut rest = Vec::new();
@@ -218,15 +218,15 @@ fn is_flat(body: &[Statement]) -> bool {
         .all(|statement| matches!(statement, Statement::Attribute(..)))
 }
 
-/// Columns that are looked at first.
+/// The columns that are shown first.
 const FIRST: [&str; 4] = ["health", "url", "last_error", "labels"];
 
-/// Whether it says that something is wrong.
+/// Whether an attribute reports an error.
 fn is_fault(statement: &Statement) -> bool {
     matches!(statement, Statement::Attribute(name, Value::Text(text)) if name == "last_error" && !text.is_empty())
 }
 
-/// Whether all words are somewhere in a row.
+/// Whether a row contains all search terms.
 fn has(row: &[Statement], words: &[String]) -> bool {
     fn add(value: &Value, text: &mut String) {
         match value {
@@ -252,7 +252,7 @@ fn has(row: &[Statement], words: &[String]) -> bool {
     words.iter().all(|word| text.contains(word))
 }
 
-/// The blocks of this name as a table.
+/// Renders the blocks with this name as a table.
 fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
     let words: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
     let rows = body.iter().filter_map(|statement| match statement {
@@ -261,7 +261,7 @@ fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
     });
     let rows = rows.filter(|row| has(row, &words));
     let mut rows: Vec<&Vec<Statement>> = rows.collect();
-    // What is wrong comes first.
+    // Rows with errors come first.
     rows.sort_by_key(|row| !row.iter().any(is_fault));
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
@@ -308,12 +308,12 @@ fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
     }
 }
 
-/// Labels beside each other.
+/// Renders labels inline.
 pub(crate) fn labels(labels: &[(String, String)]) -> Markup {
     html! { @for (name, value) in labels { span.label { (name) "=" (value) } " " } }
 }
 
-/// A text, of which only the time of the day is shown if it is a moment: it was a moment ago.
+/// Renders a string. A timestamp is shortened to the time of day, because it is always recent.
 pub(crate) fn moment(text: &str) -> Markup {
     let is_moment = text.len() >= 20 && text.as_bytes()[10] == b'T' && text.ends_with('Z');
     html! {
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_written_as_in_a_configuration() {
+    fn values_use_configuration_syntax() {
         let text = |text: &str| Value::Text(text.to_owned());
         let body = [
             Statement::Attribute("url".into(), text("a \"b\" <script>\n")),
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_does_not_grow_with_what_it_shows() {
+    fn large_values_are_truncated() {
         let text = Value::Text("é".repeat(1 << 20));
         let file = Value::Opaque("a".repeat(1 << 20));
         let items = Value::Array(vec![Value::Text("a long target".into()); 10_000]);
@@ -371,7 +371,7 @@ mod tests {
             let page = code(&[Statement::Attribute("a".into(), value)]).into_string();
             assert!(
                 page.len() < 20_000
-                    && page.contains("which the API has") | page.contains("The API has")
+                    && page.contains("(see the API)") | page.contains("The API returns")
             );
         }
     }
