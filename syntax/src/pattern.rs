@@ -1,13 +1,17 @@
-//! Go's regular expressions, which is what configurations have, in Rust's.
+//! Translates Go regular expressions, which configurations use, to the syntax of the `regex` crate.
 //!
-//! Both are RE2's syntax, with differences that would refuse a good pattern or change silently what one
-//! matches: in Go a `{` that begins no repetition is a letter, `\d`, `\w`, `\s` and `\b` mean ASCII, classes
-//! know no `&&`, `--` and `~~`, `\Q...\E` quotes, and a repetition cannot be repeated. So a pattern is read
-//! here as `regexp/syntax` reads it, and written anew.
+//! Both derive from RE2, but their differences would reject valid patterns or silently change
+//! matches. In Go, a `{` that does not start a repetition is a literal; `\d`, `\w`, `\s` and `\b`
+//! are ASCII-only; classes have no `&&`, `--` or `~~`; `\Q...\E` quotes; repetitions cannot be
+//! nested; and group names may repeat. This module parses a pattern as Go's `regexp/syntax` does
+//! and emits an equivalent one.
 
 use std::fmt::{self, Write};
 
-/// How often something may be repeated by counts, all counts around it multiplied.
+use regex::{Captures, Regex};
+use regex_automata::util::interpolate;
+
+/// Maximum product of nested repetition counts.
 const COPIES_MAX: u64 = 1000;
 
 /// The names of ASCII classes, as in `[[:word:]]`.
@@ -16,7 +20,7 @@ const CLASSES: [&str; 14] = [
     "space", "upper", "word", "xdigit",
 ];
 
-/// Why a text is no pattern, in Go's words.
+/// An invalid regular expression. The messages match Go's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternError {
     what: &'static str,
@@ -31,15 +35,15 @@ impl fmt::Display for PatternError {
 
 impl std::error::Error for PatternError {}
 
-fn wrong<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
+fn syntax_error<T>(what: &'static str, part: &str) -> Result<T, PatternError> {
     let part = part.to_owned();
     Err(PatternError { what, part })
 }
 
-/// A pattern of Go in the syntax of the crate `regex`.
+/// Translates a Go regular expression to the syntax of the `regex` crate.
 ///
 /// # Errors
-/// If Go would refuse it.
+/// Fails if Go would reject the pattern.
 pub fn translate(source: &str) -> Result<String, PatternError> {
     let mut translator = Translator {
         source,
@@ -54,18 +58,46 @@ pub fn translate(source: &str) -> Result<String, PatternError> {
     }
     match translator.groups.len() {
         1 => Ok(translator.out),
-        _ => wrong("missing closing )", source),
+        _ => syntax_error("missing closing )", source),
     }
 }
 
-/// A text as a pattern that matches just it, as Go's `QuoteMeta` writes it.
+/// Returns the name that a group of a translated pattern has in the original pattern.
+///
+/// Apply it to every name from `Regex::capture_names`. Several groups can have the same name.
+pub fn group_name(translated: &str) -> &str {
+    let renamed = translated.strip_suffix(']');
+    renamed
+        .and_then(|name| name.split_once('['))
+        .map_or(translated, |(_, name)| name)
+}
+
+/// Expands `$name` and `${name}` in a template like `Captures::expand`. As in Go, a name that
+/// several groups share refers to the first of them that took part in the match.
+pub fn expand(regex: &Regex, captures: &Captures<'_>, template: &str, out: &mut String) {
+    let index_of = |name: &str| {
+        regex
+            .capture_names()
+            .enumerate()
+            .position(|(index, other)| {
+                other.is_some_and(|other| group_name(other) == name)
+                    && captures.get(index).is_some()
+            })
+    };
+    let append = |index, out: &mut String| {
+        out.push_str(captures.get(index).map_or("", |group| group.as_str()));
+    };
+    interpolate::string(template, append, index_of, out);
+}
+
+/// Escapes a string so that it matches literally, like Go's `QuoteMeta`.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(letter) {
+    for character in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(character) {
             out.push('\\');
         }
-        out.push(letter);
+        out.push(character);
     }
     out
 }
@@ -74,18 +106,18 @@ struct Translator<'s> {
     source: &'s str,
     rest: &'s str,
     out: String,
-    /// The groups that are open, in the pattern itself as the first.
+    /// The open groups. The first represents the whole pattern.
     groups: Vec<Group>,
     names: Vec<&'s str>,
-    /// The repetition that has just been read, and all behind it.
+    /// The input from the start of the repetition that was just parsed, if any.
     repeated: Option<&'s str>,
 }
 
-/// How often what is in a group is copied by counted repetitions.
+/// Tracks the product of the repetition counts inside a group.
 #[derive(Default)]
 struct Group {
     copies: u64,
-    /// The same of what can be repeated next, if there is anything.
+    /// The product for the last atom, if there is one that can be repeated.
     last: Option<u64>,
 }
 
@@ -95,7 +127,7 @@ impl Group {
         self.last = Some(copies);
     }
 
-    /// Nothing before this can be repeated any more.
+    /// Ends the current atom, so that it can no longer be repeated.
     fn end(&mut self) {
         self.copies = self.copies.max(self.last.take().unwrap_or(0));
     }
@@ -103,15 +135,17 @@ impl Group {
 
 impl<'s> Translator<'s> {
     fn group(&mut self) -> &mut Group {
-        self.groups.last_mut().expect("the pattern itself is one")
+        self.groups
+            .last_mut()
+            .expect("the outermost group is never popped")
     }
 
     fn atom(&mut self) {
         self.group().add(1);
     }
 
-    fn literal(&mut self, letter: char) {
-        literal(letter, &mut self.out);
+    fn literal(&mut self, character: char) {
+        literal(character, &mut self.out);
         self.atom();
     }
 
@@ -126,7 +160,7 @@ impl<'s> Translator<'s> {
             }
             ')' => {
                 let Some(mut group) = self.groups.pop().filter(|_| !self.groups.is_empty()) else {
-                    return wrong("unexpected )", self.source);
+                    return syntax_error("unexpected )", self.source);
                 };
                 group.end();
                 self.out.push(')');
@@ -146,42 +180,42 @@ impl<'s> Translator<'s> {
             }
             '{' => match counts(before) {
                 None => self.literal('{'),
-                Some((counts, behind)) => {
-                    let text = &before[..before.len() - behind.len()];
+                Some((counts, after)) => {
+                    let text = &before[..before.len() - after.len()];
                     let Counts { min, max } = counts;
                     let is_ordered = max.is_none_or(|max| min <= max);
                     if min.max(max.unwrap_or(0)) > COPIES_MAX || !is_ordered {
-                        return wrong("invalid repeat count", text);
+                        return syntax_error("invalid repeat count", text);
                     }
-                    self.rest = behind;
+                    self.rest = after;
                     self.out.push_str(text);
                     return self.repeat(before, repeated, Some(counts));
                 }
             },
             '\\' => return self.escape(before),
-            letter => self.literal(letter),
+            character => self.literal(character),
         }
         Ok(())
     }
 
-    /// A repetition, which begins at `before`.
+    /// Handles a repetition operator that starts at `before`.
     fn repeat(
         &mut self,
         before: &'s str,
         repeated: Option<&'s str>,
         counts: Option<Counts>,
     ) -> Result<(), PatternError> {
-        if let Some(behind) = self.rest.strip_prefix('?') {
-            self.rest = behind;
+        if let Some(after) = self.rest.strip_prefix('?') {
+            self.rest = after;
             self.out.push('?');
         }
         let text = |from: &'s str, rest: &str| &from[..from.len() - rest.len()];
         if let Some(first) = repeated {
-            return wrong("invalid nested repetition operator", text(first, self.rest));
+            return syntax_error("invalid nested repetition operator", text(first, self.rest));
         }
         let rest = self.rest;
         let Some(copies) = &mut self.group().last else {
-            return wrong(
+            return syntax_error(
                 "missing argument to repetition operator",
                 text(before, rest),
             );
@@ -189,14 +223,14 @@ impl<'s> Translator<'s> {
         if let Some(Counts { min, max }) = counts {
             *copies *= max.unwrap_or(min);
             if *copies > COPIES_MAX {
-                return wrong("invalid repeat count", text(before, rest));
+                return syntax_error("invalid repeat count", text(before, rest));
             }
         }
         self.repeated = Some(before);
         Ok(())
     }
 
-    /// What an opening bracket begins, which is the first letter of `before`.
+    /// Handles the opening parenthesis at the start of `before`.
     fn open(&mut self, before: &'s str) -> Result<(), PatternError> {
         let Some(inner) = self.rest.strip_prefix('?') else {
             self.out.push('(');
@@ -205,17 +239,24 @@ impl<'s> Translator<'s> {
         };
         let named = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<'));
         if let Some(named) = named {
-            let Some((name, behind)) = named.split_once('>') else {
-                return wrong("invalid named capture", before);
+            let Some((name, after)) = named.split_once('>') else {
+                return syntax_error("invalid named capture", before);
             };
-            let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-            if name.is_empty() || !name.chars().all(is_name) || self.names.contains(&name) {
-                let text = &before[..before.len() - behind.len()];
-                return wrong("invalid named capture", text);
+            let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
+            if name.is_empty() || !name.chars().all(is_name) {
+                let text = &before[..before.len() - after.len()];
+                return syntax_error("invalid named capture", text);
             }
+            self.rest = after;
+            // The `regex` crate requires unique names that do not start with a digit. Brackets
+            // cannot occur in Go's names, so `group_name` can undo this.
+            let is_plain = !self.names.contains(&name) && !name.as_bytes()[0].is_ascii_digit();
+            let _ = if is_plain {
+                write!(self.out, "(?P<{name}>")
+            } else {
+                write!(self.out, "(?P<_{}[{name}]>", self.names.len())
+            };
             self.names.push(name);
-            self.rest = behind;
-            let _ = write!(self.out, "(?P<{name}>");
             self.groups.push(Group::default());
             return Ok(());
         }
@@ -223,14 +264,14 @@ impl<'s> Translator<'s> {
         self.flags(before)
     }
 
-    /// `(?i)` or `(?i-s:`, behind the question mark.
+    /// Parses the flags of `(?i)` or `(?i-s:`, after the question mark.
     fn flags(&mut self, before: &'s str) -> Result<(), PatternError> {
         let (mut on, mut off) = (String::new(), String::new());
         let (mut is_off, mut is_bare) = (false, false);
         while !self.rest.is_empty() {
             match next(&mut self.rest) {
                 flag @ ('i' | 'm' | 's' | 'U') => {
-                    // The last word about a flag counts.
+                    // The last occurrence of a flag wins.
                     let (to, from) = if is_off {
                         (&mut off, &mut on)
                     } else {
@@ -262,10 +303,10 @@ impl<'s> Translator<'s> {
             }
         }
         let text = &before[..before.len() - self.rest.len()];
-        wrong("invalid or unsupported Perl syntax", text)
+        syntax_error("invalid or unsupported Perl syntax", text)
     }
 
-    /// What a backslash begins, which is the first letter of `before`.
+    /// Handles the escape sequence at the start of `before`.
     fn escape(&mut self, before: &'s str) -> Result<(), PatternError> {
         let anchored = match self.rest.chars().next() {
             Some('A') => r"\A",
@@ -274,9 +315,9 @@ impl<'s> Translator<'s> {
             Some('z') => r"\z",
             Some('Q') => {
                 let quoted = &self.rest[1..];
-                let (quoted, behind) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-                quoted.chars().for_each(|letter| self.literal(letter));
-                self.rest = behind;
+                let (quoted, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+                quoted.chars().for_each(|character| self.literal(character));
+                self.rest = after;
                 return Ok(());
             }
             _ => "",
@@ -284,36 +325,38 @@ impl<'s> Translator<'s> {
         if !anchored.is_empty() {
             self.out.push_str(anchored);
             self.rest = &self.rest[1..];
-        } else if let Some((class, behind)) = short_class(before)? {
+        } else if let Some((class, after)) = short_class(before)? {
             let _ = write!(self.out, "[{class}]");
-            self.rest = behind;
+            self.rest = after;
         } else {
-            let (letter, behind) = escaped(before)?;
-            self.rest = behind;
-            code(letter, &mut self.out);
+            let (character, after) = escaped(before)?;
+            self.rest = after;
+            code(character, &mut self.out);
         }
         self.atom();
         Ok(())
     }
 }
 
-/// Takes the first letter of a text that has one.
+/// Consumes the next character of a non-empty string.
 fn next(rest: &mut &str) -> char {
-    let mut letters = rest.chars();
-    let first = letters.next().unwrap_or_default();
-    *rest = letters.as_str();
+    let mut characters = rest.chars();
+    let first = characters.next().unwrap_or_default();
+    *rest = characters.as_str();
     first
 }
 
-/// A letter that means itself, wherever it stands.
-fn literal(letter: char, out: &mut String) {
-    code(u32::from(letter), out);
+/// Writes a character so that it matches literally in any context.
+fn literal(character: char, out: &mut String) {
+    code(u32::from(character), out);
 }
 
-/// The same by its code, which may be that of no letter: then nothing matches it.
+/// Writes a code point as a literal. A surrogate matches nothing.
 fn code(code: u32, out: &mut String) {
     match char::from_u32(code) {
-        Some(letter) if letter.is_ascii_alphanumeric() || !letter.is_ascii() => out.push(letter),
+        Some(character) if character.is_ascii_alphanumeric() || !character.is_ascii() => {
+            out.push(character)
+        }
         Some(_) => {
             let _ = write!(out, r"\x{{{code:X}}}");
         }
@@ -324,19 +367,20 @@ fn code(code: u32, out: &mut String) {
 #[derive(Clone, Copy)]
 struct Counts {
     min: u64,
-    /// None without an upper bound.
+    /// `None` if there is no upper bound.
     max: Option<u64>,
 }
 
-/// `{2}`, `{2,}` or `{2,3}`, and what is behind it; nothing where the brace is a letter.
+/// Parses `{2}`, `{2,}` or `{2,3}` and returns the remaining input. Returns `None` if the brace is
+/// a literal.
 fn counts(text: &str) -> Option<(Counts, &str)> {
     let inner = text.strip_prefix('{')?;
-    let end = inner.find(|letter: char| !letter.is_ascii_digit() && letter != ',')?;
-    let (inner, behind) = (&inner[..end], inner[end..].strip_prefix('}')?);
+    let end = inner.find(|character: char| !character.is_ascii_digit() && character != ',')?;
+    let (inner, after) = (&inner[..end], inner[end..].strip_prefix('}')?);
     let number = |text: &str| {
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.is_empty();
         let is_plain = is_number && (text.len() == 1 || !text.starts_with('0'));
-        // One that is too large for a number is too large for a count.
+        // A number that overflows also exceeds the repetition limit.
         is_plain.then(|| text.parse().unwrap_or(u64::MAX))
     };
     let (min, max) = match inner.split_once(',') {
@@ -344,10 +388,10 @@ fn counts(text: &str) -> Option<(Counts, &str)> {
         Some((min, "")) => (number(min)?, None),
         Some((min, max)) => (number(min)?, Some(number(max)?)),
     };
-    Some((Counts { min, max }, behind))
+    Some((Counts { min, max }, after))
 }
 
-/// A class that an escape stands for, as it is written within brackets, and what is behind it.
+/// Translates a class escape such as `\d` for use inside brackets, and returns the remaining input.
 fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
     let mut rest = &text[1..];
     let class = match next(&mut rest) {
@@ -358,22 +402,22 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
         's' => r"\t\n\f\r\x{20}",
         'S' => r"[^\t\n\f\r\x{20}]",
         kind @ ('p' | 'P') if !rest.is_empty() => {
-            let letter = next(&mut rest);
-            let mut name = letter.to_string();
-            if letter == '{' {
-                let Some((inner, behind)) = rest.split_once('}') else {
-                    return wrong("invalid character class range", text);
+            let character = next(&mut rest);
+            let mut name = character.to_string();
+            if character == '{' {
+                let Some((inner, after)) = rest.split_once('}') else {
+                    return syntax_error("invalid character class range", text);
                 };
-                (name, rest) = (inner.to_owned(), behind);
+                (name, rest) = (inner.to_owned(), after);
             }
             let (name, is_turned) = match name.strip_prefix('^') {
                 Some(name) => (name.to_owned(), true),
                 None => (name, false),
             };
-            let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+            let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
             if name.is_empty() || !name.chars().all(is_name) {
                 let text = &text[..text.len() - rest.len()];
-                return wrong("invalid character class range", text);
+                return syntax_error("invalid character class range", text);
             }
             let kind = if (kind == 'P') == is_turned { 'p' } else { 'P' };
             return Ok(Some((format!(r"\{kind}{{{name}}}"), rest)));
@@ -383,14 +427,14 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
     Ok(Some((class.to_owned(), rest)))
 }
 
-/// The code of a letter that is escaped, and what is behind it.
+/// Parses an escaped character and returns its code point and the remaining input.
 fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
     let mut rest = &text[1..];
     if rest.is_empty() {
-        return wrong("trailing backslash at end of expression", "");
+        return syntax_error("trailing backslash at end of expression", "");
     }
-    let letter = next(&mut rest);
-    let found = match letter {
+    let character = next(&mut rest);
+    let found = match character {
         'a' => Some(7),
         'f' => Some(12),
         'n' => Some(10),
@@ -398,8 +442,8 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
         't' => Some(9),
         'v' => Some(11),
         'x' => match rest.strip_prefix('{') {
-            Some(inner) => inner.split_once('}').and_then(|(digits, behind)| {
-                rest = behind;
+            Some(inner) => inner.split_once('}').and_then(|(digits, after)| {
+                rest = after;
                 hex(digits)
             }),
             None => rest.get(..2).and_then(|digits| {
@@ -407,100 +451,103 @@ fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
                 hex(digits)
             }),
         },
-        // One digit alone refers to a group, which RE2 does not have.
-        '0'..='7' if letter == '0' || rest.starts_with(|next| matches!(next, '0'..='7')) => {
+        // A single digit would be a backreference, which RE2 does not support.
+        '0'..='7' if character == '0' || rest.starts_with(|next| matches!(next, '0'..='7')) => {
             let more = rest.bytes().take(2);
             let more = more.take_while(|byte| matches!(byte, b'0'..=b'7')).count();
             let digits = &text[1..2 + more];
             rest = &rest[more..];
             u32::from_str_radix(digits, 8).ok()
         }
-        letter if letter.is_ascii() && !letter.is_ascii_alphanumeric() => Some(u32::from(letter)),
+        character if character.is_ascii() && !character.is_ascii_alphanumeric() => {
+            Some(u32::from(character))
+        }
         _ => None,
     };
     match found {
         Some(code) => Ok((code, rest)),
-        None => wrong("invalid escape sequence", &text[..text.len() - rest.len()]),
+        None => syntax_error("invalid escape sequence", &text[..text.len() - rest.len()]),
     }
 }
 
-/// The code of hexadecimal digits, if it is one.
+/// Parses hexadecimal digits as a code point.
 fn hex(digits: &str) -> Option<u32> {
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let code = is_hex.then(|| u32::from_str_radix(digits, 16).ok())??;
     (code <= u32::from(char::MAX)).then_some(code)
 }
 
-/// Writes the class in brackets at the beginning of a text and gives back what is behind it.
+/// Translates the bracketed class at the start of `text` and returns the remaining input.
 fn class<'t>(text: &'t str, out: &mut String) -> Result<&'t str, PatternError> {
-    let unclosed = || wrong("missing closing ]", text);
+    let unclosed = || syntax_error("missing closing ]", text);
     out.push('[');
     let mut rest = &text[1..];
-    if let Some(behind) = rest.strip_prefix('^') {
+    if let Some(after) = rest.strip_prefix('^') {
         out.push('^');
-        rest = behind;
+        rest = after;
     }
     let mut is_first = true;
     loop {
-        if let Some(behind) = rest.strip_prefix(']').filter(|_| !is_first) {
+        if let Some(after) = rest.strip_prefix(']').filter(|_| !is_first) {
             out.push(']');
-            return Ok(behind);
+            return Ok(after);
         }
         is_first = false;
-        if let Some((name, behind)) = rest
+        if let Some((name, after)) = rest
             .strip_prefix("[:")
             .and_then(|name| name.split_once(":]"))
         {
             if !CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-                return wrong("invalid character class range", &format!("[:{name}:]"));
+                return syntax_error("invalid character class range", &format!("[:{name}:]"));
             }
             let _ = write!(out, "[:{name}:]");
-            rest = behind;
+            rest = after;
             continue;
         }
         if rest.starts_with('\\')
-            && let Some((class, behind)) = short_class(rest)?
+            && let Some((class, after)) = short_class(rest)?
         {
             out.push_str(&class);
-            rest = behind;
+            rest = after;
             continue;
         }
         let range = rest;
-        let Some((low, behind)) = class_letter(rest)? else {
+        let Some((low, after)) = class_character(rest)? else {
             return unclosed();
         };
-        rest = behind;
+        rest = after;
         let end = rest.strip_prefix('-').filter(|end| !end.starts_with(']'));
         let Some(end) = end.filter(|end| !end.is_empty()) else {
             member(low, low, out);
             continue;
         };
-        let Some((high, behind)) = class_letter(end)? else {
+        let Some((high, after)) = class_character(end)? else {
             return unclosed();
         };
-        rest = behind;
+        rest = after;
         if high < low {
             let range = &range[..range.len() - rest.len()];
-            return wrong("invalid character class range", range);
+            return syntax_error("invalid character class range", range);
         }
         member(low, high, out);
     }
 }
 
-/// The code of a letter in a class, and what is behind it; nothing at the end of the text.
-fn class_letter(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
+/// Parses one character in a class. Returns its code point and the remaining input, or `None` at
+/// the end.
+fn class_character(text: &str) -> Result<Option<(u32, &str)>, PatternError> {
     if text.starts_with('\\') {
         return escaped(text).map(Some);
     }
-    let mut letters = text.chars();
-    let letter = letters.next();
-    Ok(letter.map(|letter| (u32::from(letter), letters.as_str())))
+    let mut characters = text.chars();
+    let character = characters.next();
+    Ok(character.map(|character| (u32::from(character), characters.as_str())))
 }
 
-/// The codes between which there are no letters.
+/// The surrogate code points, which are not characters.
 const SURROGATES: std::ops::RangeInclusive<u32> = 0xD800..=0xDFFF;
 
-/// Writes a range into a class. Its ends may be codes of no letters.
+/// Writes a class range, moving surrogate endpoints inwards.
 fn member(low: u32, high: u32, out: &mut String) {
     let low = if SURROGATES.contains(&low) {
         SURROGATES.end() + 1
@@ -523,8 +570,6 @@ fn member(low: u32, high: u32, out: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use regex::Regex;
-
     use super::*;
 
     fn compile(source: &str) -> Regex {
@@ -532,9 +577,9 @@ mod tests {
         Regex::new(&translated).unwrap_or_else(|error| panic!("{source} as {translated}: {error}"))
     }
 
-    /// Patterns with a text and what Go's `FindStringIndex` says of it.
+    /// The expected spans are the results of Go's `FindStringIndex`.
     #[test]
-    fn patterns_find_what_they_find_in_go() {
+    fn matches_like_go() {
         for (source, text, found) in [
             ("^{", "{\"a\":1}", Some((0, 1))),
             ("{(.+)}", "{a}", Some((0, 3))),
@@ -595,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_refuses_is_refused_in_its_words() {
+    fn rejects_invalid_patterns_with_go_messages() {
         for (source, words) in [
             ("a**", "invalid nested repetition operator: `**`"),
             ("a*+", "invalid nested repetition operator: `*+`"),
@@ -627,18 +672,30 @@ mod tests {
             ("(?=a)", "invalid or unsupported Perl syntax: `(?=`"),
             ("(?x)a", "invalid or unsupported Perl syntax: `(?x`"),
             ("(?i-)a", "invalid or unsupported Perl syntax: `(?i-)`"),
-            ("(?P<n>a)(?P<n>b)", "invalid named capture: `(?P<n>`"),
             ("(?P<a b>a)", "invalid named capture: `(?P<a b>`"),
         ] {
             match translate(source) {
-                Ok(translated) => panic!("{source} is taken as {translated}"),
+                Ok(translated) => panic!("{source} was accepted as {translated}"),
                 Err(error) => assert_eq!(error.to_string(), words, "{source}"),
             }
         }
     }
 
     #[test]
-    fn what_is_quoted_matches_itself() {
+    fn group_names_may_repeat_or_start_with_a_digit() {
+        let regex = compile("(?P<n>a)|(?P<n>b)(?P<2xx>c)|(?P<n>d)");
+        let names: Vec<_> = regex.capture_names().flatten().map(group_name).collect();
+        assert_eq!(names, ["n", "n", "2xx", "n"]);
+        for (text, expected) in [("a", "a--a"), ("bc", "b-c-"), ("d", "d--")] {
+            let mut expanded = String::new();
+            let captures = regex.captures(text).unwrap();
+            expand(&regex, &captures, "$n-${2xx}-$1", &mut expanded);
+            assert_eq!(expanded, expected);
+        }
+    }
+
+    #[test]
+    fn quoted_string_matches_itself() {
         let text = r"a.b*c\d[e]{1}^$|(x)?+ #&-~é";
         assert_eq!(
             compile(&quote(text)).find(text).map(|found| found.len()),

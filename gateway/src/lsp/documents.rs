@@ -1,4 +1,4 @@
-//! The documents that are open in the editor, and the files that belong to the same configuration.
+//! Tracks the editor's open documents and the other files of the same configuration.
 
 use std::{
     collections::BTreeMap,
@@ -11,18 +11,18 @@ use lsp_types::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
-/// What may stand in the path of an address as it is.
-const KEPT: &AsciiSet = &NON_ALPHANUMERIC
+/// Characters to percent-encode in a file URI.
+const URI_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'~');
 
-/// Files of a folder that are read: as many as a configuration may have.
+/// Maximum number of files read from a directory, as for a configuration.
 const FILES_MAX: usize = 256;
 
-/// What is open, by its address.
+/// The open documents by URI.
 #[derive(Debug, Default)]
 pub(super) struct Documents {
     open: BTreeMap<Uri, SourceFile>,
@@ -35,9 +35,9 @@ pub(super) struct File {
     pub(super) source: SourceFile,
 }
 
-/// The files that are one configuration; the one that was asked about is the first.
+/// The files of one configuration. The requested document comes first.
 #[derive(Clone, Debug)]
-pub(super) struct Unit {
+pub(super) struct Configuration {
     pub(super) files: Vec<File>,
 }
 
@@ -61,7 +61,7 @@ impl Documents {
     }
 
     /// The configuration that an open document belongs to.
-    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> Unit {
+    pub(super) fn unit(&self, uri: &Uri, folder: bool) -> Configuration {
         let mut files: Vec<File> = Vec::new();
         if let Some(source) = self.open.get(uri) {
             let (uri, source) = (uri.clone(), source.clone());
@@ -71,10 +71,10 @@ impl Documents {
             let beside = siblings(&asked).into_iter().filter(|path| *path != asked);
             files.extend(beside.filter_map(|path| self.file(&path)));
         }
-        Unit { files }
+        Configuration { files }
     }
 
-    /// A file as the editor has it, or as it is on disk.
+    /// Returns the editor's version of a file if it is open, or else reads it from disk.
     fn file(&self, at: &Path) -> Option<File> {
         let open = self
             .open
@@ -86,12 +86,12 @@ impl Documents {
         }
         let mut bytes = Vec::new();
         let file = fs::File::open(at).ok()?;
-        // One byte more than a file may have, so that one that is too long is refused.
+        // Read one byte past the limit, so that the parser rejects an oversized file.
         file.take(FILE_BYTES_MAX as u64 + 1)
             .read_to_end(&mut bytes)
             .ok()?;
         let source = SourceFile::from_bytes(at.display().to_string(), &bytes);
-        let uri = format!("file://{}", utf8_percent_encode(at.to_str()?, KEPT));
+        let uri = format!("file://{}", utf8_percent_encode(at.to_str()?, URI_ESCAPED));
         Some(File {
             uri: uri.parse().ok()?,
             source,
@@ -99,14 +99,14 @@ impl Documents {
     }
 }
 
-/// The path of a document that is a file.
+/// Returns the path of a `file://` URI.
 fn path(uri: &Uri) -> Option<PathBuf> {
     let path = uri.as_str().strip_prefix("file://")?;
     let path = percent_decode_str(path).decode_utf8().ok()?;
     Some(PathBuf::from(&*path))
 }
 
-/// The configuration files in the folder of a file, by name.
+/// Lists the *.alloy files in a file's directory, sorted by name.
 fn siblings(file: &Path) -> Vec<PathBuf> {
     let folder = file.parent().unwrap_or(Path::new("/"));
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -120,8 +120,8 @@ fn siblings(file: &Path) -> Vec<PathBuf> {
     found
 }
 
-impl Unit {
-    /// The document that was asked about.
+impl Configuration {
+    /// Returns the requested document.
     pub(super) fn document(&self) -> Option<&SourceFile> {
         self.files.first().map(|file| &file.source)
     }

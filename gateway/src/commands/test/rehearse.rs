@@ -1,6 +1,7 @@
-//! `corten rehearse`: runs a component alone on data that passed it, for the web interface.
+//! `corten rehearse`: runs one component on captured data for the web UI's "Try a change" page.
 //!
-//! It is a process of its own: its clock goes as in a test, and what it takes of time and memory has an end.
+//! It runs as a separate process so that it can use a simulated clock and have its time and memory
+//! limited.
 
 use std::{
     collections::HashMap,
@@ -11,7 +12,7 @@ use std::{
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use super::{super::fail, trial::on_stage};
+use super::{super::fail, runner::with_harness};
 use crate::{
     admin::{Answer, Finding, Task},
     app::trial::{alone, faults},
@@ -23,15 +24,15 @@ use crate::{
     graph::{Stability, TestMode, standard_library},
 };
 
-/// Bytes that it may write to.
+/// The process's data segment limit.
 const MEMORY_BYTES: u64 = 1 << 30;
 
-/// How long it is waited for what a component holds back, such as whole traces, or sums of a minute.
-const HELD_BACK: Duration = Duration::from_secs(61);
+/// Simulated time to wait for buffered output, such as complete traces or one-minute aggregates.
+const FLUSH_WAIT: Duration = Duration::from_secs(61);
 
-/// Items that are shown, and letters of each.
+/// Maximum number of items returned, and of characters per item.
 const ITEMS_MAX: usize = 500;
-const LETTERS_MAX: usize = 8000;
+const CHARACTERS_MAX: usize = 8000;
 
 /// Reads a [`Task`] from standard input, and writes its [`Answer`].
 pub fn rehearse() -> ExitCode {
@@ -48,13 +49,13 @@ pub fn rehearse() -> ExitCode {
                 .map_err(|error| error.to_string())
         })
         .and_then(|_| serde_json::from_str::<Task>(&text).map_err(|error| error.to_string()))
-        .map(|task| answer(&task))
+        .map(|task| run_task(&task))
         .and_then(|answer| serde_json::to_string(&answer).map_err(|error| error.to_string()))
         .and_then(|text| write_out(&text));
     answered.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-fn answer(task: &Task) -> Answer {
+fn run_task(task: &Task) -> Answer {
     let found = faults(&alone(&task.after)).into_iter();
     let found: Vec<Finding> = found
         .map(|(line, is_error, message)| Finding {
@@ -72,7 +73,7 @@ fn answer(task: &Task) -> Answer {
     }
 }
 
-/// What a block makes of the input.
+/// Runs a block on the input and returns its output.
 fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
     let test_mode = TestMode {
         part: test_mode::part,
@@ -82,25 +83,25 @@ fn outcome(task: &Task, block: &str) -> Result<Vec<String>, String> {
         library: standard_library(),
     };
     let (files, stability) = (alone(block), Stability::Experimental);
-    on_stage(
+    with_harness(
         &files,
         stability,
         test_mode,
         SystemTime::now(),
-        async |mut stage| {
-            stage.watch(&task.component).await?;
-            stage
-                .give(&task.component, &task.input, &task.tenant)
+        async |mut harness| {
+            harness.watch(&task.component).await?;
+            harness
+                .send_input(&task.component, &task.input, &task.tenant)
                 .await?;
-            stage.pass(HELD_BACK).await;
-            if let Some(refusal) = stage.refusals().into_iter().next() {
+            harness.pass(FLUSH_WAIT).await;
+            if let Some(refusal) = harness.refusals().into_iter().next() {
                 return Err(refusal);
             }
-            let came = stage.came(&task.component).await?;
-            let items = came
+            let actual = harness.output(&task.component).await?;
+            let items = actual
                 .iter()
                 .flat_map(|batch| items(&batch.payload, Shown::ALL));
-            let cut = |item: String| match item.char_indices().nth(LETTERS_MAX) {
+            let cut = |item: String| match item.char_indices().nth(CHARACTERS_MAX) {
                 Some((end, _)) => format!("{}…", &item[..end]),
                 None => item,
             };

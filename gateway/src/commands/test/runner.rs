@@ -1,5 +1,5 @@
-//! One test: its configuration runs, gets what the test gives it at the time at which it gives it, and what comes out
-//! is looked at.
+//! Runs one test: starts its configuration, sends the inputs at their scheduled times, and checks
+//! the outputs.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -23,7 +23,7 @@ use super::{
     check,
     file::{Input, Output, Test, TestFile},
     folder,
-    stage::{Stage, Standstill, are_targets},
+    harness::{PausedClock, TestHarness, are_targets},
 };
 use crate::{
     cli::ConfigOptions,
@@ -31,32 +31,32 @@ use crate::{
     graph::{Module, Stability, TestMode},
 };
 
-/// How long tasks may take to end behind a test.
+/// How long to wait for tasks to finish after a test.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Memory of the log of a test, which holds what somebody has written by hand.
+/// Memory budget for the test's WAL, which holds only small amounts of data.
 const LOG_BYTES: u64 = 32 << 20;
 
-/// Something that happens in a test.
+/// A step of a test.
 enum Event {
-    /// A component gets something.
-    Give(Input, Vec<String>),
-    /// What came is looked at.
-    Look(Output, Option<Vec<Value>>),
+    /// Sends input to a component.
+    SendInput(Input, Vec<String>),
+    /// Checks a component's output.
+    CheckOutput(Output, Option<Vec<Value>>),
 }
 
-/// All that a test says.
+/// The schedule of a test.
 struct Plan {
-    /// In their order, each with the time since the beginning.
+    /// The steps in order, each with its time relative to the start.
     events: Vec<(Duration, Event)>,
-    /// What components export, by their ids.
+    /// Mock exports by component ID.
     exports: HashMap<String, Object>,
 }
 
-/// Runs a test, and says what was not as it must be.
+/// Runs a test and returns its failure messages.
 ///
 /// # Errors
-/// If it cannot be run.
+/// Fails if the test cannot be set up.
 pub(super) fn run(
     file: &TestFile,
     test: &Test,
@@ -64,7 +64,12 @@ pub(super) fn run(
 ) -> Result<Vec<String>, String> {
     let files = configuration(file, test, options)?;
     let begin = test.time.parse::<jiff::Timestamp>();
-    let begin = begin.map_err(|_| format!("{:?} is no time like 2026-01-01T00:00:00Z", test.time));
+    let begin = begin.map_err(|_| {
+        format!(
+            "invalid time {:?}: expected a value such as 2026-01-01T00:00:00Z",
+            test.time
+        )
+    });
     let begin = SystemTime::from(begin?);
     let Plan { events, exports } = plan(file, test)?;
     let test_mode = TestMode {
@@ -75,71 +80,78 @@ pub(super) fn run(
         library: library(&test.environment),
     };
     let stability = options.stability.into();
-    on_stage(&files, stability, test_mode, begin, async |stage| {
-        play(stage, events).await
+    with_harness(&files, stability, test_mode, begin, async |harness| {
+        run_steps(harness, events).await
     })
 }
 
-/// Lets something happen to a configuration that runs apart from the world, and begins at this time.
+/// Starts a configuration in isolation at the simulated time `begin`, and runs `play` against it.
 ///
 /// # Errors
-/// What is wrong with the configuration, or went wrong with the rest.
-pub(super) fn on_stage<T>(
+/// Returns configuration errors, setup errors and the error of `play`.
+pub(super) fn with_harness<T>(
     files: &[SourceFile],
     stability: Stability,
     test_mode: TestMode,
     begin: SystemTime,
-    play: impl AsyncFnOnce(Stage) -> Result<T, String>,
+    run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, String>,
 ) -> Result<T, String> {
     let kept = tempfile::tempdir().map_err(|error| error.to_string())?;
     let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
     storage.disk_reserve_bytes = 0;
     let log = wal::Log::open(storage).map_err(|error| error.to_string())?;
     let runtime = runtime::Builder::new_current_thread()
-        // Without the other drivers nobody could open a socket.
+        // Without the I/O driver, components cannot open sockets.
         .enable_time()
         .start_paused(true)
         .build()
         .map_err(|error| error.to_string())?;
     let played = runtime.block_on(async {
-        let standstill = Standstill::begin();
+        let paused_clock = PausedClock::begin();
         clock::set(begin);
         ottl::tell_time_by(clock::timestamp);
-        let stage = Stage::build(files, stability, test_mode, log.clone(), standstill).await;
-        play(stage?).await
+        let harness =
+            TestHarness::build(files, stability, test_mode, log.clone(), paused_clock).await;
+        run_steps(harness?).await
     });
     runtime.shutdown_timeout(GRACE);
     log.close();
     played
 }
 
-/// Lets everything happen in its order.
-async fn play(mut stage: Stage, events: Vec<(Duration, Event)>) -> Result<Vec<String>, String> {
+/// Runs the steps in order.
+async fn run_steps(
+    mut harness: TestHarness,
+    events: Vec<(Duration, Event)>,
+) -> Result<Vec<String>, String> {
     for (_, event) in &events {
-        if let Event::Look(output, data) = event
-            && !stage.has_targets(&output.from, data.as_deref().unwrap_or_default())
+        if let Event::CheckOutput(output, data) = event
+            && !harness.has_targets(&output.from, data.as_deref().unwrap_or_default())
         {
-            stage.watch(&output.from).await?;
+            harness.watch(&output.from).await?;
         }
     }
     let (mut now, mut failures) = (Duration::ZERO, Vec::new());
     for (at, event) in events {
         if at > now {
-            stage.pass(at - now).await;
+            harness.pass(at - now).await;
             now = at;
         }
         match event {
-            Event::Give(input, texts) => stage.give(&input.to, &texts, &input.tenant).await?,
-            Event::Look(output, data) => {
-                failures.extend(check::look(&mut stage, &output, data).await?);
+            Event::SendInput(input, texts) => {
+                harness.send_input(&input.to, &texts, &input.tenant).await?
+            }
+            Event::CheckOutput(output, data) => {
+                failures.extend(check::check_output(&mut harness, &output, data).await?);
             }
         }
     }
-    failures.extend(stage.refusals());
+    failures.extend(harness.refusals());
     Ok(failures)
 }
 
-/// The configuration of a test: what it names, or its file does, and the components in the file.
+/// Loads the configuration named by the test or its file, plus the components defined in the test
+/// file.
 fn configuration(
     file: &TestFile,
     test: &Test,
@@ -148,16 +160,16 @@ fn configuration(
     let mut files = Vec::new();
     if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
         let path = folder(file.source.name()).join(path);
-        files = Sources::new(Some(path)).in_language(options).read()?;
+        files = Sources::new(Some(path)).with_format(options).read()?;
     }
     files.extend(file.components.clone());
     match files.is_empty() {
-        true => Err("it has no configuration: name one with config = \"config.alloy\"".to_owned()),
+        true => Err("the test has no configuration; add config = \"config.alloy\"".to_owned()),
         false => Ok(files),
     }
 }
 
-/// What imports import in a test, by their ids.
+/// Loads the test's replacement modules, by import ID.
 fn modules(
     file: &TestFile,
     test: &Test,
@@ -171,11 +183,11 @@ fn modules(
     });
     let imports: Vec<String> = imports.collect();
     let given = test.modules.iter().map(|(id, path)| {
-        // Those in modules are known when these are read.
+        // Imports nested in modules are not known until those modules are loaded.
         if !id.contains('/') && !imports.contains(id) {
             let known = imports.iter().map(|id| &**id);
             let note = did_you_mean(id, known).map_or(String::new(), |it| format!("; {it}"));
-            return Err(format!("there is no import {id}{note}"));
+            return Err(format!("unknown import {id}{note}"));
         }
         let module = import::file::module(&folder(file.source.name()).join(path))?;
         Ok((id.clone(), module))
@@ -183,7 +195,7 @@ fn modules(
     given.collect()
 }
 
-/// What is to happen in a test.
+/// Builds the schedule of a test.
 fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
     let folder = folder(file.source.name());
     let first = test.first.iter().map(|(to, data)| Input {
@@ -204,13 +216,13 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
         }
         if !input.exports.is_empty() {
             if !input.at.is_zero() {
-                let why = "what a component exports is there from the beginning, and has no `at`";
+                let why = "mock exports apply from the start of the test and cannot have `at`";
                 return Err(format!("input to {}: {why}", input.to));
             }
             exports.insert(input.to.clone(), input.exports.clone());
         }
         if !given.is_empty() {
-            events.push((input.at, Event::Give(input, given)));
+            events.push((input.at, Event::SendInput(input, given)));
         }
     }
     let last = test.last.iter().map(|(from, data)| Output {
@@ -220,7 +232,7 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
     });
     let outputs: Vec<Output> = test.outputs.iter().cloned().chain(last).collect();
     if outputs.is_empty() {
-        return Err("it says nothing that must come out: add outputs".to_owned());
+        return Err("the test has no expectations; add outputs".to_owned());
     }
     let times = events.iter().map(|(at, _)| *at);
     let times = times.chain(outputs.iter().filter_map(|output| output.at));
@@ -232,26 +244,26 @@ fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
             data.get_or_insert_default()
                 .extend(more.into_iter().map(Value::from));
         }
-        events.push((output.at.unwrap_or(end), Event::Look(output, data)));
+        events.push((output.at.unwrap_or(end), Event::CheckOutput(output, data)));
     }
-    // What comes at the same time stays in this order.
+    // The sort is stable, so inputs precede checks at the same time.
     events.sort_by_key(|(at, _)| *at);
     Ok(Plan { events, exports })
 }
 
-/// Values as texts.
+/// Converts values to strings.
 ///
 /// # Errors
-/// If one is something else.
+/// Fails if a value is not a string.
 pub(super) fn texts(data: &[Value]) -> Result<Vec<String>, String> {
     let text = |value: &Value| match value {
         Value::String(text) => Ok(text.to_string()),
-        other => Err(format!("expected texts, got {}", other.describe())),
+        other => Err(format!("expected strings, got {}", other.describe())),
     };
     data.iter().map(text).collect()
 }
 
-/// What is in a file: one request in JSON, or an item in each line.
+/// Reads a data file: one JSON request, or one item per line.
 fn read(path: &Path) -> Result<Vec<String>, String> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -261,10 +273,10 @@ fn read(path: &Path) -> Result<Vec<String>, String> {
     Ok(text.lines().map(ToOwned::to_owned).collect())
 }
 
-/// This machine, with some variables of a test.
-struct Given(BTreeMap<String, String>);
+/// The process environment, overridden by a test's variables.
+struct TestEnvironment(BTreeMap<String, String>);
 
-impl Environment for Given {
+impl Environment for TestEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         self.0.get(name).cloned().or_else(|| System.variable(name))
     }
@@ -275,6 +287,6 @@ impl Environment for Given {
 }
 
 fn library(environment: &BTreeMap<String, String>) -> Library {
-    let environment = Arc::new(Given(environment.clone()));
+    let environment = Arc::new(TestEnvironment(environment.clone()));
     Library::new(environment, env!("CARGO_PKG_VERSION"))
 }
