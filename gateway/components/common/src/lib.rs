@@ -1,4 +1,4 @@
-//! What several families of components share, and the components on which others build.
+//! Code shared by the component families, and the discovery and local components.
 
 pub mod azure;
 pub mod blocks;
@@ -40,3 +40,7 @@ pub mod time;
 pub mod tls;
 pub mod uuid;
 pub mod watch;
+
+/// A validation error: the name of the invalid argument, and a message that reads on from that
+/// name, as in `("poll_timeout", "must be greater than 0")`.
+pub type ArgumentError = (&'static str, String);
