@@ -1,7 +1,8 @@
-//! Takes lines through stages that read, change and drop them.
+//! Runs log entries through a pipeline of stages that parse, transform and filter them.
 //!
-//! Some stages put several lines together. Their lines wait in the log, as those of a destination do: whoever
-//! sent them is answered, and what is not complete holds up nobody else. The other lines go straight on.
+//! Some stages join several lines into one. Lines that these stages may need are queued in the WAL
+//! and acknowledged immediately, so an incomplete block delays only its own stream. All other lines
+//! are forwarded directly.
 //!
 //! ```alloy
 //! loki.process "shop" {
@@ -75,111 +76,111 @@ use stage::{Builder, Pass, Stage};
 use unfinished::Unfinished;
 use worker::Worker;
 
-/// Where lines go, and what is done to them.
+/// Arguments of `loki.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines that are kept.
+    /// Receivers to send the processed entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// What is done to each line, in this order.
+    /// Stages to apply to each entry, in order.
     #[stages(prefix = "stage")]
     stages: Vec<StageBlock>,
 }
 
-/// A stage.
+/// A pipeline stage.
 #[derive(syntax::BlockEnum, Clone, Debug, PartialEq)]
 pub enum StageBlock {
-    /// Reads lines as container runtimes write them.
+    /// Parses lines in the CRI log format.
     #[block("cri")]
     Cri(containers::CriStage),
-    /// Takes colours out of lines.
+    /// Strips ANSI color codes from lines.
     #[block("decolorize")]
     Decolorize(formats::DecolorizeStage),
-    /// Reads lines of Docker's JSON log files.
+    /// Parses lines in Docker's JSON log format.
     #[block("docker")]
     Docker(containers::DockerStage),
-    /// Drops lines.
+    /// Drops entries that match conditions.
     #[block("drop")]
     Drop(filter::DropStage),
-    /// Takes values out of messages of Windows, by lines.
+    /// Extracts `key: value` lines from a Windows event message.
     #[block("eventlogmessage")]
     EventLogMessage(windows::EventLogMessageStage),
-    /// Finds out where an address is.
+    /// Looks up the location of an IP address.
     #[block("geoip")]
     GeoIp(geoip::GeoIpStage),
-    /// Takes values out of JSON.
+    /// Extracts values from JSON.
     #[block("json")]
     Json(json::JsonStage),
-    /// Takes labels away.
+    /// Removes the listed labels.
     #[block("label_drop")]
     LabelDrop(labels::LabelDropStage),
-    /// Takes all other labels away.
+    /// Removes all labels except the listed ones.
     #[block("label_keep")]
     LabelKeep(labels::LabelKeepStage),
-    /// Makes labels of values.
+    /// Sets labels from extracted values.
     #[block("labels")]
     Labels(labels::LabelsStage),
-    /// Drops lines beyond a rate, or lets their senders wait.
+    /// Limits the rate of lines by dropping them or applying backpressure.
     #[block("limit")]
     Limit(limit::LimitStage),
-    /// Takes values out of `key=value` pairs.
+    /// Extracts values from logfmt `key=value` pairs.
     #[block("logfmt")]
     Logfmt(logfmt::LogfmtStage),
-    /// Replaces numbers of payment cards.
+    /// Redacts payment card numbers.
     #[block("luhn")]
     Luhn(text::LuhnStage),
-    /// Runs stages for some lines.
+    /// Applies nested stages to, or drops, entries that match a selector.
     #[block("match")]
     Match(matcher::MatchStage),
-    /// Makes metrics of lines.
+    /// Generates metrics from entries.
     #[block("metrics")]
     Metrics(metrics::MetricsStage),
-    /// Makes one of several lines.
+    /// Joins multiple lines into one entry.
     #[block("multiline")]
     Multiline(multiline::MultilineStage),
-    /// Makes a value the line.
+    /// Replaces the line with an extracted value.
     #[block("output")]
     Output(text::OutputStage),
-    /// Packs values and labels into the line.
+    /// Embeds extracted values and labels in the line as JSON.
     #[block("pack")]
     Pack(text::PackStage),
-    /// Takes values out of a text by what stands between them.
+    /// Extracts values with a LogQL pattern.
     #[block("pattern")]
     Pattern(pattern::PatternStage),
-    /// Takes values out of a text by named groups.
+    /// Extracts values with the named groups of a regular expression.
     #[block("regex")]
     Regex(regex::RegexStage),
-    /// Replaces what groups capture.
+    /// Replaces the text that a regular expression's groups capture.
     #[block("replace")]
     Replace(rewrite::ReplaceStage),
-    /// Keeps a share of all lines.
+    /// Keeps a random fraction of entries.
     #[block("sampling")]
     Sampling(filter::SamplingStage),
-    /// Makes a line of each item of a list.
+    /// Splits a JSON array into one entry per element.
     #[block("split_json")]
     SplitJson(formats::SplitJsonStage),
-    /// Adds labels.
+    /// Adds labels with fixed values.
     #[block("static_labels")]
     StaticLabels(labels::StaticLabelsStage),
-    /// Makes structured metadata of values and labels.
+    /// Sets structured metadata from extracted values and labels.
     #[block("structured_metadata")]
     StructuredMetadata(metadata::StructuredMetadataStage),
-    /// Takes structured metadata away.
+    /// Removes structured metadata.
     #[block("structured_metadata_drop")]
     StructuredMetadataDrop(metadata::StructuredMetadataDropStage),
-    /// Makes a value of a template.
+    /// Sets an extracted value from a Go template.
     #[block("template")]
     Template(rewrite::TemplateStage),
-    /// Says whose a line is.
+    /// Sets the tenant ID of an entry.
     #[block("tenant")]
     Tenant(labels::TenantStage),
-    /// Takes a line's time from a value.
+    /// Sets an entry's timestamp from an extracted value.
     #[block("timestamp")]
     Timestamp(timestamp::TimestampStage),
-    /// Cuts texts off that are too long.
+    /// Truncates lines, labels and values that exceed a size limit.
     #[block("truncate")]
     Truncate(text::TruncateStage),
-    /// Takes values out of messages of Windows, by sections.
+    /// Extracts values from the sections of a Windows event message.
     #[block("windowsevent")]
     WindowsEvent(windows::WindowsEventStage),
 }
@@ -222,19 +223,20 @@ impl StageBlock {
     }
 }
 
-/// Which lines may belong to others that have not come yet.
+/// Which lines a pipeline may join with lines that arrive later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Joining {
-    /// None.
+    /// No lines.
     Nothing,
-    /// Those that a container runtime has marked as parts.
+    /// Lines that a container runtime marked as partial.
     Parts,
-    /// All.
+    /// Any line.
     Everything,
 }
 
 impl Joining {
-    /// What these stages put together. `is_raw` is whether lines are still as their source has read them.
+    /// Determines which lines `stages` may join. `is_raw` tracks whether earlier stages left lines
+    /// unmodified.
     fn of(stages: &[StageBlock], is_raw: &mut bool) -> Self {
         let of_stage = |stage: &StageBlock| match stage {
             StageBlock::Multiline(_) => Self::Everything,
@@ -257,7 +259,7 @@ impl Joining {
     }
 }
 
-/// Stages, one after the other.
+/// A sequence of stages.
 struct Pipeline(Vec<Box<dyn Stage>>);
 
 impl Pipeline {
@@ -272,17 +274,17 @@ impl Pipeline {
     }
 }
 
-/// The stages of a configuration.
+/// The `loki.process` component.
 pub struct Component {
     ctx: ComponentContext,
     pipeline: Pipeline,
     joining: Joining,
-    /// What waits for further lines.
+    /// Queued lines that may be joined with later ones.
     backlog: Backlog,
-    /// Stages for which senders wait.
+    /// Rate limits that apply backpressure.
     gates: Vec<Arc<Gate>>,
     custom: Arc<Custom>,
-    /// The metrics that the stages make.
+    /// Names of the metrics that the stages generate.
     metrics: BTreeSet<String>,
     outputs: Fanout,
 }
@@ -323,9 +325,9 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Whether lines of a batch may go on with what has not come yet, or with what waits.
+    /// Whether a batch must be queued, because its lines may be joined with queued or future lines.
     fn waits(&self, batch: &Batch, loki: &Loki) -> bool {
-        // What the process says of itself is never put off: it may be about the log.
+        // Corten's own logs are never queued: they may report a WAL failure.
         if self.joining == Joining::Nothing || batch.context.own || loki.entries() == 0 {
             return false;
         }
@@ -339,10 +341,10 @@ impl Component {
             || self.backlog.has_some(Signal::Logs, &batch.context.tenant)
     }
 
-    /// Waits until the rates of all stages allow for more.
+    /// Waits until all rate limits allow more lines.
     ///
     /// # Errors
-    /// If that takes too long.
+    /// Fails if the wait would be too long.
     async fn open_gates(&self) -> Result<(), Refusal> {
         for gate in &self.gates {
             gate.open().await?;
@@ -350,7 +352,7 @@ impl Component {
         Ok(())
     }
 
-    /// What there is to count of lines that went through the stages.
+    /// Collects the counter updates of a pass.
     fn effects(&self, tenant: &Tenant, pass: Pass<'_>) -> Effects {
         let mut effects = pass.effects;
         for (reason, items) in pass.drops {
@@ -394,7 +396,7 @@ impl Consumer for Component {
     }
 }
 
-/// What becomes of lines.
+/// Runs `lines` through the pipeline and groups the result by stream.
 fn run(pipeline: &Pipeline, lines: Vec<Line>, pass: &mut Pass<'_>) -> Loki {
     let lines = pipeline.run(lines, pass).into_iter();
     Loki::gather(lines.map(|line| (line.labels, line.entry)))

@@ -1,8 +1,8 @@
-//! The arguments of Prometheus's HTTP client: who is asked how, as `discovery.http` and
-//! `prometheus.scrape` have them.
+//! The arguments of the Prometheus HTTP client, as used by `discovery.http` and
+//! `prometheus.scrape`.
 //!
-//! Files with passwords and tokens are read for each request, as in Alloy, so that a changed one counts
-//! at once.
+//! As in Alloy, password and token files are read on every request, so changes take effect
+//! immediately.
 
 mod authorization;
 mod client;
@@ -30,54 +30,56 @@ use engine::net::{
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use syntax::Secret;
 
-/// How requests are sent, and in whose name.
+/// HTTP client settings: authentication, proxy and TLS.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct HttpClientArguments {
-    /// Token that is sent as `Authorization: Bearer`.
+    /// Bearer token to send in the `Authorization` header.
     #[attr]
     pub bearer_token: Option<Secret>,
-    /// Path of a file with that token, read for each request.
+    /// File containing the bearer token. It is read on every request.
     #[attr(file, default)]
     pub bearer_token_file: String,
-    /// Whether HTTP/2 is offered to servers with TLS. When it is not set, it is, but not by
+    /// Whether to offer HTTP/2 on TLS connections. Defaults to `true`, except in
     /// `prometheus.remote_write`.
     #[attr]
     pub enable_http2: Option<bool>,
-    /// Whether redirects are followed, at most ten. Credentials and `http_headers` go to no other host.
+    /// Whether to follow redirects, up to ten. Credentials and `http_headers` are sent only to the
+    /// original host and its subdomains, and never after a redirect from HTTPS to HTTP.
     #[attr(default = true)]
     pub follow_redirects: bool,
-    /// Headers of each request.
+    /// Additional headers to send with every request.
     #[attr(default)]
     pub http_headers: BTreeMap<String, Vec<Secret>>,
-    /// Addresses, networks and domains that are asked without the proxy, with commas between them; with a
-    /// port only that is meant. Where it is set, this machine itself is asked without it, too.
+    /// Comma-separated IP addresses, CIDR ranges and domains that bypass the proxy. An entry with a
+    /// port matches only that port. If set, requests to the local host also bypass the proxy.
     #[attr(default)]
     pub no_proxy: String,
-    /// Headers for the proxy when a tunnel is asked for.
+    /// Headers to send to the proxy in `CONNECT` requests.
     #[attr(default)]
     pub proxy_connect_header: BTreeMap<String, Vec<Secret>>,
-    /// Whether the proxy is the one that `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` say.
+    /// Whether to use the proxy configured by the `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`
+    /// environment variables.
     #[attr(default = false)]
     pub proxy_from_environment: bool,
-    /// Proxy for all requests, `http://host:port` or `socks5://host:port`.
+    /// Proxy to send requests through: `http://host:port` or `socks5://host:port`.
     #[attr(default)]
     pub proxy_url: String,
-    /// An `Authorization` header of any type.
+    /// Sets an `Authorization` header with a custom scheme.
     #[block]
     pub authorization: Option<Authorization>,
-    /// Name and password.
+    /// Configures HTTP basic authentication.
     #[block]
     pub basic_auth: Option<BasicAuth>,
-    /// A token that is fetched with client credentials.
+    /// Configures OAuth 2.0 authentication with the client credentials grant.
     #[block]
     pub oauth2: Option<OAuth2>,
-    /// Whom to trust, and which certificate to show.
+    /// Configures TLS: trusted CAs and the client certificate.
     #[block]
     pub tls_config: Option<TlsConfig>,
 }
 
-/// The proxy arguments, which `oauth2` has too.
+/// The proxy arguments, shared with the `oauth2` block.
 #[derive(Clone, Copy, Debug)]
 struct ProxyArguments<'a> {
     url: &'a str,
@@ -86,11 +88,10 @@ struct ProxyArguments<'a> {
     headers: &'a BTreeMap<String, Vec<Secret>>,
 }
 
-/// What is wrong with an argument: its name, and a sentence.
 type Wrong = (&'static str, String);
 
 impl Default for HttpClientArguments {
-    /// What they are where a block says nothing of them.
+    /// The same values as an empty block.
     fn default() -> Self {
         Self {
             bearer_token: None,
@@ -111,7 +112,8 @@ impl Default for HttpClientArguments {
 }
 
 impl HttpClientArguments {
-    /// The arguments that are set, by name: what has no effect where they are not asked.
+    /// Returns the names of the arguments that are set, for components that warn about ignoring
+    /// them.
     pub fn set(&self) -> Vec<&'static str> {
         let Self {
             enable_http2,
@@ -134,20 +136,21 @@ impl HttpClientArguments {
             .collect()
     }
 
-    /// A client with these proxies and this TLS that adds nothing to requests, and follows nobody.
+    /// Returns a client that uses the proxy and TLS settings, but adds no headers and follows no
+    /// redirects.
     ///
     /// # Errors
-    /// As [`HttpClient::new`].
+    /// See [`HttpClient::new`].
     pub fn plain_client(&self) -> Result<Client, String> {
         settings(self.proxy(), self.tls_config.as_ref(), false).map(Client::new)
     }
 
-    /// Whether requests say in whose name they are sent.
+    /// Whether any authentication method is configured.
     pub fn has_credentials(&self) -> bool {
         self.credentials().next().is_some()
     }
 
-    /// The same for requests that say by themselves in whose name they are sent.
+    /// Returns a copy without authentication, for requests that carry their own credentials.
     pub(crate) fn without_credentials(&self) -> Self {
         Self {
             authorization: None,
@@ -159,7 +162,7 @@ impl HttpClientArguments {
         }
     }
 
-    /// The arguments that say in whose name requests are sent, as far as they are given.
+    /// Returns the names of the authentication arguments that are set.
     pub(crate) fn credentials(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("authorization", self.authorization.is_some()),
@@ -174,13 +177,13 @@ impl HttpClientArguments {
     }
 
     /// # Errors
-    /// What contradicts itself: the argument, and a sentence.
+    /// Fails if arguments conflict or a header is invalid.
     pub fn check(&self) -> Result<(), Wrong> {
         let mut given = self.credentials();
         if let (Some(first), Some(second)) = (given.next(), given.next()) {
             return Err((
                 second,
-                format!("and {first} are both set, keep one of them"),
+                format!("and {first} are mutually exclusive; set only one"),
             ));
         }
         self.proxy().check()?;
@@ -204,13 +207,15 @@ impl ProxyArguments<'_> {
         if self.from_environment && !self.url.is_empty() {
             return Err((
                 "proxy_url",
-                "and proxy_from_environment are both set, keep one of them".to_owned(),
+                "and proxy_from_environment are mutually exclusive; set only one".to_owned(),
             ));
         }
         if self.from_environment && !self.no_proxy.is_empty() {
             return Err((
                 "no_proxy",
-                "and proxy_from_environment are both set: NO_PROXY is what counts then".to_owned(),
+                "and proxy_from_environment are mutually exclusive; use the NO_PROXY \
+                 environment variable"
+                    .to_owned(),
             ));
         }
         if self.url.is_empty() && !self.no_proxy.is_empty() {
@@ -234,7 +239,7 @@ impl ProxyArguments<'_> {
     }
 }
 
-/// Settings for a client with these proxies and this TLS.
+/// Builds client settings from the proxy and TLS arguments.
 fn settings(
     proxy: ProxyArguments<'_>,
     tls: Option<&TlsConfig>,
@@ -262,8 +267,8 @@ fn settings(
     })
 }
 
-/// TLS for the servers that speak it. Without a block it is the system's authorities that count, and
-/// where there are none only servers without TLS can be asked.
+/// Builds the client's TLS configuration. Without a block, the system CAs are used. If the system
+/// has none, only plain HTTP works.
 fn client_tls(
     tls: Option<&TlsConfig>,
     protocols: &'static [&'static str],
@@ -274,19 +279,19 @@ fn client_tls(
     }
 }
 
-/// Idle connections kept for each host, as many as Prometheus keeps: a thousand targets may be behind one
-/// exporter.
+/// Maximum idle connections per host. Matches Prometheus: one exporter may serve a thousand
+/// targets.
 const IDLE_PER_HOST: usize = 1000;
 
-/// Silence on an HTTP/2 connection after which it is asked whether it still lives, and how long the answer
-/// may take: what Prometheus and Go have.
+/// Idle time before an HTTP/2 keepalive ping, and the timeout for its response. Both match
+/// Prometheus and Go.
 const PING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
 const PING_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// How long an idle connection is kept: as long as Prometheus keeps it, longer than most intervals.
+/// How long an idle connection stays open. Matches Prometheus, and exceeds most scrape intervals.
 const IDLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// Headers that the client writes by itself, and which would contradict it.
+/// Headers that the client sets itself and that users cannot override.
 const RESERVED: [HeaderName; 5] = [
     header::AUTHORIZATION,
     header::CONTENT_LENGTH,
@@ -295,24 +300,25 @@ const RESERVED: [HeaderName; 5] = [
     header::PROXY_AUTHORIZATION,
 ];
 
-/// The headers of an argument; their values are never shown.
+/// Converts a header argument to a map. Values are marked sensitive so that they are never logged.
 fn headers(
     argument: &'static str,
     given: &BTreeMap<String, Vec<Secret>>,
 ) -> Result<HeaderMap, Wrong> {
     let mut headers = HeaderMap::new();
     for (name, values) in given {
-        let wrong = |why: &str| (argument, format!("has {name:?}, {why}"));
+        let wrong = |why: &str| (argument, format!("contains {name:?}, {why}"));
         let header = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| wrong("which is no name of a header"))?;
+            .map_err(|_| wrong("which is not a valid HTTP header name"))?;
         if argument == "http_headers" && RESERVED.contains(&header) {
             return Err(wrong(
-                "which the client writes itself: use the blocks for it",
+                "which is reserved and set by the client; use the authentication blocks for \
+                 credentials",
             ));
         }
         for value in values {
             let mut value = HeaderValue::from_str(value.expose())
-                .map_err(|_| wrong("whose value cannot stand in a header"))?;
+                .map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
             value.set_sensitive(true);
             headers.append(header.clone(), value);
         }

@@ -1,5 +1,5 @@
-//! The `http` block of Prometheus's, Loki's and Pyroscope's receivers: where a server listens, and how
-//! long its clients may take.
+//! The `http` block of the Prometheus, Loki and Pyroscope receivers: listen address, timeouts and
+//! TLS.
 
 mod tls;
 mod unused;
@@ -23,48 +23,48 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
-/// What answers the requests of a receiver, with bodies of a kind.
+/// Handles a receiver's HTTP requests. `B` is the response body type.
 pub trait Receiver<B = Full<Bytes>>: Send + Sync + 'static {
-    /// Takes a request, and says what became of it.
+    /// Handles one request.
     fn answer(&self, head: &Parts, body: Incoming) -> impl Future<Output = Response<B>> + Send;
 }
 
-/// Where to listen.
+/// Configures the HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HttpServer {
-    /// Connections that may be open at once; 0 is 8192.
+    /// Maximum number of open connections. 0 means 8192.
     #[attr(default = 0)]
     pub conn_limit: u64,
-    /// Address to listen on; when it is empty, all of the machine.
+    /// Address to listen on. If empty, the server listens on all interfaces.
     #[attr(default)]
     pub listen_address: String,
-    /// Port to listen on; 0 is any that is free.
+    /// Port to listen on. 0 picks a free port.
     #[attr(default = 8080)]
     pub listen_port: u16,
-    /// How long a connection may be without a request; zero is for ever.
+    /// How long an idle connection stays open. 0 disables the timeout.
     #[attr(default = "120s")]
     pub server_idle_timeout: Duration,
-    /// Time for a request's headers, and again for its body. When zero, a body may take any time as
-    /// long as it does not stand still for 10 s and comes at 1 KiB/s or more.
+    /// Timeout for reading the request headers, and separately the body. If 0, the body has no
+    /// deadline, but must arrive at 1 KiB/s or faster and not stall for 10 s.
     #[attr(default = "30s")]
     pub server_read_timeout: Duration,
-    /// Time for the answer, from the end of the request on; then the client is told to come back.
-    /// Zero is any time.
+    /// Timeout for the response, measured from the end of the request. When it expires, the client
+    /// is told to retry. 0 disables the timeout.
     #[attr(default = "30s")]
     pub server_write_timeout: Duration,
-    /// How connections are encrypted; without this block they are not.
+    /// Configures TLS. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<Tls>,
-    /// How HTTP/2 is spoken.
-    #[block(unused = "HTTP/2 is spoken with whoever wants it, within limits that are fixed")]
+    /// Configures HTTP/2.
+    #[block(unused = "HTTP/2 is always enabled, with fixed limits")]
     pub http2: Option<Http2>,
 }
 
 impl HttpServer {
-    /// Where to listen.
+    /// Returns the listen address.
     ///
     /// # Errors
-    /// If the address cannot be one.
+    /// Fails if the address is invalid.
     pub fn address(&self) -> Result<Address, String> {
         let (host, port) = (self.listen_address.as_str(), self.listen_port);
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
@@ -77,10 +77,10 @@ impl HttpServer {
         )
     }
 
-    /// The server before it listens.
+    /// Builds the server settings without binding.
     ///
     /// # Errors
-    /// A sentence that names the argument or the file at fault.
+    /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<Server, String> {
         let mut limits = Limits {
             idle_timeout: positive(self.server_idle_timeout),
@@ -101,10 +101,10 @@ impl HttpServer {
         })
     }
 
-    /// Serves the component that stands here until told to stop.
+    /// Serves requests for a component until `stop` is cancelled.
     ///
     /// # Errors
-    /// If it cannot listen.
+    /// Fails if the address cannot be bound.
     pub async fn serve<B>(
         &self,
         ctx: &ComponentContext,
@@ -132,12 +132,12 @@ impl HttpServer {
         Ok(())
     }
 
-    /// Time for the body of a request.
+    /// Timeout for reading a request body.
     pub fn read_timeout(&self) -> Option<Duration> {
         positive(self.server_read_timeout)
     }
 
-    /// Time for an answer.
+    /// Timeout for producing a response.
     pub fn write_timeout(&self) -> Option<Duration> {
         positive(self.server_write_timeout)
     }

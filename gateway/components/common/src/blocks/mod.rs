@@ -1,4 +1,4 @@
-//! Blocks that components of several families take.
+//! Argument blocks shared by several component families.
 
 pub mod http_client;
 pub mod http_server;

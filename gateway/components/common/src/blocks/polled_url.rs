@@ -1,4 +1,4 @@
-//! What is asked of a web server again and again.
+//! Arguments of components that poll a URL.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,29 +9,29 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::http_client::{HttpClient, HttpClientArguments, url};
 
-/// What is asked, and how.
+/// The URL to poll and the request to send.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct PolledUrl {
-    /// The body of the request.
+    /// Request body.
     #[attr(default)]
     body: String,
-    /// Headers of the request.
+    /// Request headers.
     #[attr(default)]
     headers: BTreeMap<String, String>,
-    /// The method of the request.
+    /// HTTP method of the request.
     #[attr(default = "GET")]
     method: String,
-    /// How often the server is asked.
+    /// How often to poll the URL.
     #[attr(default = "1m")]
     poll_frequency: Duration,
-    /// How long it may take to answer.
+    /// Timeout for each request.
     #[attr(default = "10s")]
     poll_timeout: Duration,
-    /// The address that is asked.
+    /// URL to poll.
     #[attr]
     url: String,
-    /// How requests are sent, and in whose name.
+    /// Configures the HTTP client: authentication, proxy and TLS.
     #[block(default)]
     pub client: HttpClientArguments,
 }
@@ -43,7 +43,7 @@ impl PolledUrl {
             ("poll_timeout", self.poll_timeout),
         ] {
             if value.is_zero() {
-                return Err((name, "must be above zero".to_owned()));
+                return Err((name, "must be greater than 0".to_owned()));
             }
         }
         if self.poll_timeout >= self.poll_frequency {
@@ -56,17 +56,17 @@ impl PolledUrl {
     fn request(&self) -> Result<Request<Bytes>, (&'static str, String)> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong = |why: &str| ("headers", format!("has {name:?}, {why}"));
+            let wrong = |why: &str| ("headers", format!("contains {name:?}, {why}"));
             let value = HeaderValue::from_str(value);
-            let value = value.map_err(|_| wrong("whose value cannot stand in a header"))?;
+            let value = value.map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
             let name = HeaderName::from_bytes(name.as_bytes());
             headers.insert(
-                name.map_err(|_| wrong("which is no name of a header"))?,
+                name.map_err(|_| wrong("which is not a valid HTTP header name"))?,
                 value,
             );
         }
         let method = Method::from_bytes(self.method.as_bytes());
-        let method = method.map_err(|_| ("method", "is no method of HTTP".to_owned()))?;
+        let method = method.map_err(|_| ("method", "is not a valid HTTP method".to_owned()))?;
         let mut request = Request::new(Bytes::from(self.body.clone()));
         *request.uri_mut() = url(&self.url).map_err(|why| ("url", why))?;
         *request.method_mut() = method;
@@ -74,20 +74,20 @@ impl PolledUrl {
         Ok(request)
     }
 
-    /// The address that is asked.
+    /// The URL to poll.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// When to ask again. It was asked just before.
+    /// Returns the polling timer. Its first tick is one period from now.
     pub fn polls(&self) -> Interval {
         polls(self.poll_frequency)
     }
 
-    /// Asks once.
+    /// Sends one request and returns the response body.
     ///
     /// # Errors
-    /// If nothing answers in time, with too much, or anything but 200.
+    /// Fails on a timeout, an oversized response or any status other than 200.
     #[boxed]
     pub async fn ask(&self, client: &HttpClient, bytes_max: usize) -> Result<Bytes, String> {
         let request = self.request();
@@ -96,12 +96,12 @@ impl PolledUrl {
         let answer = asked.await?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body()),
-            status => Err(format!("{} answered {status}", self.url)),
+            status => Err(format!("{} returned {status}", self.url)),
         }
     }
 }
 
-/// Moments at this distance from each other, the first one from now.
+/// Returns a timer whose first tick is one period from now.
 pub fn polls(frequency: Duration) -> Interval {
     let mut polls = tokio::time::interval_at(Instant::now() + frequency, frequency);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,5 +1,4 @@
-//! What the `endpoint` blocks of `loki.write` and `pyroscope.write` have in common: a backend that
-//! requests are pushed to.
+//! The arguments shared by the `endpoint` blocks of `loki.write` and `pyroscope.write`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,47 +17,47 @@ use super::{
     user,
 };
 
-/// A backend, and how it is spoken to.
+/// A backend to push data to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct PushEndpoint {
-    /// Where requests go: of a Loki the whole URL, as in `http://loki:3100/loki/api/v1/push`, of a
-    /// Pyroscope its address, as in `http://pyroscope:4040`.
+    /// URL to send data to. For Loki, the full URL, such as `http://loki:3100/loki/api/v1/push`.
+    /// For Pyroscope, the base URL, such as `http://pyroscope:4040`.
     #[attr]
     pub url: String,
     #[squash]
     pub client: HttpClientArguments,
-    /// Headers of each request.
+    /// Additional headers to send with every request.
     #[attr(default)]
     pub headers: BTreeMap<String, String>,
-    /// The longest pause between two attempts.
+    /// Maximum backoff between retries.
     #[attr(default = "5m")]
     pub max_backoff_period: Duration,
-    /// Attempts after which data is dropped, and kept no longer; 0 is never. In Alloy the default is 10,
-    /// which loses what the backend does not take for some minutes.
+    /// Number of retries after which data is dropped. 0 retries indefinitely. Alloy's default is
+    /// 10, which loses data in an outage of a few minutes.
     #[attr(default = 0)]
     pub max_backoff_retries: u32,
-    /// The pause after the first failure; each is twice as long as the one before.
+    /// Initial backoff between retries. It doubles after each failure.
     #[attr(default = "500ms")]
     pub min_backoff_period: Duration,
-    /// A name by which its queue is known. Endpoints without a name are known by their URL.
+    /// Name that identifies the endpoint's queue. Unnamed endpoints are identified by their URL.
     #[attr(default)]
     pub name: String,
-    /// How long one attempt may take.
+    /// Timeout for each request.
     #[attr(default = "10s")]
     pub remote_timeout: Duration,
-    /// Whether what the backend answers with 429 is sent again; otherwise it is dropped and counted.
+    /// Whether to retry after an HTTP 429 response. If `false`, the data is dropped and counted.
     #[attr(default = true)]
     pub retry_on_http_429: bool,
 }
 
-/// Bytes of an answer that are read: a sentence about what is wrong.
+/// Maximum response size. Responses contain only a short error message.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// By how much each pause is longer than the one before, as in Alloy.
+/// Backoff multiplier. Matches Alloy.
 const BACKOFF_GROWTH: f64 = 2.0;
 
-/// By how much of itself a pause may be shorter or longer, so that nodes do not retry in step.
+/// Backoff jitter as a fraction, so that nodes do not retry in lockstep.
 const BACKOFF_SPREAD: f64 = 0.2;
 
 impl PushEndpoint {
@@ -70,22 +69,26 @@ impl PushEndpoint {
             ("remote_timeout", self.remote_timeout),
         ] {
             if time.is_zero() {
-                return Err((argument, "must be above zero".to_owned()));
+                return Err((argument, "must be greater than 0".to_owned()));
             }
         }
         Ok(())
     }
 
-    /// A variable that is not set must not keep everything else from working.
+    /// An invalid URL is only a warning, so that an unset environment variable does not break the
+    /// rest of the configuration.
     fn warnings(&self) -> Option<(&'static str, String)> {
         let why = self.url().err()?;
-        Some(("url", format!("{why}; without it what comes waits")))
+        Some((
+            "url",
+            format!("{why}; data is queued until the URL is fixed"),
+        ))
     }
 
-    /// Where requests go, without the user that the argument may name.
+    /// Returns the URL without credentials.
     ///
     /// # Errors
-    /// If it is no URL of a server.
+    /// Fails unless it is an HTTP or HTTPS URL with a host.
     pub fn url(&self) -> Result<Uri, String> {
         let text = self.shown_url();
         let wrong = || format!("is {text:?}, expected http:// or https:// and a host");
@@ -97,19 +100,19 @@ impl PushEndpoint {
         }
     }
 
-    /// The host and port in the URL, by which metrics are told apart.
+    /// Returns the URL's host and port, for use as a metric label.
     pub fn host(&self) -> String {
         let url = self.url().unwrap_or_default();
         let host = url.authority().map_or("", |authority| authority.as_str());
         host.to_owned()
     }
 
-    /// The URL as it may be shown: without a name and a password.
+    /// Returns the URL without credentials, for display.
     pub fn shown_url(&self) -> String {
         user::split(&self.url).0
     }
 
-    /// How requests are sent: also in whose name.
+    /// Returns the client arguments, including credentials from the URL.
     fn client(&self) -> HttpClientArguments {
         let mut client = self.client.clone();
         if !client.has_credentials() {
@@ -118,7 +121,7 @@ impl PushEndpoint {
         client
     }
 
-    /// What tells it from the other endpoints: its URL, and who writes there, but no password.
+    /// Identifies the endpoint by its URL and username, without the password.
     fn place(&self) -> String {
         match user::split(&self.url) {
             (url, Some(account)) => format!("{}@{url}", account.username),
@@ -126,23 +129,24 @@ impl PushEndpoint {
         }
     }
 
-    /// The headers of each request.
+    /// Returns the configured headers.
     ///
     /// # Errors
-    /// If one of them is none.
+    /// Fails if a name or value is invalid.
     pub fn header_map(&self) -> Result<HeaderMap, String> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let header = HeaderName::from_bytes(name.as_bytes())
-                .map_err(|_| format!("has {name:?}, which is no name of a header"))?;
-            let value = HeaderValue::from_str(value)
-                .map_err(|_| format!("has {name:?}, whose value cannot stand in a header"))?;
+                .map_err(|_| format!("contains {name:?}, which is not a valid HTTP header name"))?;
+            let value = HeaderValue::from_str(value).map_err(|_| {
+                format!("contains {name:?}, whose value is not a valid HTTP header value")
+            })?;
             headers.insert(header, value);
         }
         Ok(headers)
     }
 
-    /// What happens after an attempt that failed.
+    /// Returns the retry policy.
     pub fn retry(&self) -> Retry {
         Retry {
             enabled: true,
@@ -154,7 +158,7 @@ impl PushEndpoint {
         }
     }
 
-    /// After how long a request is given up: the pauses between as many attempts as are allowed.
+    /// Converts `max_backoff_retries` to a time limit: the sum of the backoffs.
     fn patience(&self) -> Option<Duration> {
         if self.max_backoff_retries == 0 {
             return None;
@@ -179,10 +183,10 @@ pub struct Pusher {
 }
 
 impl Pusher {
-    /// A client that has opened nothing yet.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// The message names the invalid argument.
     pub fn new(endpoint: &PushEndpoint) -> Result<Self, String> {
         Ok(Self {
             client: HttpClient::new(&endpoint.client())?,
@@ -192,18 +196,18 @@ impl Pusher {
         })
     }
 
-    /// The endpoint's URL.
+    /// Returns the endpoint's URL.
     ///
     /// # Errors
-    /// If it has none to which requests can be sent.
+    /// Fails if the configured URL is invalid.
     pub fn url(&self) -> Result<&Uri, String> {
         self.url.as_ref().map_err(String::clone)
     }
 
-    /// Makes one attempt to send a body to a URL of the endpoint, in the name of a tenant.
+    /// Makes one attempt to send `body` on behalf of `tenant`.
     ///
     /// # Errors
-    /// What to make of it that nothing answers.
+    /// Returns the verdict for a request that got no response.
     #[boxed]
     pub async fn post(
         &self,
@@ -213,7 +217,7 @@ impl Pusher {
         body: Bytes,
     ) -> Result<Response<Bytes>, Verdict> {
         let mut private = self.headers.clone();
-        // A tenant consists of characters that may stand in a header.
+        // Tenant IDs contain only characters that are valid in a header.
         if !tenant.as_str().is_empty()
             && let Ok(value) = HeaderValue::from_str(tenant.as_str())
         {
@@ -233,7 +237,7 @@ impl Pusher {
     }
 }
 
-/// What to make of a request that got no answer: without credentials it was not even sent.
+/// Classifies a request that got no response. If credentials are unavailable, it was never sent.
 #[boxed]
 pub async fn no_answer(client: &HttpClient, message: String) -> Verdict {
     match client.check_credentials().await {
@@ -242,7 +246,7 @@ pub async fn no_answer(client: &HttpClient, message: String) -> Verdict {
     }
 }
 
-/// Says how often a request came back before: Mimir asks for longer pauses the more often that was.
+/// Sets the `Retry-Attempt` header, from which Mimir computes `Retry-After`.
 pub fn retry_attempt(attempt: u32, headers: &mut HeaderMap) {
     if attempt > 0 {
         headers.insert(RETRY_ATTEMPT, attempt.into());
@@ -251,11 +255,11 @@ pub fn retry_attempt(attempt: u32, headers: &mut HeaderMap) {
 
 const RETRY_ATTEMPT: HeaderName = HeaderName::from_static("retry-attempt");
 
-/// The endpoints as those of a component that has a queue for each of them, and whose data they get that says nothing
-/// of it.
+/// Builds the queue descriptors of a component, one per endpoint. Each endpoint comes with its
+/// default tenant.
 ///
 /// # Errors
-/// If two of them are the same.
+/// Fails if two endpoints are identical.
 pub fn endpoints<'e>(
     component: &Arc<str>,
     endpoints: impl Iterator<Item = (&'e PushEndpoint, &'e str)>,
@@ -275,7 +279,9 @@ pub fn endpoints<'e>(
     let keys = keys(&places.collect::<Vec<_>>());
     let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
     if let Some(host) = twice.map(|at| endpoints[at].0.host()) {
-        return Err(format!("at {host} is there twice, give each a name"));
+        return Err(format!(
+            "at {host} is duplicated; give each endpoint a unique name"
+        ));
     }
     let known = keys.into_iter().zip(&endpoints);
     let known = known.map(|(key, (endpoint, _))| Endpoint {
@@ -285,8 +291,8 @@ pub fn endpoints<'e>(
     Endpoints::new(component, known.collect())
 }
 
-/// What endpoints are known by: their places. Where several have one, as the tenants of a backend have, the rest of
-/// what tells them apart counts too.
+/// Computes a queue key for each endpoint. Endpoints that share a URL, such as tenants of one
+/// backend, get a hash of their other settings as a suffix.
 pub fn keys(endpoints: &[(String, String)]) -> Vec<String> {
     let key = |(place, rest): &(String, String)| {
         let there = endpoints.iter().filter(|(other, _)| other == place);
@@ -315,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_alloy_but_for_giving_up() {
+    fn defaults_match_alloy_except_unlimited_retries() {
         let endpoint = endpoint(r#"url = "http://user@loki:3100/loki/api/v1/push""#).unwrap();
         let retry = endpoint.retry();
         assert_eq!(retry.initial, Duration::from_millis(500));
@@ -325,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_in_the_url_is_sent_and_not_shown() {
+    fn url_credentials_are_sent_but_not_displayed() {
         let endpoint = endpoint(r#"url = "http://me:key@loki:3100/push""#).unwrap();
         assert_eq!(endpoint.url().unwrap(), "http://loki:3100/push");
         assert_eq!(endpoint.shown_url(), "http://loki:3100/push");
@@ -336,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn retries_are_counted_by_their_pauses() {
+    fn max_retries_becomes_sum_of_backoffs() {
         let text = "url = \"http://a\"\nmax_backoff_retries = 4\nmax_backoff_period = \"2s\"";
         let patience = endpoint(text).unwrap().retry().max_elapsed;
         let pauses = Duration::from_millis(500 + 1000 + 2000 + 2000);
@@ -344,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_told_apart() {
+    fn duplicate_endpoints_are_rejected() {
         let of = |texts: &[&str]| {
             let all: Vec<_> = texts.iter().map(|text| endpoint(text).unwrap()).collect();
             endpoints(&"a.b.c".into(), all.iter().map(|one| (one, ""))).map(drop)
@@ -355,23 +361,23 @@ mod tests {
         assert_eq!(of(&[one, tenant]), Ok(()));
         for twice in [[one, one], [named, named]] {
             let error = of(&twice).unwrap_err();
-            assert!(error.contains("at a is there twice"), "{error}");
+            assert!(error.contains("at a is duplicated"), "{error}");
         }
     }
 
     #[test]
-    fn an_endpoint_without_a_url_is_no_error() {
+    fn invalid_url_is_only_a_warning() {
         for url in ["", "loki:3100/push", "<URL>"] {
             let text = format!("url = {url:?}");
             let said = crate::testing::warnings::<PushEndpoint>(&text);
-            assert!(said[0].contains("what comes waits"), "{said:?}");
+            assert!(said[0].contains("data is queued"), "{said:?}");
             let pusher = Pusher::new(&endpoint(&text).unwrap()).unwrap();
             assert!(pusher.url().unwrap_err().contains("expected http://"));
         }
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         for (text, argument) in [
             ("url = \"http://a\"\nheaders = {\"a b\" = \"c\"}", "headers"),
             (

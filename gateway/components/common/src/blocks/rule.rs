@@ -1,31 +1,31 @@
-//! The `rule` block: one step of relabelling.
+//! The `rule` block: one relabeling step.
 
 use engine::relabel::{Action, Rule, RuleError, Rules, Settings};
 
-/// A rule that changes labels, or drops what has them.
+/// A relabeling rule.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RuleBlock {
-    /// What the rule does.
+    /// Relabeling action to perform.
     #[attr(default = Action::Replace)]
     pub action: Action,
-    /// Number that the hash of `hashmod` is taken modulo of.
+    /// Modulus applied to the hash in the `hashmod` action.
     #[attr(default = 0)]
     pub modulus: u64,
-    /// Regular expression that the joined values must match as a whole, or the names of labels for
-    /// `labelmap`, `labeldrop` and `labelkeep`.
+    /// Regular expression, anchored at both ends. It is matched against the joined source label
+    /// values, or against label names for `labelmap`, `labeldrop` and `labelkeep`.
     #[attr(default = "(.*)")]
     pub regex: String,
-    /// What is written; `$1` or `${1}` is what the first group of `regex` captured.
+    /// Replacement value. `$1` or `${1}` refers to the first capture group of `regex`.
     #[attr(default = "$1")]
     pub replacement: String,
-    /// What stands between the values of the source labels.
+    /// Separator used to join the source label values.
     #[attr(default = ";")]
     pub separator: String,
-    /// Labels of which the values are joined.
+    /// Labels whose values are joined and matched against `regex`.
     #[attr(default)]
     pub source_labels: Vec<String>,
-    /// Label that is written to, or compared.
+    /// Label to write the result to, or to compare with.
     #[attr(default)]
     pub target_label: String,
 }
@@ -38,10 +38,10 @@ impl RuleBlock {
         }
     }
 
-    /// The rule that it is.
+    /// Compiles the rule.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the rule is invalid.
     pub fn compile(&self) -> Result<Rule, RuleError> {
         Rule::new(Settings {
             action: self.action,
@@ -55,10 +55,10 @@ impl RuleBlock {
     }
 }
 
-/// The rules of a component, in the order of its blocks.
+/// Compiles a component's rules in order.
 ///
 /// # Errors
-/// The first that cannot be used; each was checked when its block was read.
+/// Fails on the first invalid rule. Each block was already validated when it was decoded.
 pub fn compile(blocks: &[RuleBlock]) -> Result<Rules, String> {
     let rules: Result<Vec<Rule>, RuleError> = blocks.iter().map(RuleBlock::compile).collect();
     rules

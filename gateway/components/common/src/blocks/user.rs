@@ -1,5 +1,5 @@
-//! A user and a password in a URL: Go's HTTP client sends them as basic authentication, so they are taken
-//! out of the URL, which is shown in logs and metrics, and sent.
+//! Credentials in a URL. Like Go's HTTP client, Corten sends them as basic authentication. It also
+//! strips them from the URL, which appears in logs and metrics.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::HeaderValue;
@@ -8,7 +8,7 @@ use syntax::Secret;
 
 use super::http_client::BasicAuth;
 
-/// The URL without the user that it names, and who that is.
+/// Splits a URL into the URL without credentials and the credentials.
 pub fn split(url: &str) -> (String, Option<BasicAuth>) {
     let whole = || (url.to_owned(), None);
     let Some((scheme, rest)) = url.split_once("://") else {
@@ -29,7 +29,7 @@ pub fn split(url: &str) -> (String, Option<BasicAuth>) {
     (url, Some(account))
 }
 
-/// The header by which the user in a URL says who it is, if there is one.
+/// Returns the `Authorization` header for the credentials in a URL, if any.
 pub fn authorization(url: &str) -> Option<HeaderValue> {
     let account = split(url).1?;
     let password = account.password.as_ref().map_or("", Secret::expose);
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_told_from_the_rest_of_a_url() {
+    fn splits_credentials_from_url() {
         for (url, expected, user) in [
             (
                 "http://mimir:9009/a@b?c@d",

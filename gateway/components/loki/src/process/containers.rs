@@ -1,5 +1,5 @@
-//! The stages that read what container runtimes write to files: `docker` and `cri`. Both cut long lines in parts,
-//! which are put together here.
+//! `stage.docker` and `stage.cri`: parse container log files and rejoin the long lines that the
+//! runtime split.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,14 +16,13 @@ use super::{
     stage::{Builder, Pass, Stage},
 };
 
-/// How long the parts of a line wait for its end, from the last one on: a program may have died in the middle of
-/// it.
+/// How long to wait for the next part of a split line. The container may have died mid-line.
 const PART_WAIT: Duration = Duration::from_secs(3);
 
-/// Bytes of a part of a line in Docker's files: what is shorter has ended without a line feed.
+/// Size at which Docker splits lines. A shorter line without a newline is complete.
 const DOCKER_PART: usize = 16 << 10;
 
-/// Whether a line, as a runtime has written it, is one of several parts but the last.
+/// Whether a raw runtime log line is partial, that is, continued by a later line.
 pub(super) fn is_part(line: &str) -> bool {
     cri(line).is_some_and(|(.., is_part, _)| is_part)
         || (line.len() > DOCKER_PART && docker(line).is_some_and(|line| line.is_part()))
@@ -31,11 +30,11 @@ pub(super) fn is_part(line: &str) -> bool {
 
 // === docker ===
 
-/// Reads lines of Docker's JSON log files, and puts those together that Docker has cut.
+/// Parses lines in Docker's JSON log format and joins lines that Docker split.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DockerStage {}
 
-/// The stage, with the number of its blocks.
+/// `stage.docker`, with its index among the joining stages.
 pub(super) struct Docker(usize);
 
 #[derive(Deserialize)]
@@ -57,7 +56,6 @@ fn docker(line: &str) -> Option<DockerLine> {
 }
 
 impl DockerStage {
-    /// Makes the stage.
     pub(super) fn build(&self, builder: &mut Builder) -> Docker {
         Docker(builder.joins())
     }
@@ -106,22 +104,24 @@ impl Stage for Docker {
 
 // === cri ===
 
-/// Reads lines as container runtimes write them, and puts partial lines together.
+/// Parses lines in the CRI log format and joins partial lines.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct CriStage {
-    /// Bytes that a line of several parts may have, where they are cut off.
+    /// Maximum size of a joined line in bytes. Applies only if `max_partial_line_size_truncate` is
+    /// set.
     #[attr(default = 0)]
     max_partial_line_size: u64,
-    /// Whether longer lines of several parts are cut off.
+    /// Whether to truncate joined lines at `max_partial_line_size`.
     #[attr(default = false)]
     max_partial_line_size_truncate: bool,
-    /// Streams that may have a line under way; with more, all of them are sent as they are.
+    /// Maximum number of streams with a pending partial line. When it is exceeded, all partial
+    /// lines are flushed.
     #[attr(default = 100)]
     max_partial_lines: u64,
 }
 
-/// The stage, with its metrics.
+/// `stage.cri`, with its metrics.
 pub(super) struct Cri {
     number: usize,
     bytes_max: Option<usize>,
@@ -133,12 +133,11 @@ pub(super) struct Cri {
 impl CriStage {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.max_partial_lines {
-            0 => Err(("max_partial_lines", "must be above zero".to_owned())),
+            0 => Err(("max_partial_lines", "must be greater than 0".to_owned())),
             _ => Ok(()),
         }
     }
 
-    /// Makes the stage.
     pub(super) fn build(&self, builder: &mut Builder) -> Cri {
         let bytes_max = usize::try_from(self.max_partial_line_size).unwrap_or(usize::MAX);
         Cri {
@@ -147,17 +146,17 @@ impl CriStage {
             lines_max: usize::try_from(self.max_partial_lines).unwrap_or(usize::MAX),
             flushed: builder.counter(
                 "loki_process_cri_partial_lines_flushed",
-                "Lines in parts that were sent without their ends, because there were too many",
+                "Partial lines flushed before completion because max_partial_lines was exceeded",
             ),
             truncated: builder.counter(
                 "loki_process_cri_lines_truncated",
-                "Lines in parts that were cut off at max_partial_line_size",
+                "Joined lines truncated at max_partial_line_size",
             ),
         }
     }
 }
 
-/// A line in parts: time, stream, whether it is a part, and what is left.
+/// Splits a CRI line into timestamp, stream, partial flag and content.
 fn cri(line: &str) -> Option<(&str, &str, bool, &str)> {
     let end = line.find(char::is_whitespace).unwrap_or(0);
     let (time, rest) = line.split_at(end);

@@ -11,41 +11,42 @@ use super::{
     stage::{Builder, Each, Reason, pattern},
 };
 
-/// Drops lines that meet all conditions which are set.
+/// Drops entries that meet all of the configured conditions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct DropStage {
-    /// The reason by which dropped lines are counted.
+    /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "drop_stage")]
     drop_counter_reason: String,
-    /// What the line, or the values of `source`, must match.
+    /// Regular expression that the line, or the `source` values, must match.
     #[attr(default)]
     expression: String,
-    /// Bytes of a line above which it is dropped.
+    /// Drops lines longer than this size.
     #[attr]
     longer_than: Option<ByteSize>,
-    /// The age of a line above which it is dropped.
+    /// Drops entries older than this.
     #[attr(default = "0s")]
     older_than: Duration,
-    /// What stands between the values of several sources.
+    /// Separator used to join multiple `source` values.
     #[attr(default = ";")]
     separator: String,
-    /// Names of values, with commas between them: they must be there, or match.
+    /// Comma-separated names of extracted values. They must match `expression` or `value` if one is
+    /// set, and otherwise only exist.
     #[attr(default)]
     source: String,
-    /// What the values of `source` must be.
+    /// String that the `source` values must equal.
     #[attr(default)]
     value: String,
 }
 
-/// Keeps a share of all lines.
+/// Keeps a random fraction of entries.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SamplingStage {
-    /// The reason by which dropped lines are counted.
+    /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "sampling_stage")]
     drop_counter_reason: String,
-    /// The share that is kept, from 0 to 1.
+    /// Fraction of entries to keep, from 0 to 1.
     #[attr]
     rate: f64,
 }
@@ -60,10 +61,13 @@ impl DropStage {
             return Err(("source", reason.to_owned()));
         }
         if !self.value.is_empty() && !self.expression.is_empty() {
-            return Err(("value", "and expression are both set, keep one".to_owned()));
+            return Err((
+                "value",
+                "and expression are mutually exclusive; set only one".to_owned(),
+            ));
         }
         if !self.value.is_empty() && self.source.is_empty() {
-            return Err(("value", "needs source".to_owned()));
+            return Err(("value", "requires source".to_owned()));
         }
         self.regex()
             .map(drop)
@@ -83,10 +87,8 @@ impl DropStage {
         }
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self, builder: &Builder) -> Result<Drop, String> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
         Ok(Drop {
@@ -173,7 +175,6 @@ impl SamplingStage {
         }
     }
 
-    /// Makes the stage.
     pub(super) fn build(&self, builder: &Builder) -> Sampling {
         Sampling {
             rate: self.rate,

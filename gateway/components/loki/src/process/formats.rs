@@ -1,4 +1,4 @@
-//! The stages that know a form of lines: `decolorize`, `split_json`.
+//! `stage.decolorize` and `stage.split_json`.
 
 use std::sync::LazyLock;
 
@@ -10,11 +10,11 @@ use super::{
     stage::{Each, Pass, Stage},
 };
 
-/// Takes colours and other signs for terminals out of lines.
+/// Strips ANSI color codes and other escape sequences from lines.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DecolorizeStage {}
 
-/// ANSI's escape sequences.
+/// Matches ANSI escape sequences.
 static COLOURS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     Regex::new(
         "[\u{1b}\u{9b}][\\[\\]()#;?]*(?:(?:(?:[a-zA-Z0-9]*(?:;[a-zA-Z0-9]*)*)?\u{7})|\
@@ -34,11 +34,11 @@ impl Each for DecolorizeStage {
     }
 }
 
-/// Makes a line of each item of a list.
+/// Splits a JSON array into one entry per element.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SplitJsonStage {
-    /// The value with the list; the line if it is not set.
+    /// Name of the extracted value that contains the array. Defaults to the line.
     #[attr]
     source: Option<String>,
 }
@@ -52,7 +52,7 @@ impl SplitJsonStage {
     }
 }
 
-/// The items of a list of JSON, each as it is written.
+/// Returns the elements of a JSON array with their original formatting.
 fn items(text: &str) -> Option<Vec<String>> {
     let trim = |text| str::trim_start_matches(text, [' ', '\t', '\r', '\n']);
     let mut rest = trim(trim(text).strip_prefix('[')?);

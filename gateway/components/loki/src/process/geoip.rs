@@ -1,4 +1,4 @@
-//! `stage.geoip`: finds out where an address is, in a database of MaxMind's form.
+//! `stage.geoip`: looks up IP addresses in a MaxMind database.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -12,33 +12,35 @@ use super::{
     stage::Each,
 };
 
-/// Finds out where an address is. What is known becomes values whose names begin with `geoip_`.
+/// Looks up the location of an IP address. Results become extracted values whose names start with
+/// `geoip_`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct GeoIpStage {
-    /// `JMESPath` expressions by the name of the value that they find in the database; the name itself where
-    /// an expression is empty.
+    /// Maps extracted value names to `JMESPath` expressions that are evaluated on the database
+    /// record. An empty expression defaults to the name.
     #[attr(default)]
     custom_lookups: BTreeMap<String, String>,
-    /// Path of the database. It is read when the configuration is loaded, and held in memory.
+    /// Path of the database. It is loaded into memory when the configuration is loaded.
     #[attr(file)]
     db: String,
-    /// What the database knows. `city` gives `geoip_city_name`, `geoip_country_name`, `geoip_country_code`,
-    /// `geoip_continent_name`, `geoip_continent_code`, `geoip_location_latitude`, `geoip_location_longitude`,
-    /// `geoip_postal_code`, `geoip_timezone`, `geoip_subdivision_name` and `geoip_subdivision_code`;
-    /// `country` those of countries and continents; `asn` gives `geoip_autonomous_system_number` and
+    /// Type of the database. `city` sets `geoip_city_name`, `geoip_country_name`,
+    /// `geoip_country_code`, `geoip_continent_name`, `geoip_continent_code`,
+    /// `geoip_location_latitude`, `geoip_location_longitude`, `geoip_postal_code`,
+    /// `geoip_timezone`, `geoip_subdivision_name` and `geoip_subdivision_code`. `country` sets the
+    /// country and continent values. `asn` sets `geoip_autonomous_system_number` and
     /// `geoip_autonomous_system_organization`.
     #[attr]
     db_type: Option<Kind>,
-    /// The value that is the address.
+    /// Name of the extracted value that contains the IP address.
     #[attr]
     source: String,
 }
 
-/// What a database knows.
+/// The type of a database.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Networks and who runs them.
+    /// Autonomous systems and their operators.
     #[keyword("asn")]
     Asn,
     /// Cities.
@@ -49,10 +51,9 @@ pub(super) enum Kind {
     Country,
 }
 
-/// A name of a value, and where it stands in a record.
+/// The name of an extracted value and its path in a database record.
 type Field = (&'static str, &'static [PathElement<'static>]);
 
-/// A member of a record.
 const fn at(name: &'static str) -> PathElement<'static> {
     PathElement::Key(name)
 }
@@ -70,7 +71,7 @@ const COUNTRY: &[Field] = &[
     ("geoip_continent_code", &[at("continent"), at("code")]),
 ];
 
-/// The most specific part of a country stands last.
+/// The most specific subdivision comes last.
 const PART: PathElement<'static> = PathElement::IndexFromEnd(0);
 
 const CITY: &[Field] = &[
@@ -105,7 +106,7 @@ const ORGANIZATION: &[Field] = &[(
     &[at("autonomous_system_organization")],
 )];
 
-/// The stage with its database.
+/// `stage.geoip`, with its database loaded.
 pub(super) struct Stage {
     database: Reader<Vec<u8>>,
     kind: Option<Kind>,
@@ -127,10 +128,10 @@ impl GeoIpStage {
         custom.map(drop).map_err(|error| ("custom_lookups", error))
     }
 
-    /// Reads the database.
+    /// Loads the database.
     ///
     /// # Errors
-    /// If it cannot be read, or is none.
+    /// Fails if the file is unreadable or not a MaxMind database.
     pub(super) fn build(&self) -> Result<Stage, String> {
         let database = Reader::open_readfile(&self.db);
         Ok(Stage {
@@ -149,7 +150,7 @@ impl Each for Stage {
         if let Some(address) = address
             && let Err(error) = self.look(address, &mut line.extracted)
         {
-            tracing::debug!(%address, "cannot be looked up: {error}");
+            tracing::debug!(%address, "GeoIP lookup failed: {error}");
         }
         true
     }
@@ -226,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// A value as a database has it.
+    /// Encodes a value in the MaxMind DB format.
     fn encode(value: &Json, out: &mut Vec<u8>) {
         let mut begin = |kind: u8, size: usize| match size {
             0..29 => out.push(kind << 5 | size as u8),
@@ -257,11 +258,11 @@ mod tests {
                     encode(member, out);
                 }
             }
-            other => panic!("{other} is in no database"),
+            other => panic!("cannot encode {other}"),
         }
     }
 
-    /// A database that knows of 1.2.3.0/24 alone.
+    /// Builds a database that contains only 1.2.3.0/24.
     fn database(record: &Json) -> Vec<u8> {
         const NODES: u32 = 24;
         let mut bytes = Vec::new();
@@ -280,7 +281,7 @@ mod tests {
         bytes.extend([0; 16]);
         encode(record, &mut bytes);
         bytes.extend(b"\xab\xcd\xefMaxMind.com");
-        // Each number about the database has a size of its own.
+        // Each metadata field has its own integer width.
         let numbers: [(&str, u8, u64); 6] = [
             ("node_count", 4, NODES.into()),
             ("record_size", 2, 24),
@@ -310,7 +311,7 @@ mod tests {
         bytes
     }
 
-    /// The values that the stage finds out of an address.
+    /// Returns the values that the stage extracts for an address.
     fn look(record: &Json, arguments: &str, address: &str) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), database(record)).unwrap();
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_an_address_becomes_values() {
+    fn lookup_sets_extracted_values() {
         let record = json!({
             "city": {"names": {"de": "Köln", "en": "Cologne"}},
             "country": {"names": {"en": "Germany"}, "iso_code": "DE"},
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         let check = |text: &str| decode::<GeoIpStage>(text).map(drop).unwrap_err();
         for (text, words) in [
             ("db = \"x\"\nsource = \"ip\"", "db_type"),

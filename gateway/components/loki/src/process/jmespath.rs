@@ -1,4 +1,5 @@
-//! `JMESPath`, with the arithmetic and the functions of its community edition; its `$` and `let` are refused.
+//! `JMESPath` with the arithmetic and functions of the community edition. `$` and `let` are not
+//! supported.
 
 mod functions;
 
@@ -8,10 +9,10 @@ use serde_json::{Map, Value as Json};
 
 use functions::Argument;
 
-/// Nesting that an expression may have.
+/// Maximum nesting depth of an expression.
 const DEPTH_MAX: usize = 64;
 
-/// An expression, compiled.
+/// A compiled expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Path(Node);
 
@@ -22,25 +23,25 @@ enum Node {
     Member(String),
     Index(i64),
     Slice(Option<i64>, Option<i64>, i64),
-    /// One after the other.
+    /// Evaluates the right side on the result of the left.
     Then(Box<Self>, Box<Self>),
-    /// The right side for each item that the left finds.
+    /// A list projection.
     Each(Box<Self>, Box<Self>),
-    /// The same for the values of an object.
+    /// An object projection.
     Values(Box<Self>, Box<Self>),
-    /// Items of lists of lists in one list.
+    /// Flattens nested lists by one level.
     Flatten(Box<Self>),
     Filter(Box<Self>, Box<Self>, Box<Self>),
     Or(Box<Self>, Box<Self>),
     And(Box<Self>, Box<Self>),
     Not(Box<Self>),
     Compare(&'static str, Box<Self>, Box<Self>),
-    /// A sign between two numbers.
+    /// An arithmetic operation.
     Compute(&'static str, Box<Self>, Box<Self>),
     List(Vec<Self>),
     Object(Vec<(String, Self)>),
     Call(&'static str, Vec<Self>),
-    /// `&expression`, for a function.
+    /// An `&expression` function argument.
     By(Box<Self>),
 }
 
@@ -58,15 +59,15 @@ const SIGNS: [&str; 32] = [
     "(", ")", "{", "}", ":", ",", "@", "&", "+", "-", "/", "%", "\u{2212}", "\u{d7}", "\u{f7}",
 ];
 
-/// What can be done about a name that is none without quotes.
-const QUOTES: &str = "a name with other signs than letters, digits and _ stands in quotes of its own, as \
-                      \"\\\"user-agent\\\"\"";
+/// Hint for field names that need quoting.
+const QUOTES: &str = "field names with characters other than letters, digits and _ must be quoted, as in \
+     \"\\\"user-agent\\\"\"";
 
 impl Path {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails on a syntax error.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let tokens = tokens(text).map_err(|error| format!("{text:?}: {error}"))?;
         let mut parser = Parser {
@@ -79,15 +80,15 @@ impl Path {
         match parser.at == parser.tokens.len() {
             true => Ok(Self(node)),
             false => Err(format!(
-                "{text:?}: there is more than one expression; {QUOTES}"
+                "{text:?}: unexpected input after the expression; {QUOTES}"
             )),
         }
     }
 
-    /// Compiles expressions that have names; the name is the expression where that is empty.
+    /// Compiles named expressions. An empty expression defaults to its name.
     ///
     /// # Errors
-    /// What is wrong with the first that is none.
+    /// Fails on the first invalid expression.
     pub(super) fn named(
         expressions: &BTreeMap<String, String>,
     ) -> Result<Vec<(String, Self)>, String> {
@@ -103,8 +104,8 @@ impl Path {
         expressions.iter().map(compile).collect()
     }
 
-    /// What there is to say about expressions that have names: those that subtract names from names where
-    /// the name of a member with a dash is meant, which then is never found.
+    /// Returns a warning if an expression looks like an unquoted field name with a dash. It parses
+    /// as a subtraction and never matches.
     pub(super) fn doubts(expressions: &BTreeMap<String, String>) -> Option<String> {
         let is_part = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
         let texts = expressions
@@ -116,12 +117,12 @@ impl Path {
         let mut dashed = texts.filter(|text| text.contains('-') && text.chars().all(is_part));
         let text = dashed.next()?;
         Some(format!(
-            "has {text:?}, which subtracts and so finds nothing: {QUOTES}"
+            "contains {text:?}, which is parsed as a subtraction and never matches: {QUOTES}"
         ))
     }
 
-    /// What it finds: null where there is nothing, as in `JMESPath`; none if a function got what it does not
-    /// take.
+    /// Evaluates the expression. Missing fields yield null. Returns `None` if a function argument
+    /// has the wrong type.
     pub(super) fn search(&self, data: &Json) -> Option<Json> {
         self.0.eval(data)
     }
@@ -141,11 +142,11 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
             '0'..='9' | '-' if first != '-' || is_number(&rest[1..]) => {
                 let digits = rest.bytes().skip(1).take_while(u8::is_ascii_digit).count();
                 let number = rest[..=digits].parse();
-                tokens.push(Token::Number(number.map_err(|_| "a number is too large")?));
+                tokens.push(Token::Number(number.map_err(|_| "number is too large")?));
                 digits + 1
             }
             '"' | '\'' | '`' => {
-                let end = closing(rest, first).ok_or("a quote is not closed")?;
+                let end = closing(rest, first).ok_or("unterminated quote")?;
                 let inner = &rest[1..end];
                 tokens.push(match first {
                     '"' => {
@@ -163,7 +164,8 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
             }
             _ => {
                 let sign = SIGNS.iter().find(|sign| rest.starts_with(*sign));
-                let sign = sign.ok_or_else(|| format!("{first:?} means nothing; {QUOTES}"))?;
+                let sign =
+                    sign.ok_or_else(|| format!("unexpected character {first:?}; {QUOTES}"))?;
                 tokens.push(Token::Sign(sign));
                 sign.len()
             }
@@ -177,7 +179,7 @@ fn is_number(text: &str) -> bool {
     text.starts_with(|letter: char| letter.is_ascii_digit())
 }
 
-/// Where the quote ends with which a text begins.
+/// Finds the quote that closes the one at the start of `text`.
 fn closing(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     text.char_indices().skip(1).find_map(|(at, letter)| {
@@ -193,7 +195,7 @@ struct Parser {
     depth: usize,
 }
 
-/// How strongly signs bind what is on their left.
+/// Left binding power of a token.
 fn strength(token: &Token) -> u8 {
     match token {
         Token::Sign("|") => 1,
@@ -209,7 +211,7 @@ fn strength(token: &Token) -> u8 {
     }
 }
 
-/// How strongly a sign binds that stands between numbers.
+/// Binding power of an arithmetic operator.
 fn computed(sign: &str) -> Option<u8> {
     match sign {
         "+" | "-" | "\u{2212}" => Some(6),
@@ -219,7 +221,7 @@ fn computed(sign: &str) -> Option<u8> {
     }
 }
 
-/// Signs that bind less than this end a projection.
+/// Tokens with less binding power than this end a projection.
 const PROJECTION: u8 = 10;
 
 impl Parser {
@@ -228,7 +230,7 @@ impl Parser {
     }
 
     fn next(&mut self) -> Result<Token, String> {
-        let token = self.peek().cloned().ok_or("it ends too early")?;
+        let token = self.peek().cloned().ok_or("unexpected end of expression")?;
         self.at += 1;
         Ok(token)
     }
@@ -249,7 +251,9 @@ impl Parser {
     fn expression(&mut self, least: u8) -> Result<Node, String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(format!("it is nested deeper than {DEPTH_MAX}"));
+            return Err(format!(
+                "expression is nested more than {DEPTH_MAX} levels deep"
+            ));
         }
         let mut left = self.first()?;
         while let Some(token) = self.peek().cloned()
@@ -289,7 +293,7 @@ impl Parser {
                 _ => self.list(),
             },
             Token::Sign("{") => self.object(),
-            token => Err(format!("{token:?} cannot stand here")),
+            token => Err(format!("unexpected token {token:?}")),
         }
     }
 
@@ -317,7 +321,7 @@ impl Parser {
                     Token::Name(name) | Token::Quoted(name) => Node::Member(name),
                     Token::Sign("[") => self.list()?,
                     Token::Sign("{") => self.object()?,
-                    token => return Err(format!("{token:?} cannot stand behind a point")),
+                    token => return Err(format!("unexpected token {token:?} after a dot")),
                 };
                 Ok(Node::Then(left, Box::new(right)))
             }
@@ -329,7 +333,7 @@ impl Parser {
         }
     }
 
-    /// What stands in brackets behind an expression: an index, a slice or a star.
+    /// Parses an index, slice or wildcard in brackets.
     fn bracket(&mut self, left: Node) -> Result<Node, String> {
         if self.take("*") {
             self.expect("]")?;
@@ -342,15 +346,15 @@ impl Parser {
                 Token::Number(number) => numbers[colons] = Some(number),
                 Token::Sign(":") if colons < 2 => colons += 1,
                 Token::Sign("]") => break,
-                token => return Err(format!("{token:?} cannot stand in brackets")),
+                token => return Err(format!("unexpected token {token:?} in brackets")),
             }
         }
         let inner = match (colons, numbers) {
             (0, [Some(index), ..]) => {
                 return Ok(Node::Then(Box::new(left), Box::new(Node::Index(index))));
             }
-            (0, _) => return Err("there is nothing in brackets".to_owned()),
-            (_, [_, _, Some(0)]) => return Err("the step of a slice is 0".to_owned()),
+            (0, _) => return Err("empty brackets".to_owned()),
+            (_, [_, _, Some(0)]) => return Err("slice step must not be 0".to_owned()),
             (_, [start, end, step]) => Node::Slice(start, end, step.unwrap_or(1)),
         };
         let sliced = Node::Then(Box::new(left), Box::new(inner));
@@ -363,7 +367,7 @@ impl Parser {
         self.projection(|right| Node::Filter(Box::new(left), condition, right))
     }
 
-    /// What is done with each item.
+    /// Parses the right side of a projection.
     fn projection(&mut self, make: impl FnOnce(Box<Node>) -> Node) -> Result<Node, String> {
         let mut right = Node::Current;
         while let Some(token) = self.peek().cloned()
@@ -424,7 +428,7 @@ impl Node {
         matches!(self, Self::Then(_, right) if matches!(**right, Self::Slice(..)))
     }
 
-    /// None if a function got what it does not take.
+    /// Returns `None` if a function argument has the wrong type.
     fn eval(&self, data: &Json) -> Option<Json> {
         Some(match self {
             Self::Current => data.clone(),
@@ -439,7 +443,7 @@ impl Node {
             Self::Then(left, right) => right.eval(&left.eval(data)?)?,
             Self::Each(left, right) => match left.eval(data)? {
                 Json::Array(items) => project(items.iter(), right)?,
-                // A part of a text is one thing, and not a list of letters.
+                // A string slice is a single value, not a projection over characters.
                 text @ Json::String(_) if left.is_sliced() => right.eval(&text)?,
                 _ => Json::Null,
             },
@@ -501,7 +505,7 @@ impl Node {
                 });
                 functions::call(name, &arguments.collect::<Option<Vec<_>>>()?)?
             }
-            // It means something to functions only.
+            // Valid only as a function argument.
             Self::By(_) => return None,
         })
     }
@@ -513,7 +517,7 @@ fn project<'d>(items: impl Iterator<Item = &'d Json>, right: &Node) -> Option<Js
     found.collect::<Option<_>>().map(Json::Array)
 }
 
-/// Where an index is that may count from the end.
+/// Resolves an index, which counts from the end if it is negative.
 fn position(index: i64, length: usize) -> Option<usize> {
     match usize::try_from(index) {
         Ok(at) => Some(at),
@@ -521,7 +525,7 @@ fn position(index: i64, length: usize) -> Option<usize> {
     }
 }
 
-/// A part of a list, or of the letters of a text.
+/// Slices a list or a string.
 fn slice(data: &Json, start: Option<i64>, end: Option<i64>, step: i64) -> Json {
     match data {
         Json::Array(items) => Json::Array(part(items, start, end, step)),
@@ -567,7 +571,7 @@ fn is_true(json: &Json) -> bool {
     }
 }
 
-/// Whether two values are the same: numbers are, however they were written.
+/// Compares two values. Numbers compare by value, regardless of notation.
 fn is_equal(left: &Json, right: &Json) -> bool {
     match (left.as_f64(), right.as_f64()) {
         (Some(left), Some(right)) => left.total_cmp(&right).is_eq(),
@@ -595,7 +599,7 @@ fn compare(sign: &str, left: &Json, right: &Json) -> Json {
     })
 }
 
-/// Null unless both are numbers.
+/// Returns null unless both operands are numbers.
 fn compute(sign: &str, left: &Json, right: &Json) -> Json {
     let (Some(left), Some(right)) = (left.as_f64(), right.as_f64()) else {
         return Json::Null;
@@ -615,7 +619,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_find_what_jmespath_says() {
+    fn expressions_follow_jmespath_spec() {
         let data: Json = serde_json::from_str(
             r#"{"a": {"b": [1, {"c": "x"}, [2, 3]], "d-e": true}, "n": null, "s": "",
                 "l": [{"k": 1, "v": "one"}, {"k": 2, "v": "two"}]}"#,
@@ -654,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_make_what_alloy_makes_of_lines() {
+    fn functions_match_alloy() {
         let data: Json = serde_json::from_str(
             r#"{"n": [3, -1.5, 2], "t": ["b", "a", "c"], "s": " Grün, rot ", "o": {"x": 1, "y": null},
                 "l": [{"k": "b", "v": 2}, {"k": "a", "v": 1}, {"k": "b", "v": 2, "z": 0}], "e": []}"#,
@@ -752,22 +756,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused() {
+    fn invalid_expressions_are_rejected() {
         for (expression, words) in [
-            ("", "too early"),
-            ("a.", "too early"),
-            ("a b", "more than one"),
-            ("a[", "too early"),
-            ("size(a)", "no function size()"),
+            ("", "unexpected end"),
+            ("a.", "unexpected end"),
+            ("a b", "unexpected input"),
+            ("a[", "unexpected end"),
+            ("size(a)", "unknown function size()"),
             ("length(a, b)", "2 arguments"),
             ("length(a", "expected )"),
-            ("a +", "too early"),
-            ("@timestamp", "stands in quotes"),
-            ("x-1", "stands in quotes"),
-            ("#id", "stands in quotes"),
+            ("a +", "unexpected end"),
+            ("@timestamp", "must be quoted"),
+            ("x-1", "must be quoted"),
+            ("#id", "must be quoted"),
             ("a[?b", "expected ]"),
-            ("a$", "means nothing"),
-            ("\"a", "not closed"),
+            ("a$", "unexpected character"),
+            ("\"a", "unterminated quote"),
             ("a[0:1:0]", "step"),
         ] {
             let error = Path::new(expression).unwrap_err();

@@ -1,4 +1,4 @@
-//! `stage.json`: takes values out of JSON.
+//! `stage.json`: extracts values from JSON.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,26 @@ use super::{
     stage::{Each, pattern},
 };
 
-/// Takes values out of JSON.
+/// Extracts values from JSON.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct JsonStage {
-    /// Whether a line is dropped that is no JSON object.
+    /// Whether to drop lines that are not JSON objects.
     #[attr(default = false)]
     drop_malformed: bool,
-    /// `JMESPath` expressions by the name of the value that they find; the name itself where an
-    /// expression is empty. A member whose name has other signs than letters, digits and `_` stands in
-    /// quotes of its own: `"\"user-agent\""`.
+    /// Maps extracted value names to `JMESPath` expressions. An empty expression defaults to the
+    /// name. Field names with characters other than letters, digits and `_` must be quoted:
+    /// `"\"user-agent\""`.
     #[attr(default)]
     expressions: BTreeMap<String, String>,
-    /// Members of the object whose names match become values too.
+    /// Regular expression. Top-level fields whose names match are also extracted.
     #[attr(default)]
     regex: String,
-    /// The value that is read; the line if it is not set.
+    /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
     source: Option<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     drop_malformed: bool,
     expressions: Vec<(String, Path)>,
@@ -57,10 +56,8 @@ impl JsonStage {
         Path::doubts(&self.expressions).map(|why| ("expressions", why))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If an expression is none.
+    /// Fails if an expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         Ok(Stage {
             drop_malformed: self.drop_malformed,
@@ -82,7 +79,7 @@ impl Each for Stage {
         let text = go_text::json(&text);
         let data = match serde_json::from_str(&go_text::long_numbers(&text)) {
             Ok(data @ Json::Object(_)) => data,
-            // Go reads an object without members.
+            // Go decodes null as an empty object.
             Ok(Json::Null) => Json::Object(Map::new()),
             _ => return !self.drop_malformed,
         };
@@ -102,7 +99,7 @@ impl Each for Stage {
     }
 }
 
-/// A value of JSON as stages have it: lists and objects as text.
+/// Converts JSON to an extracted value. Arrays and objects become JSON strings.
 pub(super) fn simple(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,

@@ -4,78 +4,79 @@ use std::collections::BTreeMap;
 
 use super::{super::labels::TENANT, line::Line, stage::Each};
 
-/// Makes labels of values.
+/// Sets labels from extracted values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelsStage {
-    /// Where values are looked for: `extracted` or `structured_metadata`.
+    /// Where to read values from: `extracted` or `structured_metadata`.
     #[attr(default = SourceType::Extracted)]
     source_type: SourceType,
-    /// Names of values by the name of the label; the same where a name is empty or null. Loki gets a label whose name
-    /// it cannot have, as `service.name`, with `_` in place of such signs.
+    /// Maps label names to the names of source values. An empty or null source defaults to the
+    /// label name. Characters that Loki does not allow in label names, such as the dot in
+    /// `service.name`, are sent as `_`.
     #[attr]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Where values are looked for.
+/// Where label values are read from.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SourceType {
-    /// Among the values that stages have found.
+    /// The extracted values.
     #[keyword("extracted")]
     Extracted,
-    /// In structured metadata.
+    /// The entry's structured metadata.
     #[keyword("structured_metadata")]
     StructuredMetadata,
 }
 
-/// Adds labels.
+/// Adds labels with fixed values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StaticLabelsStage {
-    /// The labels; one without a value is left out.
+    /// Labels to add. Labels without a value are skipped.
     #[attr]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Takes labels away.
+/// Removes the listed labels.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelDropStage {
-    /// Their names.
+    /// Names of the labels to remove.
     #[attr]
     values: Vec<String>,
 }
 
-/// Takes all other labels away.
+/// Removes all labels except the listed ones.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelKeepStage {
-    /// The names of those that stay.
+    /// Names of the labels to keep.
     #[attr]
     values: Vec<String>,
 }
 
-/// Says whose a line is.
+/// Sets the tenant ID of an entry.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct TenantStage {
-    /// The label whose value is the tenant.
+    /// Label that contains the tenant ID.
     #[attr(default)]
     label: String,
-    /// The value that is the tenant.
+    /// Name of the extracted value that contains the tenant ID.
     #[attr(default)]
     source: String,
-    /// The tenant.
+    /// Fixed tenant ID.
     #[attr(default)]
     value: String,
 }
 
-/// Any text is a name, as in OpenTelemetry, but not none.
+/// As in OpenTelemetry, any non-empty string is a valid name.
 pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
 ) -> Result<(), (&'static str, String)> {
     match names.any(String::is_empty) {
-        true => Err(("values", "has a label without a name".to_owned())),
+        true => Err(("values", "contains an empty label name".to_owned())),
         false => Ok(()),
     }
 }
@@ -87,7 +88,7 @@ fn check_some(is_empty: bool) -> Result<(), (&'static str, String)> {
     }
 }
 
-/// Names by the names that they are to be, where one that is not given is the same.
+/// Returns (target, source) name pairs. A missing source defaults to the target.
 pub(super) fn renamed(values: &BTreeMap<String, Option<String>>) -> Vec<(String, String)> {
     let pairs = values.iter().map(|(name, source)| {
         let source = source.clone().filter(|source| !source.is_empty());
@@ -172,7 +173,10 @@ impl TenantStage {
         match given.iter().filter(|text| !text.is_empty()).count() {
             1 => Ok(()),
             0 => Err(("value", "or label or source must be set".to_owned())),
-            _ => Err(("value", "label and source: only one may be set".to_owned())),
+            _ => Err((
+                "value",
+                "and label and source are mutually exclusive; set only one".to_owned(),
+            )),
         }
     }
 }

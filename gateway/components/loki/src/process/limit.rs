@@ -1,4 +1,4 @@
-//! `stage.limit`: lines beyond a rate are dropped, or their senders wait.
+//! `stage.limit`: drops lines above a rate, or applies backpressure.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -14,34 +14,33 @@ use super::{
     stage::{Builder, DropsByLabel, Pass, Reason, Stage},
 };
 
-/// Values of a label that are remembered at least, as in Alloy.
+/// Lower bound of `max_distinct_labels`. Matches Alloy.
 const LABELS_MIN: usize = 10_000;
 
-/// How long a sender waits for its turn before it is told when to come back: less than clients wait for an
-/// answer.
+/// How long a sender waits before it is told to retry. Shorter than typical client timeouts.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The longest wait that a sender is told: a rate may be as small as it likes.
+/// Maximum retry delay, because the rate can be arbitrarily low.
 const RETRY_MAX: Duration = Duration::from_secs(86_400);
 
-/// Drops lines beyond a rate, or lets their senders wait.
+/// Limits the rate of lines by dropping them or applying backpressure.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LimitStage {
-    /// Lines that may come at once.
+    /// Maximum burst size in lines.
     #[attr]
     burst: u64,
-    /// The label of which each value has a rate of its own. Only with `drop`.
+    /// Label whose values each get a separate rate limit. Requires `drop`.
     #[attr(default)]
     by_label_name: String,
-    /// Whether lines beyond the rate are dropped. Otherwise their senders wait: lines pass in the batches in which
-    /// they come, each when the rate allows for all that has passed before.
+    /// Whether to drop lines above the rate. If `false`, senders wait instead: each batch passes
+    /// whole once the rate allows for all earlier lines.
     #[attr(default = false)]
     drop: bool,
-    /// Values of the label that are remembered, at least 10000.
+    /// Number of label values to track. The minimum is 10000.
     #[attr(default = 0)]
     max_distinct_labels: u64,
-    /// Lines in a second.
+    /// Maximum rate in lines per second.
     #[attr]
     rate: f64,
 }
@@ -49,18 +48,17 @@ pub struct LimitStage {
 impl LimitStage {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.rate <= 0.0 || !self.rate.is_finite() {
-            return Err(("rate", "must be above zero".to_owned()));
+            return Err(("rate", "must be greater than 0".to_owned()));
         }
         if self.burst == 0 {
-            return Err(("burst", "must be above zero".to_owned()));
+            return Err(("burst", "must be greater than 0".to_owned()));
         }
         if !self.by_label_name.is_empty() && !self.drop {
-            return Err(("drop", "must be true with by_label_name".to_owned()));
+            return Err(("drop", "must be true when by_label_name is set".to_owned()));
         }
         Ok(())
     }
 
-    /// Makes the stage.
     pub(super) fn build(&self, builder: &mut Builder) -> Box<dyn Stage> {
         let rate = Rate {
             lines_per_second: self.rate,
@@ -93,7 +91,7 @@ struct Rate {
     burst: f64,
 }
 
-/// Lines that may still come, at a time. Below zero are those that came before their time.
+/// A token bucket. A negative balance counts lines that passed ahead of the rate.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     left: f64,
@@ -108,7 +106,7 @@ impl Rate {
         }
     }
 
-    /// Adds what has become due.
+    /// Adds the tokens accrued since the last refill.
     fn fill(self, bucket: &mut Bucket) {
         let now = Instant::now();
         let more = now.duration_since(bucket.at).as_secs_f64() * self.lines_per_second;
@@ -117,12 +115,12 @@ impl Rate {
     }
 }
 
-// === What drops ===
+// === Dropping ===
 
-/// A limit that drops, with what of its rates is used up.
+/// A rate limit that drops lines.
 struct Limit {
     rate: Rate,
-    /// The label of which each value has a rate, and what was dropped of each.
+    /// The label to limit by, and its drop counters.
     label: Option<(String, Arc<DropsByLabel>)>,
     labels_max: usize,
     buckets: Mutex<HashMap<String, Bucket>>,
@@ -174,9 +172,9 @@ impl Stage for Limit {
     }
 }
 
-// === What lets wait ===
+// === Backpressure ===
 
-/// A limit that drops nothing.
+/// A rate limit that delays senders.
 #[derive(Debug)]
 pub(super) struct Gate {
     rate: Rate,
@@ -190,10 +188,10 @@ impl Gate {
         action(&mut bucket)
     }
 
-    /// Waits until the rate allows for all that has passed.
+    /// Waits until the rate allows for all lines that have passed.
     ///
     /// # Errors
-    /// If that takes too long for a client that waits for its answer.
+    /// Fails if the wait would exceed [`WAIT_MAX`].
     pub(super) async fn open(&self) -> Result<(), Refusal> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
@@ -207,14 +205,14 @@ impl Gate {
                 return Err(Refusal {
                     kind: RefusalKind::Throttled { retry_after: wait },
                     reason: "rate_limited",
-                    message: "there are more lines than stage.limit lets pass".into(),
+                    message: "stage.limit rate exceeded".into(),
                 });
             }
             sleep(wait.max(Duration::from_millis(1))).await;
         }
     }
 
-    /// So many lines have passed.
+    /// Charges `lines` against the limit.
     pub(super) fn pass(&self, lines: usize) {
         #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
         self.with(|bucket| bucket.left -= lines as f64);
@@ -234,7 +232,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn senders_wait_until_the_rate_allows_for_what_has_passed() {
+    async fn senders_are_throttled_to_the_rate() {
         let rate = Rate {
             lines_per_second: 10.0,
             burst: 5.0,

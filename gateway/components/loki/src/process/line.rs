@@ -1,4 +1,4 @@
-//! A line on its way through the stages, with what was found out about it.
+//! A log entry in the pipeline, with its extracted values.
 
 use std::{borrow::Cow, rc::Rc, sync::Arc};
 
@@ -6,21 +6,21 @@ use engine::batch::{Entry, Labels, Stream};
 
 use super::sets::LabelSets;
 
-/// A line under way.
+/// An entry being processed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
-    /// Lines with the same labels share them.
+    /// Shared between lines with the same labels.
     pub(super) labels: Arc<Labels>,
     sets: Rc<LabelSets>,
     pub(super) entry: Entry,
     pub(super) extracted: Extracted,
-    /// Which line it is, or began with.
+    /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
-    /// Which lines are in it, if it was put together.
+    /// Sequence numbers of the lines that were joined into this one.
     joined: Vec<usize>,
 }
 
-/// What a line is beside its text. It can be kept for longer than a batch.
+/// Everything about a line except its text. It can outlive a batch.
 #[derive(Clone, Debug)]
 pub(super) struct Head {
     labels: Arc<Labels>,
@@ -29,29 +29,29 @@ pub(super) struct Head {
     extracted: Extracted,
 }
 
-/// A value that a stage has taken out of a line.
+/// A value that a stage extracted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// JSON's null, which is no text.
+    /// JSON null, which has no string form.
     Null,
     Bool(bool),
-    /// A whole number with all of its digits.
+    /// An integer, kept without loss of precision.
     Integer(i128),
     Number(f64),
     Text(String),
 }
 
-/// Values by name.
+/// The extracted values of a line, by name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extracted {
-    /// Those that all lines of a stream have; empty once the line has others in their place.
+    /// Values shared by all lines of a stream. Empty once the line has its own copy.
     shared: Arc<[(String, Value)]>,
     own: Vec<(String, Value)>,
 }
 
 impl Line {
-    /// The lines of a stream as they come in: its labels are values from the beginning. The first of
-    /// them is number `origin` of the batch.
+    /// Converts a stream's entries to lines numbered from `origin`. The stream's labels are the
+    /// initial extracted values.
     pub(super) fn of<'s>(
         stream: &'s Stream,
         sets: &Rc<LabelSets>,
@@ -76,7 +76,7 @@ impl Line {
             })
     }
 
-    /// What it is beside its text.
+    /// Copies everything except the text.
     pub(super) fn head(&self) -> Head {
         Head {
             labels: self.labels.clone(),
@@ -86,7 +86,7 @@ impl Line {
         }
     }
 
-    /// The lines that are in it.
+    /// Sequence numbers of the input lines that this line consists of.
     pub(super) fn origins(&self) -> &[usize] {
         match &self.joined[..] {
             [] => std::slice::from_ref(&self.origin),
@@ -94,14 +94,13 @@ impl Line {
         }
     }
 
-    /// Gives the line a label.
     pub(super) fn set_label(&mut self, name: &str, value: &str) {
         if self.labels.get(name) != Some(value) {
             self.labels = self.sets.change(&self.labels, name, Some(value));
         }
     }
 
-    /// Takes the labels away of which this is not true.
+    /// Removes the labels for which `keep` returns false.
     pub(super) fn retain_labels(&mut self, mut keep: impl FnMut(&str) -> bool) {
         let before = self.labels.clone();
         for (name, _) in before.iter().filter(|(name, _)| !keep(name)) {
@@ -109,8 +108,8 @@ impl Line {
         }
     }
 
-    /// The text that a stage is about: a value, or the line where no source is named. Nothing if there
-    /// is no such value, or it is no text.
+    /// Returns a stage's input: the extracted value `source`, or the line if there is no source.
+    /// Returns `None` if the value is missing or null.
     pub(super) fn text(&self, source: Option<&str>) -> Option<Cow<'_, str>> {
         match source {
             None => Some(Cow::Borrowed(&self.entry.line)),
@@ -118,7 +117,7 @@ impl Line {
         }
     }
 
-    /// Shows such a text to `read`, which may set values and labels meanwhile.
+    /// Passes a stage's input to `read`, which may set values and labels.
     pub(super) fn read(&mut self, source: Option<&str>, read: impl FnOnce(&mut Self, &str)) {
         let text = match source {
             None => std::mem::take(&mut self.entry.line),
@@ -135,7 +134,7 @@ impl Line {
 }
 
 impl Head {
-    /// A line with this text, which is made of these lines.
+    /// Builds the line that results from joining the lines `joined`.
     pub(super) fn line(&self, text: String, joined: Vec<usize>, sets: &Rc<LabelSets>) -> Line {
         let entry = Entry {
             timestamp_nanoseconds: self.timestamp_nanoseconds,
@@ -154,7 +153,7 @@ impl Head {
 }
 
 impl Value {
-    /// As text; null has none.
+    /// Converts to a string. Null has no string form.
     pub(super) fn text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Null => None,
@@ -168,15 +167,12 @@ impl Value {
 }
 
 impl Value {
-    /// As a number: a text may be one, or a duration, which counts in seconds.
+    /// Converts to a number. Strings are parsed as numbers, or as durations in seconds.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
             Self::Null => None,
             Self::Bool(is_true) => Some(f64::from(u8::from(*is_true))),
-            #[expect(
-                clippy::cast_precision_loss,
-                reason = "a calculation is as exact as its numbers"
-            )]
+            #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
             Self::Integer(number) => Some(*number as f64),
             Self::Number(number) => Some(*number),
             Self::Text(text) => text.parse().ok().or_else(|| {
@@ -188,19 +184,18 @@ impl Value {
 }
 
 impl Extracted {
-    /// A value.
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
         self.iter()
             .find(|(found, _)| *found == name)
             .map(|(_, value)| value)
     }
 
-    /// A value as text.
+    /// Returns a value as a string.
     pub(super) fn text(&self, name: &str) -> Option<Cow<'_, str>> {
         self.get(name)?.text()
     }
 
-    /// Sets a value, in place of the one that may be there.
+    /// Sets a value, replacing any existing one.
     pub(super) fn set(&mut self, name: &str, value: Value) {
         match self.shared.iter().find(|(found, _)| found == name) {
             Some((_, present)) if *present == value => return,
@@ -213,12 +208,10 @@ impl Extracted {
         }
     }
 
-    /// Sets a text.
     pub(super) fn set_text(&mut self, name: &str, text: impl Into<String>) {
         self.set(name, Value::Text(text.into()));
     }
 
-    /// Takes a value away.
     pub(super) fn remove(&mut self, name: &str) {
         if self.shared.iter().any(|(found, _)| found == name) {
             self.part();
@@ -226,13 +219,12 @@ impl Extracted {
         self.own.retain(|(found, _)| found != name);
     }
 
-    /// Names and values.
+    /// Iterates in insertion order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
         let all = self.shared.iter().chain(&self.own);
         all.map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Names and values, to be changed.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Value)> {
         self.part();
         self.own
@@ -240,7 +232,7 @@ impl Extracted {
             .map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Makes all values the line's own, which it may change.
+    /// Copies the shared values so that they can be modified.
     fn part(&mut self) {
         let shared = std::mem::take(&mut self.shared);
         self.own.splice(..0, shared.iter().cloned());

@@ -1,4 +1,4 @@
-//! `stage.logfmt`: takes values out of `key=value` pairs.
+//! `stage.logfmt`: extracts values from `key=value` pairs.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +11,23 @@ use super::{
     stage::{Each, pattern},
 };
 
-/// Takes values out of `key=value` pairs.
+/// Extracts values from logfmt `key=value` pairs.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LogfmtStage {
-    /// Keys by the name of the value that they become; the name itself where a key is empty.
+    /// Maps extracted value names to logfmt keys. An empty key defaults to the name.
     #[attr(default)]
     mapping: BTreeMap<String, String>,
-    /// Keys that match become values too.
+    /// Regular expression. Keys that match are also extracted.
     #[attr(default)]
     regex: String,
-    /// The value that is read; the line if it is empty.
+    /// Name of the extracted value to parse. Defaults to the line.
     #[attr(default)]
     source: String,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
-    /// Keys, and the names of the values that they become.
+    /// Pairs of logfmt key and extracted value name.
     names: Vec<(String, String)>,
     regex: Option<Regex>,
     source: Option<String>,
@@ -42,10 +41,8 @@ impl LogfmtStage {
         self.build().map(drop).map_err(|error| ("regex", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         let names = self.mapping.iter().map(|(name, key)| {
             let key = if key.is_empty() { name } else { key };

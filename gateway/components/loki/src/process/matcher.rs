@@ -1,4 +1,4 @@
-//! `stage.match`: stages for lines that a selector of Loki's query language picks.
+//! `stage.match`: applies stages to entries that match a LogQL selector.
 
 use engine::{batch::Labels, relabel::Pattern};
 use regex::Regex;
@@ -10,42 +10,41 @@ use super::{
     stage::{Builder, Pass, Reason, Stage, pattern},
 };
 
-/// Runs stages for the lines that a selector picks, or drops these lines.
+/// Applies nested stages to, or drops, entries that match a selector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct MatchStage {
-    /// `keep` runs the stages for what is picked, `drop` drops it.
+    /// `keep` runs the nested stages on matching entries. `drop` drops matching entries.
     #[attr(default = Action::Keep)]
     action: Action,
-    /// The reason by which dropped lines are counted.
+    /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "match_stage")]
     drop_counter_reason: String,
-    /// A name for people.
+    /// Descriptive name of the nested pipeline.
     #[attr(default)]
     pipeline_name: String,
-    /// Which lines are meant, as in `{app="shop"} |= "error"`.
+    /// LogQL stream selector with optional line filters, such as `{app="shop"} |= "error"`.
     #[attr]
     selector: String,
-    /// What is done to these lines, in this order.
+    /// Stages to apply to matching entries, in order.
     #[stages(prefix = "stage")]
     pub(super) stages: Vec<StageBlock>,
 }
 
-/// What is done to lines that are picked.
+/// What to do with matching entries.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The stages are run.
+    /// Run the nested stages.
     #[keyword("keep", "")]
     Keep,
-    /// They are dropped.
+    /// Drop the entries.
     #[keyword("drop")]
     Drop,
 }
 
-/// The stage, compiled.
 pub(super) struct Match {
     selector: Selector,
-    /// None where lines are dropped.
+    /// `None` if matching entries are dropped.
     pipeline: Option<Pipeline>,
     reason: Reason,
 }
@@ -54,10 +53,13 @@ impl MatchStage {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match (self.action, self.stages.is_empty()) {
             (Action::Keep, true) => {
-                return Err(("action", "is \"keep\", which needs stages".to_owned()));
+                return Err((
+                    "action",
+                    "is \"keep\", which requires at least one stage".to_owned(),
+                ));
             }
             (Action::Drop, false) => {
-                let reason = "is \"drop\", so there is nothing for stages to do";
+                let reason = "is \"drop\", which does not allow nested stages";
                 return Err(("action", reason.to_owned()));
             }
             _ => {}
@@ -66,10 +68,8 @@ impl MatchStage {
         selector.map(drop).map_err(|error| ("selector", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the selector or a stage cannot be used.
+    /// Fails if the selector or a nested stage is invalid.
     pub(super) fn build(&self, builder: &mut Builder) -> Result<Match, String> {
         let reason = match self.drop_counter_reason.as_str() {
             "" => "match_stage",
@@ -109,14 +109,14 @@ impl Stage for Match {
         if out.is_empty() {
             return others;
         }
-        // Lines stay in the order in which they came.
+        // Restore the input order.
         out.append(&mut others);
         out.sort_by_key(|line| line.origin);
         out
     }
 }
 
-/// Labels and lines that are meant.
+/// Label matchers and line filters.
 #[derive(Clone, Debug)]
 struct Selector {
     labels: Vec<(String, Test)>,
@@ -146,14 +146,11 @@ impl Selector {
         let mut labels = Vec::new();
         reader.expect("{")?;
         while !reader.take("}") {
-            let name = reader
-                .name()
-                .ok_or("expected the name of a label")?
-                .to_owned();
+            let name = reader.name().ok_or("expected a label name")?.to_owned();
             let signs = ["=~", "!~", "!=", "="];
             let sign = signs.into_iter().find(|sign| reader.take(sign));
             let sign = sign.ok_or("expected =, !=, =~ or !~")?;
-            let value = reader.quoted()?.ok_or("expected a value in quotes")?;
+            let value = reader.quoted()?.ok_or("expected a quoted value")?;
             let wanted = !sign.starts_with('!');
             let test = match sign.ends_with('~') {
                 true => {
@@ -172,10 +169,9 @@ impl Selector {
         while !reader.is_done() {
             let signs = ["|=", "!=", "|~", "!~"];
             let sign = signs.into_iter().find(|sign| reader.take(sign));
-            let sign = sign.ok_or(
-                "expected |=, !=, |~ or !~: a selector has no other parts of the query language",
-            )?;
-            let value = reader.quoted()?.ok_or("expected a text in quotes")?;
+            let sign =
+                sign.ok_or("expected |=, !=, |~ or !~; other LogQL syntax is not supported")?;
+            let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
             lines.push(match sign.ends_with('~') {
                 true => Filter::Matches(pattern("filter", &value)?, wanted),
@@ -207,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selectors_pick_as_loki_picks() {
+    fn selectors_match_like_loki() {
         let labels: Labels = [("app", "shop"), ("level", "info")].into_iter().collect();
         for (selector, line, expected) in [
             (r#"{app="shop"}"#, "x", true),
@@ -232,13 +228,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_selector_is_refused_with_words() {
+    fn invalid_selectors_are_rejected() {
         for (selector, words) in [
             ("", "expected {"),
             ("{app}", "expected ="),
-            (r#"{app="x"} | json"#, "no other parts"),
+            (r#"{app="x"} | json"#, "not supported"),
             (r#"{app=~"("}"#, "missing closing )"),
-            (r#"{app="x"} |= y"#, "in quotes"),
+            (r#"{app="x"} |= y"#, "quoted string"),
         ] {
             let error = Selector::new(selector).unwrap_err();
             assert!(error.contains(words), "{selector}: {error}");

@@ -10,28 +10,29 @@ use super::{
     stage::{Each, pattern},
 };
 
-/// Makes structured metadata of values and labels; the labels are gone then.
+/// Sets structured metadata from extracted values and labels. Labels that are used are removed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StructuredMetadataStage {
-    /// Values and labels whose names match.
+    /// Regular expression. Extracted values and labels whose names match become structured
+    /// metadata.
     #[attr(default)]
     regex: String,
-    /// Names of values and labels by the name of the metadata; the same where a name is empty or null.
+    /// Maps metadata keys to the names of extracted values or labels. An empty or null name
+    /// defaults to the key.
     #[attr(default)]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Takes structured metadata away.
+/// Removes structured metadata.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StructuredMetadataDropStage {
-    /// Its names.
+    /// Keys to remove.
     #[attr]
     values: Vec<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     values: Vec<(String, String)>,
     regex: Option<Regex>,
@@ -43,10 +44,8 @@ impl StructuredMetadataStage {
         self.build().map(drop).map_err(|error| ("regex", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         Ok(Stage {
             values: renamed(&self.values),
@@ -58,7 +57,7 @@ impl StructuredMetadataStage {
     }
 }
 
-/// Sets one pair of structured metadata.
+/// Sets a structured metadata key, replacing any existing value.
 fn set(line: &mut Line, name: &str, value: String) {
     let pairs = &mut line.entry.metadata;
     match pairs.iter_mut().find(|(found, _)| found == name) {
@@ -83,7 +82,7 @@ impl Each for Stage {
             let found = found
                 .filter_map(|(name, value)| Some((name.to_owned(), value.text()?.into_owned())));
             let mut found: Vec<(String, String)> = found.collect();
-            // Alloy's order is that of chance.
+            // Alloy's order is random; sorting makes the output deterministic.
             found.sort();
             for (name, value) in found {
                 set(line, &name, value);

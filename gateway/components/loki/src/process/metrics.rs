@@ -1,4 +1,4 @@
-//! `stage.metrics`: makes metrics of lines.
+//! `stage.metrics`: generates metrics from log entries.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,149 +21,149 @@ use super::{
     stage::{Builder, Pass},
 };
 
-/// What the names of metrics begin with where nothing else is said.
+/// Default prefix of metric names.
 const PREFIX: &str = "loki_process_custom_";
 
-/// Series that the metrics of a component may have in all: labels come out of lines, and each series
-/// costs memory and a row for everybody who looks.
+/// Maximum number of series per component. Labels come from log data, so cardinality must be
+/// bounded.
 const SERIES_MAX: usize = 100_000;
 
-/// Makes metrics of lines.
+/// Generates metrics from log entries.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MetricsStage {
-    /// The metrics.
+    /// The metrics to generate.
     #[stages(prefix = "metric")]
     metrics: Vec<MetricBlock>,
 }
 
-/// A metric.
+/// A metric definition.
 #[derive(syntax::BlockEnum, Clone, Debug, PartialEq)]
 pub(super) enum MetricBlock {
-    /// A number that only grows.
+    /// Defines a counter.
     #[block("counter")]
     Counter(CounterMetric),
-    /// A number that goes up and down.
+    /// Defines a gauge.
     #[block("gauge")]
     Gauge(GaugeMetric),
-    /// How often values lie in ranges.
+    /// Defines a histogram.
     #[block("histogram")]
     Histogram(HistogramMetric),
 }
 
-/// A number that only grows.
+/// Defines a counter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct CounterMetric {
-    /// `inc` counts lines, `add` adds the value.
+    /// `inc` adds 1 for each matching line. `add` adds the extracted value.
     #[attr]
     action: CounterAction,
-    /// Whether the bytes of each line are added; for `match_all` with `add`.
+    /// Whether to add the size of each line in bytes. Requires `match_all` and the `add` action.
     #[attr(default = false)]
     count_entry_bytes: bool,
-    /// What the metric is, for people.
+    /// Help text of the metric.
     #[attr(default)]
     description: String,
-    /// Whether every line counts, whatever values it has.
+    /// Whether to count every line, regardless of its extracted values.
     #[attr(default = false)]
     match_all: bool,
-    /// How long a series is shown that no line adds to.
+    /// How long a series is exposed after its last update.
     #[attr(default = "5m")]
     max_idle_duration: Duration,
-    /// The name, behind the prefix.
+    /// Metric name, without the prefix.
     #[attr]
     name: String,
-    /// What the name begins with; `loki_process_custom_` if it is empty.
+    /// Prefix of the metric name. Defaults to `loki_process_custom_`.
     #[attr(default)]
     prefix: String,
-    /// The value that counts; the one of the metric's name if it is empty.
+    /// Name of the extracted value to use. Defaults to `name`.
     #[attr(default)]
     source: String,
-    /// What the value must be for the line to count.
+    /// If set, only lines whose `source` value equals this string update the metric.
     #[attr(default)]
     value: String,
 }
 
-/// What is done with each line.
+/// How a line updates a counter.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CounterAction {
-    /// One is added.
+    /// Add 1.
     #[keyword("inc")]
     Inc,
-    /// The value is added.
+    /// Add the extracted value.
     #[keyword("add")]
     Add,
 }
 
-/// A number that goes up and down.
+/// Defines a gauge.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct GaugeMetric {
-    /// What is done with the value: `set`, `inc`, `dec`, `add` or `sub`.
+    /// How a line updates the gauge: `set`, `inc`, `dec`, `add` or `sub`.
     #[attr]
     action: GaugeAction,
-    /// What the metric is, for people.
+    /// Help text of the metric.
     #[attr(default)]
     description: String,
-    /// How long a series is shown that no line changes.
+    /// How long a series is exposed after its last update.
     #[attr(default = "5m")]
     max_idle_duration: Duration,
-    /// The name, behind the prefix.
+    /// Metric name, without the prefix.
     #[attr]
     name: String,
-    /// What the name begins with; `loki_process_custom_` if it is empty.
+    /// Prefix of the metric name. Defaults to `loki_process_custom_`.
     #[attr(default)]
     prefix: String,
-    /// The value that counts; the one of the metric's name if it is empty.
+    /// Name of the extracted value to use. Defaults to `name`.
     #[attr(default)]
     source: String,
-    /// What the value must be for the line to count.
+    /// If set, only lines whose `source` value equals this string update the metric.
     #[attr(default)]
     value: String,
 }
 
-/// What is done with each line.
+/// How a line updates a gauge.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GaugeAction {
-    /// It becomes the value.
+    /// Set to the extracted value.
     #[keyword("set")]
     Set,
-    /// One is added.
+    /// Add 1.
     #[keyword("inc")]
     Inc,
-    /// One is taken away.
+    /// Subtract 1.
     #[keyword("dec")]
     Dec,
-    /// The value is added.
+    /// Add the extracted value.
     #[keyword("add")]
     Add,
-    /// The value is taken away.
+    /// Subtract the extracted value.
     #[keyword("sub")]
     Sub,
 }
 
-/// How often values lie in ranges.
+/// Defines a histogram.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct HistogramMetric {
-    /// The upper ends of the ranges.
+    /// Upper bounds of the buckets, in increasing order.
     #[attr]
     buckets: Vec<f64>,
-    /// What the metric is, for people.
+    /// Help text of the metric.
     #[attr(default)]
     description: String,
-    /// How long a series is shown that no line adds to.
+    /// How long a series is exposed after its last update.
     #[attr(default = "5m")]
     max_idle_duration: Duration,
-    /// The name, behind the prefix.
+    /// Metric name, without the prefix.
     #[attr]
     name: String,
-    /// What the name begins with; `loki_process_custom_` if it is empty.
+    /// Prefix of the metric name. Defaults to `loki_process_custom_`.
     #[attr(default)]
     prefix: String,
-    /// The value that counts; the one of the metric's name if it is empty.
+    /// Name of the extracted value to observe. Defaults to `name`.
     #[attr(default)]
     source: String,
-    /// What the value must be for the line to count.
+    /// If set, only lines whose `source` value equals this string update the metric.
     #[attr(default)]
     value: String,
 }
@@ -179,7 +179,7 @@ fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), Wrong> {
         true => Ok(()),
         false => Err((
             "name",
-            format!("makes {whole:?}, which is no name of a metric"),
+            format!("results in {whole:?}, which is not a valid metric name"),
         )),
     }
 }
@@ -194,11 +194,11 @@ impl CounterMetric {
         if self.match_all && !self.value.is_empty() {
             return Err((
                 "value",
-                "has no meaning with match_all, keep one".to_owned(),
+                "and match_all are mutually exclusive; set only one".to_owned(),
             ));
         }
         if self.count_entry_bytes && (!self.match_all || self.action != CounterAction::Add) {
-            let reason = "needs match_all = true and action = \"add\"";
+            let reason = "requires match_all = true and action = \"add\"";
             return Err(("count_entry_bytes", reason.to_owned()));
         }
         Ok(())
@@ -216,13 +216,12 @@ impl HistogramMetric {
         check_common(&self.name, &self.prefix, self.max_idle_duration)?;
         match self.buckets.is_sorted_by(|one, two| one < two) {
             true => Ok(()),
-            false => Err(("buckets", "must grow".to_owned())),
+            false => Err(("buckets", "must be in increasing order".to_owned())),
         }
     }
 }
 
-/// The metrics of all stages of a component. They are left to its next instance, so that they go on
-/// where they were.
+/// The user-defined metrics of a component. They keep their values across reloads.
 #[derive(Default)]
 pub(super) struct Custom {
     is_shown: OnceLock<()>,
@@ -252,13 +251,13 @@ enum Kind {
 struct Series {
     value: f64,
     count: u64,
-    /// Values in each range, and in none.
+    /// Count per bucket, including `+Inf`.
     ranges: Vec<u64>,
     at: Instant,
 }
 
 impl Custom {
-    /// The metrics of the component that stands here.
+    /// Returns the component's metrics, registering them on first use.
     pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
         let custom: Arc<Self> = ctx.reload_state();
         custom.is_shown.get_or_init(|| {
@@ -291,8 +290,8 @@ impl Custom {
         }
     }
 
-    /// Forgets all but these metrics. The component that starts does that, not the one that is built: a
-    /// configuration may still be refused, and then the one before counts on.
+    /// Removes all metrics except `names`. Called on start rather than on build, because the new
+    /// configuration may still be rejected.
     pub(super) fn keep(&self, names: &BTreeSet<String>) {
         let mut metrics = self.lock();
         metrics.by_name.retain(|name, _| names.contains(name));
@@ -338,7 +337,7 @@ impl Custom {
     }
 }
 
-/// Shows the metrics for as long as their component is there.
+/// Exposes the metrics while their component exists.
 #[derive(Debug)]
 struct Shown {
     component_id: String,
@@ -365,7 +364,8 @@ impl Collector for Shown {
                 .series
                 .retain(|_, series| now.duration_since(series.at) < idle);
             left += metric.series.len();
-            // Of a counter the library writes a name that ends with _total, and Alloy the name as it is.
+            // The client library appends `_total` to counters, whereas Alloy exposes the name
+            // unchanged.
             let (name, kind) = match (&metric.kind, name.strip_suffix("_total")) {
                 (Kind::Counter, Some(name)) => (name, MetricType::Counter),
                 (Kind::Counter, None) => (name.as_str(), MetricType::Unknown),
@@ -401,14 +401,13 @@ impl Collector for Shown {
     }
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     custom: Arc<Custom>,
     metrics: Vec<(Arc<str>, MetricBlock)>,
 }
 
 impl MetricsStage {
-    /// Declares the metrics.
+    /// Registers the metrics and builds the stage.
     pub(super) fn build(&self, builder: &mut Builder) -> Stage {
         let named = self.metrics.iter().map(|block| {
             let (name, description, kind, idle) = match block {
@@ -444,14 +443,14 @@ impl MetricsStage {
     }
 }
 
-/// The value that counts, if it is the one that is wanted.
+/// Returns the source value if it passes the `value` filter.
 fn wanted<'l>(line: &'l Line, name: &str, source: &str, value: &str) -> Option<&'l Value> {
     let found = line.extracted.get(or(source, name))?;
     let is_wanted = value.is_empty() || found.text().is_some_and(|text| text == value);
     is_wanted.then_some(found)
 }
 
-/// What a line does to a series.
+/// An update to a series.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Add(f64),
@@ -467,7 +466,7 @@ impl Change {
                 match (metric.action, metric.count_entry_bytes) {
                     (_, true) => Some(Self::Add(f64::from(bytes))),
                     (CounterAction::Inc, _) => Some(Self::Add(1.0)),
-                    // There is no value to be added.
+                    // There is no value to add.
                     (CounterAction::Add, _) => None,
                 }
             }

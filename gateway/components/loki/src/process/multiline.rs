@@ -1,4 +1,4 @@
-//! `stage.multiline`: makes one of several lines.
+//! `stage.multiline`: joins multiple lines into one entry.
 
 use std::time::Duration;
 
@@ -9,26 +9,24 @@ use super::{
     stage::{Builder, Pass, Stage, pattern},
 };
 
-/// Makes one of several lines, of which the first has a sign.
+/// Joins multiple lines, such as a stack trace, into one entry.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct MultilineStage {
-    /// What the first line of a block matches.
+    /// Regular expression that matches the first line of a block.
     #[attr]
     firstline: String,
-    /// Lines that a block may have.
+    /// Maximum number of lines in a block.
     #[attr(default = 128)]
     max_lines: u64,
-    /// How long a block waits for further lines, from its last one on. Lines of other streams do not wait with
-    /// it.
+    /// How long after its last line a block is flushed. Other streams are not delayed.
     #[attr(default = "3s")]
     max_wait_time: Duration,
-    /// Whether line feeds at the ends of lines are taken away.
+    /// Whether to strip trailing newlines from each line.
     #[attr(default = true)]
     trim_newlines: bool,
 }
 
-/// The stage, compiled.
 pub(super) struct Multiline {
     number: usize,
     first: Regex,
@@ -43,16 +41,14 @@ impl MultilineStage {
             return Err(("firstline", "must not be empty".to_owned()));
         }
         if self.max_wait_time.is_zero() {
-            return Err(("max_wait_time", "must be above zero".to_owned()));
+            return Err(("max_wait_time", "must be greater than 0".to_owned()));
         }
         let compiled = pattern("firstline", &self.firstline);
         compiled.map(drop).map_err(|error| ("firstline", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self, builder: &mut Builder) -> Result<Multiline, String> {
         Ok(Multiline {
             number: builder.joins(),
@@ -78,7 +74,7 @@ impl Stage for Multiline {
                 false => &line.entry.line,
             };
             match blocks.add(&line, "\n", text, self.wait) {
-                // Nothing has begun in its stream.
+                // The stream has no open block.
                 None => out.push(line),
                 Some((_, lines)) if lines == self.lines_max => {
                     out.extend(blocks.cut(&line.labels));

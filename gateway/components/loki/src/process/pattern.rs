@@ -1,23 +1,22 @@
-//! `stage.pattern`: takes values out of a text by what stands between them.
+//! `stage.pattern`: extracts values with a LogQL pattern.
 
 use super::{super::labels::is_name, line::Line, stage::Each};
 
-/// Takes values out of a text by what stands between them.
+/// Extracts values with a LogQL pattern.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct PatternStage {
-    /// Whether each value becomes a label, too.
+    /// Whether to also set a label for each capture.
     #[attr(default = false)]
     labels_from_groups: bool,
-    /// Texts and names in turn: `<ip> - <_> "<method> <path>"`.
+    /// Pattern of literals and captures, such as `<ip> - <_> "<method> <path>"`.
     #[attr]
     pattern: String,
-    /// The value that is read; the line if it is not set.
+    /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
     source: Option<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     parts: Vec<Part>,
     labels_from_groups: bool,
@@ -27,7 +26,7 @@ pub(super) struct Stage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Text(String),
-    /// A value; nothing where it is not wanted.
+    /// A capture. `None` is the unnamed capture `<_>`.
     Value(Option<String>),
 }
 
@@ -39,10 +38,8 @@ impl PatternStage {
         self.build().map(drop).map_err(|error| ("pattern", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// What is wrong with the pattern.
+    /// Fails if the pattern is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         Ok(Stage {
             parts: parts(&self.pattern)?,
@@ -70,7 +67,7 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
             continue;
         };
         if matches!(parts.last(), Some(Part::Value(_))) {
-            return Err("has two values with nothing between them".to_owned());
+            return Err("has two consecutive captures without a literal between them".to_owned());
         }
         let wanted = Some(name).filter(|name| *name != "_");
         if let Some(name) = wanted {
@@ -83,13 +80,13 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
         rest = &rest[name.len() + 2..];
     }
     match names.is_empty() {
-        true => Err("must have at least one value, as in <name>".to_owned()),
+        true => Err("must have at least one named capture, such as <name>".to_owned()),
         false => Ok(parts),
     }
 }
 
 impl Stage {
-    /// The values up to the first text that is not there; nothing if the beginning is another.
+    /// Returns the captures up to the first literal that does not match.
     fn values<'t>(&self, text: &'t str) -> Vec<(&str, &'t str)> {
         let mut values = Vec::new();
         let mut rest = text;
@@ -111,7 +108,7 @@ impl Stage {
                         },
                         _ => (rest, true),
                     };
-                    // What is not followed by its text reaches to the end.
+                    // If the next literal is missing, the capture extends to the end.
                     if let Some(name) = name {
                         values.push((name.as_str(), value));
                     }
@@ -145,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_what_stands_between_texts() {
+    fn captures_text_between_literals() {
         for (pattern, text, expected) in [
             (
                 r#"<ip> - <_> "<method> <path>""#,
@@ -170,7 +167,7 @@ mod tests {
             assert_eq!(stage.values(text), expected, "{pattern} {text}");
         }
         for (pattern, words) in [
-            ("<a><b>", "nothing between"),
+            ("<a><b>", "consecutive captures"),
             ("text", "at least one"),
             ("<_> x", "at least one"),
             ("<a> <a>", "twice"),

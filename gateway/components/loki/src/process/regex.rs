@@ -1,4 +1,4 @@
-//! `stage.regex`: takes values out of a text by a pattern with named groups.
+//! `stage.regex`: extracts values with the named groups of a regular expression.
 
 use regex::{CaptureLocations, Regex};
 
@@ -7,25 +7,24 @@ use super::{
     stage::{Pass, pattern},
 };
 
-/// Takes values out of a text by a pattern with named groups.
+/// Extracts values with the named groups of a regular expression.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RegexStage {
-    /// The pattern: each named group becomes a value.
+    /// Regular expression. Each named group becomes an extracted value.
     #[attr]
     expression: String,
-    /// Whether each named group becomes a label, too.
+    /// Whether to also set a label for each named group.
     #[attr(default = false)]
     labels_from_groups: bool,
-    /// The value that is read; the line if it is not set.
+    /// Name of the extracted value to parse. Defaults to the line.
     #[attr]
     source: Option<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     expression: Regex,
-    /// The named groups.
+    /// Index and name of each named group.
     groups: Vec<(usize, String)>,
     labels_from_groups: bool,
     source: Option<String>,
@@ -44,10 +43,8 @@ impl RegexStage {
             .map_err(|error| ("expression", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         let expression = pattern("expression", &self.expression)?;
         let names = expression.capture_names().enumerate();
@@ -76,7 +73,7 @@ impl super::stage::Stage for Stage {
 }
 
 impl Stage {
-    /// Makes values of what the groups captured.
+    /// Stores the captured groups as extracted values.
     fn set(&self, line: &mut Line, text: &str, places: &CaptureLocations) {
         for (group, name) in &self.groups {
             let place = places.get(*group);

@@ -1,4 +1,4 @@
-//! The stages with templates: `template`, `replace`.
+//! The stages that use Go templates: `template` and `replace`.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -12,19 +12,20 @@ use super::{
 
 type Wrong = (&'static str, String);
 
-/// Makes a value of a template.
+/// Sets an extracted value from a Go template.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct TemplateStage {
-    /// The value that is made; it is taken away where the template becomes nothing.
+    /// Name of the extracted value to set. It is removed if the template renders an empty string.
     #[attr]
     source: String,
-    /// The template, with all values as `.name`, the value itself as `.Value` and the line as `.Entry`.
+    /// Go template. Extracted values are available as `.name`, the `source` value as `.Value` and
+    /// the line as `.Entry`.
     #[attr]
     template: String,
 }
 
-/// The stage, compiled.
+/// `stage.template`, compiled.
 pub(super) struct Templated {
     source: String,
     template: Template,
@@ -38,10 +39,8 @@ impl TemplateStage {
         self.build().map(drop).map_err(|error| ("template", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the template is none.
+    /// Fails if the template is invalid.
     pub(super) fn build(&self) -> Result<Templated, String> {
         Ok(Templated {
             source: self.source.clone(),
@@ -50,7 +49,7 @@ impl TemplateStage {
     }
 }
 
-/// Values as a template sees them, with room for those that a stage adds.
+/// Converts extracted values to template data, with spare capacity for `Value` and `Entry`.
 fn data(extracted: &Extracted) -> Vec<(&str, Cow<'_, str>)> {
     let mut data = Vec::with_capacity(extracted.iter().count() + 2);
     let values = extracted.iter();
@@ -68,28 +67,29 @@ impl Each for Templated {
         match self.template.run(&data) {
             Ok(text) if text.is_empty() => line.extracted.remove(&self.source),
             Ok(text) => line.extracted.set_text(&self.source, text),
-            Err(error) => tracing::debug!("a template failed: {error}"),
+            Err(error) => tracing::debug!("failed to execute template: {error}"),
         }
         true
     }
 }
 
-/// Replaces what groups of a pattern capture.
+/// Replaces the text that a regular expression's groups capture.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ReplaceStage {
-    /// The pattern: each group is replaced, and each named group becomes a value.
+    /// Regular expression. Every capture group is replaced, and named groups also become extracted
+    /// values.
     #[attr]
     expression: String,
-    /// A template for what is written in place of a group, with what was captured as `.Value`.
+    /// Go template for the replacement. The captured text is available as `.Value`.
     #[attr(default)]
     replace: String,
-    /// The value that is changed; the line if it is empty.
+    /// Name of the extracted value to modify. Defaults to the line.
     #[attr(default)]
     source: String,
 }
 
-/// The stage, compiled.
+/// `stage.replace`, compiled.
 pub(super) struct Replace {
     expression: Regex,
     template: Template,
@@ -109,10 +109,8 @@ impl ReplaceStage {
             .map_err(|error| ("expression", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern or the template is none.
+    /// Fails if the regular expression or the template is invalid.
     pub(super) fn build(&self) -> Result<Replace, String> {
         Ok(Replace {
             expression: pattern("expression", &self.expression)?,
@@ -123,7 +121,7 @@ impl ReplaceStage {
 }
 
 impl Replace {
-    /// A text in which the groups are replaced, and what became of each captured text.
+    /// Returns the rewritten text and the replacement for each captured string.
     fn replaced(
         &self,
         text: &str,
@@ -164,7 +162,7 @@ impl Each for Replace {
         let (new, made) = match self.replaced(&text, &line.extracted) {
             Ok(found) => found,
             Err(error) => {
-                tracing::debug!("a template failed: {error}");
+                tracing::debug!("failed to execute template: {error}");
                 return true;
             }
         };

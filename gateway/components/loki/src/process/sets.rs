@@ -1,5 +1,5 @@
-//! The label sets of a batch: lines with the same labels share one, and so do those that are given the
-//! same label, or lose it. So a stage that changes labels costs a lookup for each line, and no copy.
+//! Interns the label sets of a batch and memoizes changes to them, so that changing a label costs
+//! one lookup per line instead of a copy.
 
 use std::{
     cell::RefCell,
@@ -11,7 +11,7 @@ use std::{
 use engine::batch::Labels;
 use hashbrown::HashTable;
 
-/// Each set of labels once: two lines have the same labels if they share them.
+/// Interned label sets. Equal sets share one allocation.
 #[derive(Debug, Default)]
 pub(super) struct LabelSets(RefCell<Known>);
 
@@ -22,23 +22,23 @@ struct Known {
     hasher: RandomState,
 }
 
-/// What became of a set.
+/// A memoized label change.
 #[derive(Debug)]
 struct Change {
     before: Arc<Labels>,
     name: String,
-    /// None if the label was taken away.
+    /// `None` if the label was removed.
     value: Option<String>,
     after: Arc<Labels>,
 }
 
 impl LabelSets {
-    /// The one set with these labels.
+    /// Interns a label set.
     pub(super) fn share(&self, labels: Labels) -> Arc<Labels> {
         self.0.borrow_mut().share(labels)
     }
 
-    /// The set that another becomes when a label gets a value, or is taken away.
+    /// Returns the set that results from setting or removing a label.
     pub(super) fn change(
         &self,
         before: &Arc<Labels>,
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_the_same_is_shared_however_it_came_about() {
+    fn equal_label_sets_share_one_allocation() {
         let sets = LabelSets::default();
         let set = |pairs: &[(&str, &str)]| sets.share(pairs.iter().copied().collect());
         let begin = set(&[("app", "shop")]);

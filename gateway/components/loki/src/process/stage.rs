@@ -1,4 +1,4 @@
-//! What a stage is to the pipeline.
+//! The interface between stages and the pipeline.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,18 +21,18 @@ use super::{
     unfinished::{Blocks, Unfinished},
 };
 
-/// One step of a pipeline. It sees all lines of a batch at once, in their order.
+/// One step of a pipeline. It receives all lines of a batch at once, in order.
 pub(super) trait Stage: Send + Sync + 'static {
-    /// What becomes of the lines.
+    /// Returns the lines to pass to the next stage.
     fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line>;
 }
 
-/// A step that looks at each line by itself.
+/// A stage that processes each line independently.
 pub(super) trait Each: Send + Sync + 'static {
-    /// Changes a line. Whether it is kept.
+    /// Modifies a line. Returns false to drop it.
     fn apply(&self, line: &mut Line) -> bool;
 
-    /// Why a line is not kept.
+    /// The reason under which dropped lines are counted.
     fn reason(&self) -> Option<&Reason> {
         None
     }
@@ -47,18 +47,17 @@ impl<S: Each> Stage for S {
     }
 }
 
-/// One way of lines through the stages.
+/// The state of one run of a batch through the pipeline.
 pub(super) struct Pass<'u> {
     unfinished: &'u mut Unfinished,
     sets: Rc<LabelSets>,
-    /// Lines that were dropped, by the reason.
+    /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
-    /// What else is counted when the others are durable.
+    /// Counter updates to apply once the output is durable.
     pub(super) effects: Effects,
 }
 
 impl<'u> Pass<'u> {
-    /// The way of lines with these label sets, which may go on with these blocks.
     pub(super) fn new(unfinished: &'u mut Unfinished, sets: Rc<LabelSets>) -> Self {
         Self {
             unfinished,
@@ -68,12 +67,12 @@ impl<'u> Pass<'u> {
         }
     }
 
-    /// The blocks of a stage, by its number.
+    /// Returns the pending blocks of a joining stage.
     pub(super) fn blocks(&mut self, stage: usize) -> Blocks<'_> {
         self.unfinished.of(stage, self.sets.clone())
     }
 
-    /// So many lines were dropped.
+    /// Records dropped lines.
     pub(super) fn dropped(&mut self, reason: Option<&Reason>, lines: usize) {
         if lines > 0 {
             let name = reason.map_or(MALFORMED, |reason| reason.name);
@@ -85,10 +84,10 @@ impl<'u> Pass<'u> {
     }
 }
 
-/// Why a line is dropped that a stage cannot read, where a configuration has no name for it.
+/// Drop reason for unparsable lines, used by stages without a configurable reason.
 const MALFORMED: &str = "malformed";
 
-/// Why lines are dropped, and how many were.
+/// A drop reason and its counter.
 #[derive(Clone, Debug)]
 pub(super) struct Reason {
     name: &'static str,
@@ -114,7 +113,7 @@ struct ByLabel {
     label_value: String,
 }
 
-/// Counts the lines that a stage drops, by the value of a label.
+/// Counts dropped lines by the value of a label.
 #[derive(Debug)]
 pub(super) struct DropsByLabel {
     component_id: String,
@@ -123,13 +122,12 @@ pub(super) struct DropsByLabel {
 }
 
 impl DropsByLabel {
-    /// So many lines with this value were dropped.
     pub(super) fn count(&self, value: &str, lines: u64) {
         let labels = self.labels(value);
         self.family.get_or_create(&labels).inc_by(lines);
     }
 
-    /// Begins anew with this value. Those of other stages stay.
+    /// Removes this stage's series for `value`.
     pub(super) fn forget(&self, value: &str) {
         self.family.remove(&self.labels(value));
     }
@@ -143,7 +141,7 @@ impl DropsByLabel {
     }
 }
 
-/// Counts the lines that stages drop.
+/// The dropped lines metrics of a component.
 #[derive(Clone, Debug)]
 pub(super) struct DropCount {
     component_id: String,
@@ -152,22 +150,21 @@ pub(super) struct DropCount {
 }
 
 impl DropCount {
-    /// The counts of the component that stands here.
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             component_id: ctx.id().to_string(),
             family: ctx
                 .services()
                 .metrics()
-                .family("loki_process_dropped_lines", "Lines that a stage dropped"),
+                .family("loki_process_dropped_lines", "Log lines dropped by a stage"),
             by_label: ctx.services().metrics().family(
                 "loki_process_dropped_lines_by_label",
-                "Lines that a stage dropped, by the value of a label",
+                "Log lines dropped by a stage, by label value",
             ),
         }
     }
 
-    /// The counters of the values of a label.
+    /// Returns the counters for the label `name`.
     pub(super) fn by_label(&self, name: &str) -> DropsByLabel {
         DropsByLabel {
             component_id: self.component_id.clone(),
@@ -176,7 +173,7 @@ impl DropCount {
         }
     }
 
-    /// A reason of this name.
+    /// Returns the counter for a drop reason.
     pub(super) fn of(&self, reason: &str) -> Reason {
         let labels = DropLabels {
             component_id: self.component_id.clone(),
@@ -189,11 +186,11 @@ impl DropCount {
     }
 }
 
-/// A name of a configuration as the account of items wants it: for as long as the process lives. Each is kept
-/// once, so it takes no more than all configurations together have.
+/// Interns a reason, because the ledger needs `&'static str`. The leak is bounded by the reasons in
+/// all loaded configurations.
 fn lasting(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    // Parts of the name of an account have slashes between them.
+    // The ledger uses slashes as separators in its keys.
     let name = name.replace('/', "_");
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(known) = names.get(name.as_str()) {
@@ -204,21 +201,20 @@ fn lasting(name: &str) -> &'static str {
     name
 }
 
-/// What stages are built with.
+/// Shared state for building a component's stages.
 pub(super) struct Builder {
     pub(super) drops: DropCount,
     pub(super) custom: Arc<Custom>,
-    /// The metrics that the stages make, as they are built.
+    /// Names of the metrics that the stages built so far generate.
     pub(super) metrics: BTreeSet<String>,
-    /// The stages for which senders wait, as they are built.
+    /// The blocking rate limits built so far.
     pub(super) gates: Vec<Arc<Gate>>,
-    /// Stages so far that put lines together.
+    /// Number of joining stages built so far.
     joining: usize,
     ctx: ComponentContext,
 }
 
 impl Builder {
-    /// What a component builds its stages with.
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             drops: DropCount::new(ctx),
@@ -230,16 +226,16 @@ impl Builder {
         }
     }
 
-    /// A counter of the component.
+    /// Registers a counter for the component.
     pub(super) fn counter(&self, name: &'static str, help: &'static str) -> Counter {
         counter(&self.ctx, name, help)
     }
 
-    /// The counter of texts of a kind that were cut off.
+    /// Returns the truncation counter for a field type.
     pub(super) fn truncated(&self, field: &'static str) -> Counter {
         let family: Family<Truncated, Counter> = self.ctx.services().metrics().family(
             "loki_process_truncated_fields",
-            "Lines, labels and values that were cut off",
+            "Log lines, labels and values that were truncated",
         );
         let component_id = self.ctx.id().to_string();
         let labels = Truncated {
@@ -249,17 +245,17 @@ impl Builder {
         family.get_or_create(&labels).clone()
     }
 
-    /// The number of one more stage that puts lines together.
+    /// Allocates the index of a joining stage.
     pub(super) fn joins(&mut self) -> usize {
         self.joining += 1;
         self.joining
     }
 }
 
-/// A pattern that is looked for in texts.
+/// Compiles an unanchored regular expression.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if it is invalid.
 pub(super) fn pattern(argument: &str, source: &str) -> Result<regex::Regex, String> {
     engine::relabel::search(source).map_err(|error| format!("{argument}: {error}"))
 }

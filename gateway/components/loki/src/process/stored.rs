@@ -1,15 +1,17 @@
-//! Lines as they wait in the log: with all of their labels, also those that Loki never sees.
+//! The WAL encoding of queued lines. It keeps all labels, including internal ones that are never
+//! sent to Loki.
 
 use bytes::Bytes;
 use engine::batch::{Entry, Loki, Stream};
 use prost::Message;
 
-/// Lines of a record. Fields are only ever added.
+/// The lines in a WAL record. Fields may be added but never changed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Lines {
     #[prost(message, repeated, tag = "1")]
     streams: Vec<StoredStream>,
-    /// What a worker knows them by that has written them and still has them; 0 is nothing.
+    /// ID by which a worker recognizes a record that it wrote and whose lines it still holds. 0
+    /// means none.
     #[prost(uint64, tag = "2")]
     pub(super) known_as: u64,
 }
@@ -49,7 +51,7 @@ impl Pair {
     }
 }
 
-/// Lines as bytes for a record.
+/// Encodes lines as a record body.
 pub(super) fn write(loki: &Loki, known_as: u64) -> Bytes {
     let streams = loki.streams().iter().map(|stream| StoredStream {
         labels: stream.labels.iter().map(Pair::of).collect(),
@@ -69,15 +71,14 @@ fn stored(entry: &Entry) -> StoredEntry {
 }
 
 impl Lines {
-    /// The lines in the bytes of a record.
+    /// Decodes a record body.
     ///
     /// # Errors
-    /// If they are of another version.
+    /// Fails if it was written in an incompatible format.
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
-        Self::decode(body).map_err(|error| format!("lines that wait cannot be read: {error}"))
+        Self::decode(body).map_err(|error| format!("failed to decode queued lines: {error}"))
     }
 
-    /// The lines themselves.
     pub(super) fn loki(self) -> Loki {
         let streams = self.streams.into_iter().map(|stream| Stream {
             labels: stream
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_back_as_they_were() {
+    fn lines_round_trip() {
         let entry = Entry {
             timestamp_nanoseconds: -5,
             line: "a \"line\"\n".to_owned(),

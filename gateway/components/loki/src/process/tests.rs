@@ -1,4 +1,4 @@
-//! Stages as they stand in a configuration, with what becomes of lines.
+//! Tests that run lines through stages decoded from configuration.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn pipeline(stages: &str) -> Result<Pipeline, String> {
     Pipeline::new(&arguments.stages, &mut Builder::new(&ctx))
 }
 
-/// What becomes of lines that nothing follows.
+/// Processes a batch and flushes all pending blocks.
 fn process(pipeline: &Pipeline, loki: &Loki) -> Loki {
     let (sets, mut unfinished) = (Rc::default(), Unfinished::default());
     let mut lines = Vec::new();
@@ -44,7 +44,7 @@ fn loki(lines: &[&str]) -> Loki {
     }])
 }
 
-/// Labels and lines of what comes out.
+/// Returns the labels and lines of each output stream.
 fn run(stages: &str, lines: &[&str]) -> Vec<(String, Vec<String>)> {
     let out = process(&pipeline(stages).unwrap(), &loki(lines));
     let shown = out.streams().iter().map(|stream| {
@@ -54,7 +54,7 @@ fn run(stages: &str, lines: &[&str]) -> Vec<(String, Vec<String>)> {
     shown.collect()
 }
 
-/// The only line that comes out of one, with its labels.
+/// Processes one line and returns the labels and text of the result.
 fn one(stages: &str, line: &str) -> (String, String) {
     let mut out = run(stages, &[line]);
     let (labels, mut lines) = out.pop().unwrap();
@@ -67,7 +67,7 @@ fn entry(stages: &str, line: &str) -> Entry {
 }
 
 #[test]
-fn values_become_labels_and_lines() {
+fn extracted_values_set_labels_and_output() {
     let json = r#"stage.json { expressions = { level = "", user = "a.user", n = "a.n", list = "a.l" } }
         stage.labels { values = { level = null, who = "user", n = "", list = "" } }
         stage.label_drop { values = ["pod"] }
@@ -99,7 +99,7 @@ fn values_become_labels_and_lines() {
 }
 
 #[test]
-fn numbers_keep_their_digits_and_broken_characters_break_nothing() {
+fn json_keeps_large_numbers_and_tolerates_lone_surrogates() {
     let line = r#"{"a": 1234567890123456789, "b": -9007199254740993, "c": 18446744073709551615,
         "d": 123456789012345678901234567890, "e": 12.50, "f": 0.0000001, "in": {"id": 9007199254740993},
         "g": "\ud83d x"}"#;
@@ -124,7 +124,7 @@ fn numbers_keep_their_digits_and_broken_characters_break_nothing() {
 }
 
 #[test]
-fn any_text_is_the_name_of_a_label() {
+fn label_names_may_contain_any_character() {
     let stages = r#"stage.logfmt { mapping = { app = "", trace = "" } }
         stage.labels { values = { "service.name" = "app" } }
         stage.static_labels { values = { "a/b" = "c" } }
@@ -138,7 +138,7 @@ fn any_text_is_the_name_of_a_label() {
 }
 
 #[test]
-fn what_is_not_there_changes_nothing() {
+fn missing_source_leaves_entry_unchanged() {
     for stages in [
         r#"stage.json { expressions = { a = "" } }"#,
         r#"stage.json {
@@ -162,7 +162,7 @@ fn what_is_not_there_changes_nothing() {
 }
 
 #[test]
-fn lines_are_dropped_for_every_reason() {
+fn drop_conditions_drop_lines() {
     let lines = ["short", "a much longer line", r#"{"level":"debug"}"#];
     for (stages, left) in [
         (r#"stage.drop { expression = ".*longer.*" }"#, vec![0, 2]),
@@ -219,7 +219,7 @@ fn lines_are_dropped_for_every_reason() {
 }
 
 #[test]
-fn times_are_taken_and_fudged() {
+fn timestamps_are_parsed_and_fudged() {
     let stages = r#"stage.json { expressions = { t = "" } }
         stage.timestamp {
             source = "t"
@@ -265,7 +265,7 @@ fn times_are_taken_and_fudged() {
 }
 
 #[test]
-fn stages_in_a_match_are_for_what_it_picks() {
+fn match_applies_stages_to_matching_entries_only() {
     let stages = r#"stage.match {
             selector = "{app=\"shop\"} |~ \"err.*\""
             stage.static_labels { values = { bad = "yes" } }
@@ -285,7 +285,7 @@ fn stages_in_a_match_are_for_what_it_picks() {
 }
 
 #[test]
-fn templates_and_replacements_make_text() {
+fn template_and_replace_rewrite_text() {
     let stages = r#"stage.logfmt { mapping = { level = "", user = "" } }
         stage.template {
             source = "out"
@@ -310,7 +310,7 @@ fn templates_and_replacements_make_text() {
 }
 
 #[test]
-fn lines_of_containers_are_read() {
+fn docker_and_cri_lines_are_parsed() {
     let docker = r#"{"log":"hello\n","stream":"stderr","time":"1970-01-01T00:00:01.5Z"}"#;
     let (labels, text) = one("stage.docker { }", docker);
     assert_eq!(
@@ -344,7 +344,7 @@ fn lines_of_containers_are_read() {
 }
 
 #[test]
-fn blocks_of_lines_become_one_line() {
+fn multiline_joins_blocks() {
     let stages = r#"stage.multiline { firstline = "^START" }"#;
     let lines = ["before", "START a", "  more\r", "START b", "  end"];
     let out = run(stages, &lines);
@@ -357,7 +357,7 @@ fn blocks_of_lines_become_one_line() {
     assert_eq!(out[0].1, ["START\n1", "2\n3", "4"]);
 }
 
-/// Rounds of lines that others follow.
+/// Feeds a pipeline in rounds, keeping pending blocks between them.
 struct Rounds {
     pipeline: Pipeline,
     unfinished: Unfinished,
@@ -375,8 +375,8 @@ impl Rounds {
         }
     }
 
-    /// Lines of one record that have come after so many seconds: what comes out, how many of them are kept, and which
-    /// records before are done.
+    /// Processes one record that arrives after `seconds`. Returns the output, the number of its
+    /// lines still pending, and the earlier records that are now complete.
     fn run(&mut self, seconds: u64, lines: &[&str]) -> (Vec<String>, usize, Vec<usize>) {
         let (sets, first) = (Rc::default(), self.next);
         let loki = loki(lines);
@@ -394,7 +394,7 @@ impl Rounds {
 }
 
 #[test]
-fn a_block_waits_by_itself_and_from_its_last_line_on() {
+fn multiline_timeout_is_per_stream_and_from_last_line() {
     let stages = r#"stage.regex {
             expression = "^(?P<stream>\\w+)"
             labels_from_groups = true
@@ -411,7 +411,7 @@ fn a_block_waits_by_itself_and_from_its_last_line_on() {
         let line = format!("a START {second}");
         let out = match second {
             1 => texts(&["a START"]),
-            // The other stream has been silent for three seconds.
+            // The other stream has been idle for three seconds.
             3 => texts(&["b START", &before]),
             _ => texts(&[&before]),
         };
@@ -419,7 +419,7 @@ fn a_block_waits_by_itself_and_from_its_last_line_on() {
         let mut found = found;
         found.sort_by_key(|line| line.starts_with('a'));
         assert_eq!((found, kept), (out, 1), "{second}");
-        // The first record had lines of both.
+        // The first record had lines of both streams.
         let expected = match second {
             1 => vec![],
             2 => vec![3],
@@ -440,7 +440,7 @@ fn a_block_waits_by_itself_and_from_its_last_line_on() {
 }
 
 #[test]
-fn parts_of_a_line_are_put_together_over_rounds() {
+fn partial_lines_are_joined_across_rounds() {
     let mut rounds = Rounds::new("stage.cri { }");
     let part = |stream: &str, rest: &str| format!("2019-01-01T01:00:00Z {stream} {rest}");
     let (one, two, other) = (
@@ -456,7 +456,7 @@ fn parts_of_a_line_are_put_together_over_rounds() {
         rounds.run(2, &[&two]),
         (vec!["one two".to_owned()], 0, vec![0])
     );
-    // One that never ends comes as it is.
+    // An incomplete line is flushed after the timeout.
     assert_eq!(rounds.run(3, &[&one]).1, 1);
     assert_eq!(rounds.run(5, &[&other]).0, ["other"]);
     assert_eq!(rounds.run(6, &[]).0, ["one "]);
@@ -467,12 +467,12 @@ fn parts_of_a_line_are_put_together_over_rounds() {
     assert_eq!(rounds.run(0, &[&docker(&long)]).1, 1);
     let whole = format!("{long}end\n");
     assert_eq!(rounds.run(0, &[&docker("end\\n")]).0, [whole]);
-    // Last words without a line feed are no part.
+    // A short line without a newline is complete.
     assert_eq!(rounds.run(0, &[&docker("panic")]).0, ["panic"]);
 }
 
 #[test]
-fn lines_wait_only_where_a_stage_may_put_them_together() {
+fn only_joining_stages_queue_lines() {
     let joining = |stages: &str| {
         let arguments: Arguments = decode(&format!("forward_to = []\n{stages}")).unwrap();
         Joining::of(&arguments.stages, &mut true)
@@ -497,7 +497,7 @@ fn lines_wait_only_where_a_stage_may_put_them_together() {
 }
 
 #[test]
-fn metadata_tenants_and_packs() {
+fn structured_metadata_tenant_and_pack() {
     let stages = r#"stage.logfmt { mapping = { trace = "", level = "" } }
         stage.structured_metadata { values = { trace = "", pod_name = "pod" } }"#;
     let out = process(&pipeline(stages).unwrap(), &loki(&["trace=x level=a"]));
@@ -530,7 +530,7 @@ fn metadata_tenants_and_packs() {
 }
 
 #[test]
-fn texts_are_cleaned_and_cut() {
+fn decolorize_truncate_and_luhn_rewrite_text() {
     let coloured = "\u{1b}[31mred\u{1b}[0m and \u{1b}[1;32mgreen\u{1b}[m";
     assert_eq!(one("stage.decolorize { }", coloured).1, "red and green");
     let truncate = r#"stage.truncate {
@@ -588,7 +588,7 @@ fn texts_are_cleaned_and_cut() {
 }
 
 #[test]
-fn messages_of_windows_are_read() {
+fn windows_event_messages_are_parsed() {
     let stages = |stage: &str| {
         format!(
             "stage.json {{ expressions = {{ message = \"\" }} }}
@@ -610,7 +610,7 @@ fn messages_of_windows_are_read() {
 }
 
 #[test]
-fn lines_become_metrics() {
+fn metrics_stage_exposes_metrics() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("loki.process.metrics", services.clone());
     let mut builder = Builder::new(&ctx);
@@ -659,28 +659,28 @@ fn lines_become_metrics() {
     ] {
         assert!(shown.contains(&row), "{row} is not in\n{shown}");
     }
-    // The next instance of the component goes on with them.
+    // Metrics keep their values across a reload.
     let next = Pipeline::new(&arguments.stages, &mut builder).unwrap();
     process(&next, &loki(&["x"]));
     let shown = services.metrics().encode().unwrap();
     assert!(shown.contains(&format!("lines_total{labels}}} 4")));
-    // Metrics that no stage makes any more are not shown until they are idle.
+    // Metrics removed from the configuration disappear immediately.
     builder.custom.keep(&["my_last".to_owned()].into());
     let shown = services.metrics().encode().unwrap();
     assert!(shown.contains("my_last{") && !shown.contains("loki_process_custom_"));
 }
 
 #[test]
-fn what_a_stage_cannot_do_is_refused_by_name() {
+fn errors_name_the_invalid_argument() {
     for (stages, words) in [
         ("stage.json { }", "expressions"),
         (
             r#"stage.labels { values = encoding.from_json("{\"\": \"a\"}") }"#,
-            "without a name",
+            "empty label name",
         ),
         (
             r#"stage.json { expressions = { a = "size(x)" } }"#,
-            "no function",
+            "unknown function",
         ),
         ("stage.regex { expression = \"(\" }", "expression"),
         ("stage.drop { }", "source"),
@@ -690,7 +690,7 @@ fn what_a_stage_cannot_do_is_refused_by_name() {
         ),
         (
             "stage.match { selector = \"{a=\\\"b\\\"}\" }",
-            "needs stages",
+            "requires at least one stage",
         ),
         (
             "stage.match {\n selector = \"{a\"\n action = \"drop\"\n}",
@@ -715,7 +715,7 @@ fn what_a_stage_cannot_do_is_refused_by_name() {
 }
 
 #[test]
-fn a_stage_forgets_only_its_own_counts_of_dropped_lines() {
+fn forgetting_a_label_value_keeps_other_components_counters() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let [one, other] = ["one", "other"].map(|name| {
         let ctx = ComponentContext::alone(&format!("loki.process.{name}"), services.clone());

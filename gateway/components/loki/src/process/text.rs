@@ -18,11 +18,11 @@ use super::{
 
 type Wrong = (&'static str, String);
 
-/// Makes a value the line.
+/// Replaces the line with an extracted value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct OutputStage {
-    /// The value.
+    /// Name of the extracted value to use as the line.
     #[attr]
     source: String,
 }
@@ -49,13 +49,13 @@ impl Each for OutputStage {
     }
 }
 
-/// Packs values and labels into the line, as JSON.
+/// Replaces the line with a JSON object that contains the line and the listed values and labels.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct PackStage {
-    /// Whether the line gets the present time, so that lines of one stream do not come out of order.
+    /// Whether to set the timestamp to the current time, so that merged streams stay in order.
     #[attr(default = true)]
     ingest_timestamp: bool,
-    /// Names of values and labels; the labels are gone then.
+    /// Names of the extracted values and labels to embed. Embedded labels are removed.
     #[attr]
     labels: Vec<String>,
 }
@@ -67,7 +67,7 @@ impl Each for PackStage {
             .iter()
             .filter_map(|name| {
                 let value = line.extracted.text(name).map(Cow::into_owned);
-                // A stage before may have set a label that is no value.
+                // An earlier stage may have set a label without an extracted value.
                 let value = value.or_else(|| line.labels.get(name).map(str::to_owned));
                 Some((name.as_str(), value?))
             })
@@ -92,45 +92,45 @@ impl Each for PackStage {
     }
 }
 
-/// Cuts texts off that are too long.
+/// Truncates lines, labels and values that exceed a size limit.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct TruncateStage {
-    /// What is cut off, in this order.
+    /// Truncation rules, applied in order.
     #[block(name = "rule", min = 1)]
     rules: Vec<TruncateRule>,
 }
 
-/// What is cut off.
+/// A truncation rule.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct TruncateRule {
-    /// Bytes that are left, with the suffix.
+    /// Maximum size, including the suffix.
     #[attr]
     limit: ByteSize,
-    /// What is cut off: `line`, `label`, `structured_metadata` or `extracted`.
+    /// What to truncate: `line`, `label`, `structured_metadata` or `extracted`.
     #[attr(default = Where::Line)]
     source_type: Where,
-    /// The names; all if it is empty.
+    /// Names of the labels or values to truncate. If empty, the rule applies to all.
     #[attr(default)]
     sources: Vec<String>,
-    /// What is written at the end of a text that was cut off.
+    /// Suffix to append to truncated text.
     #[attr(default)]
     suffix: String,
 }
 
-/// What is cut off.
+/// What a rule truncates.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Where {
     /// The line.
     #[keyword("line")]
     Line,
-    /// Values of labels.
+    /// Label values.
     #[keyword("label")]
     Label,
     /// Structured metadata.
     #[keyword("structured_metadata")]
     StructuredMetadata,
-    /// Values that stages have found.
+    /// Extracted values.
     #[keyword("extracted")]
     Extracted,
 }
@@ -138,12 +138,12 @@ pub(super) enum Where {
 impl TruncateRule {
     fn check(&self) -> Result<(), Wrong> {
         if self.limit.0 == 0 {
-            return Err(("limit", "must be above zero".to_owned()));
+            return Err(("limit", "must be greater than 0".to_owned()));
         }
         if self.source_type == Where::Line && !self.sources.is_empty() {
             return Err((
                 "sources",
-                "has no meaning for a line, leave it out".to_owned(),
+                "must not be set when source_type is \"line\"".to_owned(),
             ));
         }
         if self.limit.0 <= self.suffix.len() as u64 && !self.suffix.is_empty() {
@@ -156,7 +156,7 @@ impl TruncateRule {
         self.sources.is_empty() || self.sources.iter().any(|source| source == name)
     }
 
-    /// Whether a text was cut off.
+    /// Truncates `text`. Returns whether it was too long.
     fn shorten(&self, text: &mut String) -> bool {
         let limit = usize::try_from(self.limit.0).unwrap_or(usize::MAX) - self.suffix.len();
         let is_long = text.len() > limit;
@@ -167,7 +167,7 @@ impl TruncateRule {
         is_long
     }
 
-    /// What the rule cut off, if it did.
+    /// Applies the rule. Returns the field type if anything was truncated.
     fn apply(&self, line: &mut Line) -> Option<&'static str> {
         let mut is_cut = false;
         match self.source_type {
@@ -199,13 +199,12 @@ impl TruncateRule {
     }
 }
 
-/// The stage, with its metric.
+/// `stage.truncate`, with a counter per rule.
 pub(super) struct Truncate {
     rules: Vec<(TruncateRule, Counter)>,
 }
 
 impl TruncateStage {
-    /// Makes the stage.
     pub(super) fn build(&self, builder: &Builder) -> Truncate {
         let rules = self.rules.iter().map(|rule| {
             let counter = builder.truncated(rule.source_type.as_str());
@@ -245,29 +244,28 @@ impl Truncate {
     }
 }
 
-/// Replaces numbers that can be those of payment cards.
+/// Redacts numbers that pass the Luhn check, such as payment card numbers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LuhnStage {
-    /// Letters that may stand between the digits of a number.
+    /// Characters allowed between the digits of a number.
     #[attr(default)]
     delimiters: String,
-    /// Digits that a number has at least.
+    /// Minimum number of digits.
     #[attr(default = 13)]
     min_length: u64,
-    /// What is written in place of a number.
+    /// Text that replaces a matching number.
     #[attr(default = "**REDACTED**")]
     replacement: String,
-    /// Numbers inside of what this matches stay.
+    /// Regular expression. Numbers inside a match are not redacted.
     #[attr(default)]
     skip_regex: String,
-    /// The value that is read; the line if it is not set. What comes of it becomes the line in any
-    /// case, as in Alloy.
+    /// Name of the extracted value to read. Defaults to the line. As in Alloy, the result always
+    /// replaces the line.
     #[attr]
     source: Option<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Luhn {
     delimiters: String,
     digits_min: usize,
@@ -286,10 +284,8 @@ impl LuhnStage {
             .map_err(|error| ("skip_regex", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if `skip_regex` is invalid.
     pub(super) fn build(&self) -> Result<Luhn, String> {
         Ok(Luhn {
             delimiters: self.delimiters.clone(),
@@ -315,7 +311,7 @@ impl Luhn {
             let start = rest + start;
             out.push_str(&text[rest..start]);
             let mut digits = String::new();
-            // Where the last digit ends, and what was gone over.
+            // The end of the last digit, and the end of the scanned text.
             let (mut end, mut over) = (start, start);
             for (at, letter) in text[start..].char_indices() {
                 let behind = start + at + letter.len_utf8();
@@ -331,7 +327,7 @@ impl Luhn {
             if digits.len() >= self.digits_min && is_luhn(&digits) && !self.skips(text, start, end)
             {
                 out.push_str(&self.replacement);
-                // Of the delimiters behind a number the last stays.
+                // Keep the last trailing delimiter.
                 if let Some(last) = text[end..over].chars().next_back() {
                     out.push(last);
                 }
@@ -350,7 +346,7 @@ impl Luhn {
     }
 }
 
-/// Whether the last digit is the check of the others. A number beyond 64 bits is none, as in Alloy.
+/// Runs the Luhn check. As in Alloy, numbers that overflow 64 bits fail it.
 fn is_luhn(digits: &str) -> bool {
     let fits = digits.parse::<i64>().is_ok();
     let sum: u32 = digits

@@ -1,4 +1,4 @@
-//! `stage.timestamp`: the time that is written in a line becomes the line's.
+//! `stage.timestamp`: sets an entry's timestamp from an extracted value.
 
 use std::{
     collections::HashMap,
@@ -15,59 +15,58 @@ use jiff::{Timestamp, tz::TimeZone};
 
 use super::{line::Line, stage::Pass};
 
-/// Streams of which the last time is remembered, as many as Alloy remembers.
+/// Maximum number of streams whose last timestamp is tracked. Matches Alloy.
 const STREAMS_MAX: usize = 10_000;
 
-/// Takes a line's time from a value.
+/// Sets an entry's timestamp from an extracted value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct TimestampStage {
-    /// What is done where the same time comes twice in a stream: `fudge` adds a nanosecond, `keep`
-    /// does nothing.
+    /// What to do if a timestamp repeats in a stream: `fudge` adds a nanosecond, `keep` leaves it
+    /// unchanged.
     #[attr(default = Duplicate::Fudge)]
     action_on_duplicate_timestamp: Duplicate,
-    /// What is done where there is no time: `fudge` takes the last of the stream and adds a
-    /// nanosecond, `skip` leaves the time at which the line was read.
+    /// What to do if the timestamp is missing or invalid: `fudge` uses the stream's last timestamp
+    /// plus a nanosecond, `skip` keeps the time at which the line was read.
     #[attr(default = Failure::Fudge)]
     action_on_failure: Failure,
-    /// Formats that are tried when `format` does not fit.
+    /// Formats to try if `format` does not match.
     #[attr(default)]
     fallback_formats: Vec<String>,
-    /// A layout of Go's, as in `2006-01-02T15:04:05Z07:00`, or the name of one: `RFC3339`, `Unix`,
-    /// `UnixMs`, ...
+    /// A Go time layout such as `2006-01-02T15:04:05Z07:00`, or a predefined format such as
+    /// `RFC3339`, `Unix` or `UnixMs`.
     #[attr]
     format: String,
-    /// The zone of times that name none, as in `Europe/Berlin`; UTC if it is not set.
+    /// IANA time zone for timestamps without one, such as `Europe/Berlin`. Defaults to UTC.
     #[attr]
     location: Option<String>,
-    /// The value with the time.
+    /// Name of the extracted value that contains the timestamp.
     #[attr]
     source: String,
 }
 
-/// What is done where the same time comes twice.
+/// What to do if a timestamp repeats.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Duplicate {
-    /// Nothing.
+    /// Leave it unchanged.
     #[keyword("keep")]
     Keep,
-    /// A nanosecond is added.
+    /// Add a nanosecond.
     #[keyword("fudge", "")]
     Fudge,
 }
 
-/// What is done where there is no time.
+/// What to do if the timestamp is missing or invalid.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// Nothing.
+    /// Keep the entry's timestamp.
     #[keyword("skip")]
     Skip,
-    /// The last time of the stream and a nanosecond.
+    /// Use the stream's last timestamp plus a nanosecond.
     #[keyword("fudge", "")]
     Fudge,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     source: String,
     formats: Vec<Format>,
@@ -77,15 +76,15 @@ pub(super) struct Stage {
     seen: Mutex<Seen>,
 }
 
-/// The last times of streams.
+/// The last timestamp of each stream.
 #[derive(Default)]
 struct Seen {
-    /// Where in `last` that of a stream is.
+    /// Each stream's index in `last`.
     places: HashMap<Arc<Labels>, usize>,
     last: Vec<Option<Last>>,
 }
 
-/// The last time of a stream: as it was written, and as the line got it.
+/// A stream's last timestamp, as parsed and after fudging.
 #[derive(Clone, Copy)]
 struct Last {
     parsed: i64,
@@ -93,9 +92,9 @@ struct Last {
 }
 
 enum Format {
-    /// Whole seconds, or seconds and a fraction.
+    /// Seconds with an optional fraction.
     Seconds,
-    /// A number of so many nanoseconds.
+    /// An integer in units of this many nanoseconds.
     Units(i64),
     Layout {
         layout: Layout,
@@ -110,7 +109,7 @@ impl Format {
             "UnixMs" => Self::Units(1_000_000),
             "UnixUs" => Self::Units(1_000),
             "UnixNs" => Self::Units(1),
-            // The layouts with names are read without regard to `location`, as in Alloy.
+            // As in Alloy, predefined formats ignore `location`.
             name => match named(name) {
                 Some(layout) => Self::Layout {
                     layout,
@@ -136,9 +135,9 @@ impl Format {
     }
 }
 
-/// Seconds since 1970, with or without a fraction, in nanoseconds.
+/// Parses Unix seconds with an optional fraction into nanoseconds.
 fn seconds(text: &str) -> Option<i64> {
-    // Loggers of Go write them as `1.784541601e+09`.
+    // Go loggers write `1.784541601e+09`.
     if text.contains(['e', 'E']) {
         let since = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
         return i64::try_from(since.as_nanos()).ok();
@@ -167,16 +166,14 @@ impl TimestampStage {
         self.build().map(drop).map_err(|error| ("location", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the zone is not known.
+    /// Fails if the time zone is unknown.
     pub(super) fn build(&self) -> Result<Stage, String> {
         let zone = match self.location.as_deref() {
             None | Some("" | "UTC") => TimeZone::UTC,
             Some("Local") => TimeZone::system(),
             Some(name) => TimeZone::get(name).map_err(|_| {
-                format!("is {name:?}, which the system's database of time zones does not have")
+                format!("is {name:?}, which is not in the system's time zone database")
             })?,
         };
         let formats = std::iter::once(&self.format).chain(&self.fallback_formats);
@@ -192,14 +189,14 @@ impl TimestampStage {
 }
 
 impl Stage {
-    /// The time that a line says.
+    /// Parses the timestamp of a line.
     fn parse(&self, line: &Line, now: Timestamp) -> Option<i64> {
         let text = line.extracted.text(&self.source)?;
         let mut formats = self.formats.iter();
         formats.find_map(|format| format.parse(&text, &self.zone, now))
     }
 
-    /// What follows in a stream; none if a line keeps its time.
+    /// Computes a stream's next timestamp. Returns `None` if the line keeps its own.
     fn next(&self, parsed: Option<i64>, before: Option<Last>) -> Option<Last> {
         match (parsed, before) {
             (Some(parsed), Some(before))
@@ -229,7 +226,7 @@ impl super::stage::Stage for Stage {
         if seen.places.len() > STREAMS_MAX {
             *seen = Seen::default();
         }
-        // Lines with the same labels share them, so each stream is looked for once.
+        // Label sets are interned, so each stream needs only one lookup.
         let mut places: HashMap<*const Labels, usize> = HashMap::new();
         for (line, parsed) in lines.iter_mut().zip(parsed) {
             let place = places.entry(Arc::as_ptr(&line.labels));
@@ -244,7 +241,7 @@ impl super::stage::Stage for Stage {
 }
 
 impl Seen {
-    /// Where the last time of a stream is.
+    /// Returns a stream's index in `last`, adding it if needed.
     fn place(&mut self, labels: &Arc<Labels>) -> usize {
         let next = self.last.len();
         let place = *self.places.entry(labels.clone()).or_insert(next);

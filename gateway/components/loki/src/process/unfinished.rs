@@ -1,5 +1,5 @@
-//! Blocks of lines that may go on with what has not come yet: a stack trace, a line that a container runtime has
-//! cut in parts. Each holds up its own stream alone, and for no longer than it waits by itself.
+//! Pending blocks: lines that later input may continue, such as a stack trace or a line that the
+//! container runtime split. A block delays only its own stream, and only until its timeout.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -16,56 +16,57 @@ use super::{
     sets::LabelSets,
 };
 
-/// Bytes of all blocks of a tenant above which they are handed on as they are.
+/// Total size of a tenant's pending blocks above which all are flushed.
 const BYTES_MAX: usize = 64 << 20;
 
-/// The blocks of all stages.
+/// The pending blocks of all stages.
 #[derive(Default)]
 pub(super) struct Unfinished {
     stages: HashMap<usize, Stage>,
     tracked: Tracked,
 }
 
-/// The blocks of a stage, by the labels of their lines.
+/// The pending blocks of one stage, by stream.
 #[derive(Default)]
 struct Stage {
     blocks: HashMap<Arc<Labels>, Block>,
-    /// No block waits for less long than until then.
+    /// A lower bound on the blocks' deadlines.
     soonest: Option<Instant>,
 }
 
 struct Block {
-    /// Labels, time and values that it has as a line.
+    /// Labels, timestamp and extracted values of the joined line.
     head: Head,
     text: String,
     lines: u64,
-    /// Numbers of the lines in it.
+    /// Sequence numbers of the joined lines.
     origins: Vec<usize>,
-    /// When it is handed on if nothing more comes.
+    /// When the block is flushed unless another line arrives.
     due: Instant,
 }
 
-/// Which lines are in blocks.
+/// Tracks which input lines are held in blocks.
 #[derive(Default)]
 struct Tracked {
     bytes: usize,
-    /// Whether anything can follow. Otherwise no block outlives a round, and nobody asks which lines are in one.
+    /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
+    /// is tracked.
     goes_on: bool,
-    /// When the last lines have arrived.
+    /// Arrival time of the current round.
     arrived: Option<Instant>,
-    /// Until when all that has arrived is known: what was due by then is handed on.
+    /// All input that arrived before this time has been seen, so blocks due by then can be flushed.
     known: Option<Instant>,
-    /// How many lines of each record are in blocks, by the number of its first line.
+    /// Number of held lines per record, keyed by the record's first line number.
     records: BTreeMap<usize, usize>,
-    /// Records of which the last line may have left its block.
+    /// Records that may have no held lines left.
     left: Vec<usize>,
-    /// The number of the first line of this round, and which of its lines are in blocks.
+    /// The first line number of this round, and which of the round's lines are held.
     first: usize,
     round: Vec<bool>,
 }
 
 impl Unfinished {
-    /// For lines that others follow.
+    /// Creates state that keeps blocks between rounds.
     pub(super) fn going_on() -> Self {
         let tracked = Tracked {
             goes_on: true,
@@ -77,8 +78,8 @@ impl Unfinished {
         }
     }
 
-    /// Begins a round with lines of these records: the number of the first line of each, and behind the last one.
-    /// They have arrived at `arrived`, and what was due by `known` ends in this round.
+    /// Starts a round. `records` holds each record's first line number, and `end` is one past the
+    /// last line. The lines arrived at `arrived`; blocks due by `known` are flushed in this round.
     pub(super) fn begin(&mut self, records: &[usize], end: usize, [arrived, known]: [Instant; 2]) {
         let tracked = &mut self.tracked;
         (tracked.arrived, tracked.known) = (Some(arrived), Some(known));
@@ -89,12 +90,12 @@ impl Unfinished {
         tracked.records.extend(records);
     }
 
-    /// Whether a line of this round is in a block.
+    /// Whether a line of this round is held in a block.
     pub(super) fn has(&self, line: usize) -> bool {
         self.tracked.round[line - self.tracked.first]
     }
 
-    /// Ends a round: the records before it of which no line is in a block any more.
+    /// Ends a round. Returns the earlier records that no longer have held lines.
     pub(super) fn finished(&mut self) -> Vec<usize> {
         let Tracked {
             records,
@@ -104,19 +105,19 @@ impl Unfinished {
         } = &mut self.tracked;
         let mut finished = std::mem::take(left);
         finished.retain(|record| record < first && records.get(record) == Some(&0));
-        // Once each, however often the last line has left it.
+        // Removing also deduplicates the list.
         finished.retain(|record| records.remove(record).is_some());
         let new = records.split_off(first).into_iter();
         records.extend(new.filter(|(_, lines)| *lines > 0));
         finished
     }
 
-    /// When the next block may be due.
+    /// The earliest time at which a block may be due.
     pub(super) fn soonest(&self) -> Option<Instant> {
         self.stages.values().filter_map(|stage| stage.soonest).min()
     }
 
-    /// The blocks of a stage.
+    /// Returns the blocks of one stage.
     pub(super) fn of(&mut self, stage: usize, sets: Rc<LabelSets>) -> Blocks<'_> {
         Blocks {
             stage: self.stages.entry(stage).or_default(),
@@ -152,7 +153,7 @@ impl Tracked {
     }
 }
 
-/// The blocks of one stage while it runs.
+/// A running stage's view of its blocks.
 pub(super) struct Blocks<'u> {
     stage: &'u mut Stage,
     tracked: &'u mut Tracked,
@@ -160,18 +161,17 @@ pub(super) struct Blocks<'u> {
 }
 
 impl Blocks<'_> {
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.stage.blocks.len()
     }
 
-    /// Whether there is one of a stream.
+    /// Whether a stream has a block.
     pub(super) fn has(&self, labels: &Arc<Labels>) -> bool {
         self.stage.blocks.contains_key(labels)
     }
 
-    /// The block of a line's stream has the labels, time and values of that line from now on; it begins with it
-    /// if there is none.
+    /// Gives the stream's block the labels, timestamp and values of `line`, creating the block if
+    /// needed.
     pub(super) fn lead(&mut self, line: &Line) {
         let head = line.head();
         match self.stage.blocks.get_mut(&line.labels) {
@@ -189,8 +189,8 @@ impl Blocks<'_> {
         }
     }
 
-    /// Adds a text to the block of its line's stream, which waits for more from now on. The block's text, and
-    /// how many lines it has.
+    /// Appends text to the stream's block and resets its deadline. Returns the block's text and
+    /// line count, or `None` if there is no block.
     pub(super) fn add(
         &mut self,
         line: &Line,
@@ -218,8 +218,8 @@ impl Blocks<'_> {
         Some((&mut block.text, block.lines))
     }
 
-    /// The block of a stream as a line, if there is something in it. What follows begins a new one with the same
-    /// labels, time and values.
+    /// Flushes a stream's block unless it is empty. Later lines start a new block with the same
+    /// labels, timestamp and values.
     pub(super) fn cut(&mut self, labels: &Arc<Labels>) -> Option<Line> {
         let block = self.stage.blocks.get_mut(labels)?;
         if block.lines == 0 {
@@ -235,19 +235,19 @@ impl Blocks<'_> {
         Some(block.head.line(text, origins, &self.sets))
     }
 
-    /// The same, and nothing follows.
+    /// Flushes and removes a stream's block.
     pub(super) fn end(&mut self, labels: &Arc<Labels>) -> Option<Line> {
         let line = self.cut(labels);
         self.stage.blocks.remove(labels);
         line
     }
 
-    /// All blocks, in the order in which they have begun.
+    /// Flushes all blocks, oldest first.
     pub(super) fn end_all(&mut self) -> Vec<Line> {
         self.end_those(|_| true)
     }
 
-    /// Those that have waited for long enough.
+    /// Flushes the blocks whose deadline has passed.
     pub(super) fn due(&mut self) -> Vec<Line> {
         if !self.tracked.goes_on || self.tracked.bytes > BYTES_MAX {
             return self.end_all();

@@ -1,4 +1,4 @@
-//! The stages for events of Windows: `eventlogmessage`, `windowsevent`.
+//! The stages for Windows events: `eventlogmessage` and `windowsevent`.
 
 use super::{
     super::labels::{is_name, sanitize},
@@ -8,39 +8,39 @@ use super::{
 
 type Wrong = (&'static str, String);
 
-/// Takes values out of an event's message, by lines.
+/// Extracts `key: value` lines from a Windows event message.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct EventLogMessageStage {
-    /// Whether what can be no name of a label is left out; otherwise it is changed to one.
+    /// Whether to skip keys that are not valid label names. If `false`, they are sanitized.
     #[attr(default = false)]
     drop_invalid_labels: bool,
-    /// Whether values that are there are overwritten; otherwise the new ones are called
-    /// `..._extracted`.
+    /// Whether to overwrite existing extracted values. If `false`, new ones get the suffix
+    /// `_extracted`.
     #[attr(default = false)]
     overwrite_existing: bool,
-    /// The value with the message.
+    /// Name of the extracted value that contains the message.
     #[attr(default = "message")]
     source: String,
 }
 
-/// Takes values out of an event's message, by sections and lines.
+/// Extracts values from the sections of a Windows event message.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct WindowsEventStage {
-    /// Whether what can be no name of a label is left out; otherwise it is changed to one.
+    /// Whether to skip keys that are not valid label names. If `false`, they are sanitized.
     #[attr(default = false)]
     drop_invalid_labels: bool,
-    /// Whether values that are there are overwritten; otherwise the new ones are called
-    /// `..._extracted`.
+    /// Whether to overwrite existing extracted values. If `false`, new ones get the suffix
+    /// `_extracted`.
     #[attr(default = false)]
     overwrite_existing: bool,
-    /// The value with the message.
+    /// Name of the extracted value that contains the message.
     #[attr(default = "message")]
     source: String,
 }
 
-/// The name under which a value is kept; nothing if it is left out.
+/// Returns the extracted value name for a key, or `None` to skip it.
 fn name(
     key: &str,
     can_be: fn(&str) -> bool,
@@ -63,7 +63,7 @@ impl EventLogMessageStage {
         match is_name(&self.source) {
             true => Ok(()),
             false => {
-                let reason = format!("is {:?}, which is no name of a label", self.source);
+                let reason = format!("is {:?}, which is not a valid label name", self.source);
                 Err(("source", reason))
             }
         }
@@ -103,7 +103,7 @@ impl WindowsEventStage {
     fn set(&self, values: &mut Extracted, key: &str, value: &str) {
         let key = key.replace(['\t', '\r', '\n', ' '], "");
         let settings = [self.drop_invalid_labels, self.overwrite_existing];
-        // Any text is a name here, as in Alloy.
+        // As in Alloy, any non-empty key is valid here.
         if let Some(name) = name(&key, |key| !key.is_empty(), values, settings) {
             let value = value.replace(['\t', '\r', '\n'], "");
             values.set_text(&name, value.trim());
@@ -120,7 +120,7 @@ impl WindowsEventStage {
                 continue;
             };
             if value.is_empty() {
-                // A title in front of a section, by which its keys are told from others.
+                // A section title prefixes the section's keys.
                 if at == 1 {
                     prefix = key;
                 }

@@ -1,15 +1,15 @@
-//! Takes lines through the stages that may have to wait for what follows them.
+//! Runs queued lines through a pipeline with joining stages.
 //!
 //! ```text
-//! source -> the log -> Worker: stages, with the blocks of lines that are not complete -> outputs
-//!              ^---------------- lines in these blocks ------------'
+//! source -> WAL -> Worker: stages, with pending blocks -> outputs
+//!            ^------------ lines held in blocks ---'
 //! ```
 //!
-//! Whoever sent a line is answered when it is in the log, and it stays there until it is durable behind the
-//! component: so a crash loses no half of a stack trace, and one that is still being written holds up nothing but
-//! its own stream. What is in blocks when the other lines of its record are done gets a record of its own in the very
-//! commit with which these are durable. So a crash repeats none of these; it may repeat a block whose record another
-//! one was still waiting in.
+//! A line is acknowledged once it is in the WAL, and stays there until the output is durable. A
+//! crash therefore loses no part of a stack trace, and an incomplete one delays only its own
+//! stream. Lines that are still held when the rest of their record is done are rewritten as a new
+//! record, in the same commit as the output. A crash never duplicates that output, but it may
+//! duplicate a block that shared a record with a block that was still pending.
 
 use std::{collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
@@ -29,48 +29,48 @@ use super::{
     unfinished::Unfinished,
 };
 
-/// Bytes of records that are taken together: one commit carries what comes of them.
+/// Maximum bytes of records per round. Each round is one commit.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// How long it is certain for that nothing is at hand: a block is not ended while what follows it comes from the
-/// disk.
+/// Minimum wait for more records before a due block is flushed, because its continuation may still
+/// be loading from disk.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// What takes the lines of one tenant through the stages.
+/// Processes the queued lines of one tenant.
 pub(super) struct Worker {
     component: Arc<Component>,
     intake: Intake,
     key: QueueKey,
     queue: wal::Queue,
     unfinished: Unfinished,
-    /// The number of the next line.
+    /// Sequence number of the next line.
     next: usize,
-    /// Records of which lines are in blocks, by the number of their first line; none where it has not been read
-    /// back yet.
+    /// Records with held lines, keyed by their first line number. The position is `None` until the
+    /// record is read back.
     waiting: HashMap<usize, Option<wal::Position>>,
-    /// The first lines of records that were written here and not read back yet, by what these are known as.
+    /// First line numbers of records that this worker wrote and has not read back, by record ID.
     written: HashMap<u64, usize>,
-    /// Records that were read and are not settled.
+    /// Number of records read but not acknowledged.
     open: u64,
     started: Instant,
 }
 
-/// Records that came with the same context.
+/// Consecutive records with the same context.
 struct Round {
     context: Context,
     records: Vec<(wal::Position, Loki)>,
-    /// When the last of them has arrived.
+    /// Arrival time of the last record.
     arrived: Instant,
 }
 
-/// What became of a round.
+/// The result of a round.
 #[derive(Default)]
 struct Outcome {
     loki: Option<Loki>,
-    /// Lines in blocks that need a record of their own.
+    /// New records for held lines.
     appends: Vec<(wal::Queue, wal::Record)>,
     effects: Effects,
-    /// Records that are of no more use when this is durable.
+    /// Records to acknowledge once the output is durable.
     done: Vec<wal::Position>,
 }
 
@@ -90,10 +90,10 @@ impl Worker {
         }
     }
 
-    /// Works until told to stop. What is in blocks then is in the log, too, and goes on with the next worker.
+    /// Runs until cancelled. Held lines remain in the WAL for the next worker.
     ///
     /// # Errors
-    /// If the log cannot be read, or a newer version has written to it.
+    /// Fails if the WAL is unreadable or has records from a newer version.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), String> {
         let reader = self.queue.reader();
         let mut reader = reader.map_err(|error| error.to_string())?;
@@ -112,7 +112,7 @@ impl Worker {
                 });
             }
             for round in rounds {
-                // The log gives out records in the order in which they have come.
+                // The WAL returns records in arrival order.
                 let known = match is_idle || self.has_all() {
                     true => Instant::now(),
                     false => round.arrived,
@@ -133,12 +133,12 @@ impl Worker {
         }
     }
 
-    /// Whether nothing is in the log that was not read.
+    /// Whether every queued record has been read.
     fn has_all(&self) -> bool {
         self.queue.owed_records() <= self.open
     }
 
-    /// The next records; none if a block is due and nothing comes.
+    /// Reads the next records. Returns none if a block becomes due first.
     async fn read(&mut self, reader: &mut wal::Reader) -> Result<Vec<wal::Entry>, wal::Error> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -164,7 +164,7 @@ impl Worker {
         Ok(entries)
     }
 
-    /// The lines of records that this worker does not have yet.
+    /// Decodes records into rounds, skipping those whose lines this worker already holds.
     fn rounds(&mut self, entries: Vec<wal::Entry>) -> Result<Vec<Round>, String> {
         let mut rounds: Vec<Round> = Vec::new();
         for entry in entries {
@@ -173,12 +173,13 @@ impl Worker {
             if let Some(first) = self.written.remove(&lines.known_as) {
                 match self.waiting.get_mut(&first) {
                     Some(position) => *position = Some(entry.position),
-                    // Its lines have left their blocks meanwhile.
+                    // Its lines have been flushed in the meantime.
                     None => self.settle(entry.position),
                 }
                 continue;
             }
-            // What an earlier life has left waits anew: what follows it may have been written meanwhile.
+            // Records from before a restart get a fresh timeout, because their continuation may
+            // arrive only now.
             let age = entry.record.accepted_at.elapsed().unwrap_or_default();
             let arrived = Instant::now().checked_sub(age);
             let arrived = arrived.map_or(self.started, |at| at.max(self.started));
@@ -201,7 +202,7 @@ impl Worker {
         Ok(rounds)
     }
 
-    /// Takes the lines of a round through the stages. Blocks that were due by `known` end.
+    /// Runs a round through the stages, flushing the blocks that were due by `known`.
     fn process(&mut self, round: Round, known: Instant) -> Outcome {
         let (sets, mut lines) = (Rc::default(), Vec::new());
         let mut records: Vec<(Range<usize>, wal::Position, Loki)> = Vec::new();
@@ -248,7 +249,7 @@ impl Worker {
         outcome
     }
 
-    /// The lines of a record that are in blocks.
+    /// Returns the lines of a record that are still held.
     fn rest(&self, loki: &Loki, first: usize) -> Loki {
         let mut line = first..;
         let streams = loki.streams().iter().map(|stream| {
@@ -266,8 +267,8 @@ impl Worker {
         )
     }
 
-    /// Hands on what came out, again and again until it is durable, and settles what it was made of. False if it was
-    /// told to stop before that.
+    /// Forwards the output, retrying until it is durable, and then acknowledges the input records.
+    /// Returns false if cancelled first.
     async fn forward(
         &mut self,
         context: Context,
@@ -305,7 +306,7 @@ impl Worker {
                 RefusalKind::Unavailable { retry_after }
                 | RefusalKind::Throttled { retry_after } => {
                     if !std::mem::replace(&mut has_waited, true) {
-                        tracing::debug!(%component, "lines stay queued in the WAL: {refusal}");
+                        tracing::debug!(%component, "lines remain queued in the WAL: {refusal}");
                     }
                     tokio::select! {
                         () = stop.cancelled() => return false,
@@ -314,12 +315,12 @@ impl Worker {
                 }
                 _ => {
                     let lines = payload.entries();
-                    tracing::error!(%component, lines, "permanent error, dropped: {refusal}");
+                    tracing::error!(%component, lines, "dropping lines after a permanent error: {refusal}");
                     let (ctx, reason) = (&self.component.ctx, refusal.reason);
                     with.effects
                         .dropped(ctx.id(), Signal::Logs, &context.tenant, reason, lines);
                     if lines == 0 {
-                        // What is in blocks is only in the records that it came with.
+                        // The held lines exist only in their original records, so keep those.
                         return true;
                     }
                     payload = Loki::new(Vec::new());

@@ -1,7 +1,8 @@
-//! Takes lines that Amazon Data Firehose delivers over HTTP, and answers when they are on disk.
+//! Receives logs from Amazon Data Firehose over HTTP, and acknowledges them once they are on disk.
 //!
-//! Records of CloudWatch's subscriptions become the lines that are in them, all others are lines as they are.
-//! Rules see where a record comes from in labels such as `__aws_cw_log_group`.
+//! Records from CloudWatch Logs subscriptions are expanded into one entry per log event. Any other
+//! record becomes one entry. Relabeling rules can read a record's origin from labels such as
+//! `__aws_cw_log_group`.
 //!
 //! ```alloy
 //! loki.source.awsfirehose "aws" {
@@ -55,41 +56,41 @@ use tokio_util::sync::CancellationToken;
 use super::{super::LogsReceiver, Times, labeller::Labeller};
 use crate::{fanout, now};
 
-/// Bytes of a request, and of what is in it: Firehose sends at most 64 MiB.
+/// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
 const BODY_BYTES_MAX: u64 = 100 << 20;
 
-/// The header with labels for all lines of a stream.
+/// The header that carries labels for all entries of a delivery stream.
 const COMMON_ATTRIBUTES: &str = "x-amz-firehose-common-attributes";
 
-/// Where to listen, and what is done to what comes.
+/// Arguments of `loki.source.awsfirehose`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// The access key that Firehose has to send; none if it is empty.
+    /// Access key that Firehose must send. If empty, no key is required.
     #[attr(default)]
     access_key: Secret,
-    /// What is done to the labels of lines.
+    /// Relabeling rules to apply to each entry.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the time of a line in CloudWatch counts, or else that in the request, instead of the time at which it
-    /// comes.
+    /// Whether to use the CloudWatch event's timestamp, or otherwise the request's, instead of the
+    /// time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures Alloy's gRPC server.
+    #[block(unused = "this component has no gRPC services")]
     grpc: Option<GrpcServer>,
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server.
+/// The `loki.source.awsfirehose` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -101,7 +102,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that invalid ones fail the reload.
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
@@ -129,10 +130,9 @@ impl graph::Component for Component {
     }
 }
 
-/// A line with its labels.
 type Line = (Arc<Labels>, Entry);
 
-/// What takes requests.
+/// The request handler.
 struct Service {
     access_key: Secret,
     keeps_time: bool,
@@ -140,13 +140,13 @@ struct Service {
     entrance: PushIngest,
 }
 
-/// A request of Firehose.
+/// A Firehose delivery request.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Request<'a> {
     #[serde(default)]
     request_id: String,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     #[serde(default)]
     timestamp: i64,
     #[serde(borrow)]
@@ -159,7 +159,7 @@ struct Record<'a> {
     data: Cow<'a, str>,
 }
 
-/// What CloudWatch sends to those who subscribe to logs.
+/// The payload of a CloudWatch Logs subscription.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
@@ -176,7 +176,7 @@ struct Subscription {
 #[serde(default)]
 struct Event {
     message: String,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     timestamp: i64,
 }
 
@@ -198,7 +198,7 @@ impl Receiver for Service {
             let text = "access key not provided or incorrect\n";
             return plain(StatusCode::UNAUTHORIZED, text);
         }
-        // Firehose wants its own id back, or it sends the request again.
+        // Firehose retries the request unless the response echoes its ID.
         let id = header(&head.headers, "x-amz-firehose-request-id");
         match self.take(&head.headers, body).await {
             Ok(in_body) => respond(if in_body.is_empty() { id } else { &in_body }, None),
@@ -226,7 +226,7 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
 }
 
 impl Service {
-    /// Takes a request; says its id.
+    /// Ingests a request and returns its ID.
     async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
         let tenant = self.entrance.tenant(headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
@@ -235,7 +235,7 @@ impl Service {
         let request: Request<'_> = serde_json::from_slice(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
         let (lines, undecoded) = self.lines(headers, &request, &mut share).map_err(refused)?;
-        // Sent again they would be no better.
+        // A retry would not fix these records.
         self.entrance.rejected(&tenant, "malformed", undecoded);
         let lines = Loki::gather(lines);
         if lines.entries() > 0 {
@@ -250,7 +250,7 @@ impl Service {
         Ok(request.request_id)
     }
 
-    /// The lines of a request, and how many of its records cannot be read.
+    /// Returns a request's entries and the number of undecodable records.
     fn lines(
         &self,
         headers: &HeaderMap,
@@ -306,7 +306,8 @@ impl Service {
     }
 }
 
-/// The lines of a subscription. `times` are for those that have none of their own, or whose own does not count.
+/// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
+/// missing or unused.
 fn events(subscription: Subscription, keeps_time: bool, times: &mut Times) -> Vec<Entry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
@@ -336,7 +337,7 @@ fn inflate(body: &Bytes, share: &mut Share) -> Result<Bytes, Refusal> {
     Ok(inflated.map_err(|error| share.undo(&error))?.bytes)
 }
 
-/// What is known of all lines of a request.
+/// Returns the labels shared by all entries of a request.
 fn common_labels(headers: &HeaderMap) -> Vec<(String, String)> {
     let mut labels = vec![
         ("__aws_firehose_request_id", "x-amz-firehose-request-id"),
@@ -354,7 +355,7 @@ fn common_labels(headers: &HeaderMap) -> Vec<(String, String)> {
                 .filter_map(|(name, value)| Some((name.strip_prefix("lbl_")?.to_owned(), value))),
         ),
         Err(error) if !text.is_empty() => {
-            tracing::warn!("the header {COMMON_ATTRIBUTES} cannot be read: {error}");
+            tracing::warn!("invalid {COMMON_ATTRIBUTES} header: {error}");
         }
         Err(_) => {}
     }
@@ -366,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_those_of_the_stream() {
+    fn common_attributes_become_labels() {
         let mut headers = HeaderMap::new();
         let attributes = r#"{"commonAttributes": {"lbl_team": "a", "other": "b"}}"#;
         headers.insert(COMMON_ATTRIBUTES, HeaderValue::from_static(attributes));
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_their_own_times() {
+    fn events_get_incoming_or_unique_timestamps() {
         let text = r#"{"logEvents": [
             {"timestamp": 5, "message": "a"}, {"timestamp": 5, "message": "b"}, {"message": "c"}
         ]}"#;
@@ -394,12 +395,12 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(found(true), [5_000_000, 5_000_000, 7_000_001]);
-        // Loki would take two that are alike for one.
+        // Loki deduplicates identical lines with the same timestamp.
         assert_eq!(found(false), [7_000_001, 7_000_002, 7_000_003]);
     }
 
     #[test]
-    fn records_may_have_escaped_letters() {
+    fn record_data_may_contain_json_escapes() {
         let request: Request<'_> =
             serde_json::from_str(r#"{"records": [{"data": "\/w=="}]}"#).unwrap();
         assert_eq!(request.records[0].data, "/w==");

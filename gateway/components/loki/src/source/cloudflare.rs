@@ -1,4 +1,4 @@
-//! Fetches the requests to a zone of Cloudflare as lines, by its Logpull API.
+//! Pulls the HTTP request logs of a Cloudflare zone from the Logpull API.
 //!
 //! ```alloy
 //! loki.source.cloudflare "shop" {
@@ -15,9 +15,9 @@
 //! }
 //! ```
 //!
-//! Up to when lines were fetched is noted in the commit with which they are on disk. Cloudflare has them after a minute,
-//! and keeps them for a week if the zone's retention is turned on. While it does not answer it is asked again, for as
-//! long as that takes; Alloy gives up after five attempts.
+//! The position is stored in the same WAL commit as the entries. Cloudflare makes logs available
+//! after a minute, and keeps them for a week if log retention is enabled for the zone. Failed
+//! requests are retried indefinitely, whereas Alloy stops after five attempts.
 
 use std::{
     collections::BTreeMap,
@@ -53,29 +53,29 @@ use super::{
 };
 use crate::{now, text};
 
-/// Where Cloudflare is asked, unless the environment says otherwise, as in Alloy.
+/// Default API URL. As in Alloy, an environment variable can override it.
 const API: &str = "https://api.cloudflare.com/client/v4";
 
-/// What lines are younger than cannot be asked for.
+/// Logs younger than this are not available yet.
 const DELAY: Duration = Duration::from_secs(60);
 
-/// The longest time that can be asked for at once.
+/// Maximum time range of one request.
 const RANGE_MAX: Duration = Duration::from_secs(3600);
 
-/// How long an answer may take, and how large it may be: a minute of a busy zone.
+/// Response timeout and size limit, enough for one minute of a busy zone.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 
-/// How long to wait before it is asked again.
+/// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// What Cloudflare says of lines that it no longer has.
+/// Part of Cloudflare's error message for logs that have expired.
 const TOO_EARLY: &str = "too early";
 
-/// Lines that are handed on together.
+/// Maximum number of entries per batch.
 const BATCH_LINES: usize = 10_000;
 
-/// Fields of lines, by the names of their sets. Each set has those before it.
+/// The field sets by name. Each set includes the previous ones.
 const FIELDS: [(&str, &str); 4] = [
     (
         "default",
@@ -103,33 +103,33 @@ const FIELDS: [(&str, &str); 4] = [
     ),
 ];
 
-/// Which zone is asked for what.
+/// Arguments of `loki.source.cloudflare`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Token that may read the zone's logs.
+    /// API token with permission to read the zone's logs.
     #[attr]
     api_token: Secret,
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// The zone.
+    /// ID of the Cloudflare zone.
     #[attr]
     zone_id: String,
-    /// Fields beside those of `fields_type`.
+    /// Fields to fetch in addition to those of `fields_type`.
     #[attr(default)]
     additional_fields: Vec<String>,
-    /// What lines say: `default`, `minimal`, `extended`, `all`, each more than the one before, or `custom`, which is
-    /// `additional_fields` alone.
+    /// Set of fields to fetch: `default`, `minimal`, `extended` or `all`, each of which includes
+    /// the previous one, or `custom` for `additional_fields` only.
     #[attr(default = "default")]
     fields_type: String,
-    /// Labels of all lines. Without them there is `job`, the name of the component.
+    /// Labels to add to every entry. If empty, `job` is set to the component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Of how much time lines are fetched at once, up to an hour.
+    /// Time range to fetch per pull, up to one hour.
     #[attr(default = "1m")]
     pull_range: Duration,
-    /// Into how many questions that is cut.
+    /// Number of parallel requests that each pull is split into.
     #[attr(default = 3)]
     workers: u32,
 }
@@ -139,23 +139,23 @@ type Wrong = (&'static str, String);
 impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         if self.pull_range < Duration::from_secs(1) || self.pull_range > RANGE_MAX {
-            return Err(("pull_range", "must be from a second to an hour".to_owned()));
+            return Err(("pull_range", "must be between 1s and 1h".to_owned()));
         }
         if self.workers == 0 {
-            return Err(("workers", "must be above zero".to_owned()));
+            return Err(("workers", "must be greater than 0".to_owned()));
         }
         let fields = self.fields();
         let fields = fields.map_err(|why| ("fields_type", why))?;
         match fields.is_empty() {
             true => Err((
                 "additional_fields",
-                "is empty, so lines would be, too".to_owned(),
+                "must not be empty when fields_type is \"custom\"".to_owned(),
             )),
             false => Ok(()),
         }
     }
 
-    /// What lines say, by name.
+    /// Returns the comma-separated names of the fields to fetch.
     fn fields(&self) -> Result<String, String> {
         let known = FIELDS
             .iter()
@@ -165,7 +165,7 @@ impl Arguments {
             (None, "custom") => &[],
             (None, other) => {
                 let known = "\"default\", \"minimal\", \"extended\", \"all\" or \"custom\"";
-                return Err(format!("{other:?} is none: use {known}"));
+                return Err(format!("is {other:?}, expected {known}"));
             }
         };
         let fields = sets
@@ -179,11 +179,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A zone.
+/// The `loki.source.cloudflare` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -228,17 +228,17 @@ impl graph::Component for Component {
             entries: counter(
                 &self.ctx,
                 "loki_source_cloudflare_target_entries",
-                "Lines that were fetched",
+                "Log entries fetched from Cloudflare",
             ),
             last_end: gauge(
                 &self.ctx,
                 "loki_source_cloudflare_target_last_requested_end_timestamp",
-                "Up to when lines were fetched, in seconds since 1970",
+                "End of the last fetched time range, as Unix time in seconds",
             ),
             component: &self,
         };
         let range = self.arguments.pull_range;
-        // The first time it begins with what is there now.
+        // Without a saved position, start with the latest available range.
         let latest = || since_1970().saturating_sub(DELAY);
         let left = positions_file::cursors_of_alloy(&self.ctx).await?;
         let left = left.get(zone_id).and_then(|left| left.parse().ok());
@@ -254,12 +254,12 @@ impl graph::Component for Component {
                         let nanoseconds = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
                         zone.forward(lines, position.to([nanoseconds])).await;
                         zone.last_end.set(until.as_secs().cast_signed());
-                        self.ctx.report(Health::healthy("fetches lines"));
+                        self.ctx.report(Health::healthy("fetching logs"));
                         from = until;
                         Duration::ZERO
                     }
                     Err(why) => {
-                        tracing::warn!("lines of Cloudflare are not fetched yet: {why}");
+                        tracing::warn!("failed to fetch logs from Cloudflare; will retry: {why}");
                         self.ctx.report(Health::unhealthy(why));
                         PAUSE
                     }
@@ -277,7 +277,7 @@ fn since_1970() -> Duration {
         .unwrap_or_default()
 }
 
-/// How lines of a zone are fetched.
+/// Fetches the logs of one zone.
 struct Zone<'z> {
     component: &'z Component,
     api: String,
@@ -289,7 +289,7 @@ struct Zone<'z> {
 }
 
 impl Zone<'_> {
-    /// Lines of a time, by their own.
+    /// Fetches a time range, sorted by timestamp.
     async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
         let parts = parts(from, until, self.component.arguments.workers);
         let parts = parts.into_iter().map(|(from, until)| self.ask(from, until));
@@ -313,10 +313,10 @@ impl Zone<'_> {
         );
         let url: Uri = address
             .parse()
-            .map_err(|_| format!("{address} is no URL"))?;
+            .map_err(|_| format!("{address} is not a valid URL"))?;
         let token = format!("Bearer {}", arguments.api_token.expose());
         let mut token = HeaderValue::from_str(&token)
-            .map_err(|_| "api_token cannot stand in a header".to_owned())?;
+            .map_err(|_| "api_token is not a valid HTTP header value".to_owned())?;
         token.set_sensitive(true);
         let headers = HeaderMap::from_iter([(AUTHORIZATION, token)]);
         let answer = client.get_whole(&url, &headers, TIMEOUT, ANSWER_BYTES_MAX);
@@ -328,18 +328,19 @@ impl Zone<'_> {
                 let said = String::from_utf8_lossy(&body[..body.len().min(500)]);
                 if said.contains(TOO_EARLY) {
                     tracing::warn!(
-                        "lines from {} to {} are lost: Cloudflare no longer has them",
+                        "logs from {} to {} are lost: they are past Cloudflare's retention \
+                         period",
                         time(from),
                         time(until)
                     );
                     return Ok(Vec::new());
                 }
-                Err(format!("Cloudflare answers {status}: {said}"))
+                Err(format!("Cloudflare returned {status}: {said}"))
             }
         }
     }
 
-    /// Hands lines on, and notes with the last of them up to when they were fetched.
+    /// Forwards entries in batches, committing the position with the last batch.
     async fn forward(&self, lines: Vec<Entry>, mut notes: Vec<(wal::Tally, u64)>) {
         let mut rest = lines.into_iter().peekable();
         loop {
@@ -371,7 +372,7 @@ impl Zone<'_> {
     }
 }
 
-/// A time, cut into parts of whole seconds.
+/// Splits a time range into parts of whole seconds.
 fn parts(from: Duration, until: Duration, count: u32) -> Vec<(Duration, Duration)> {
     let (from, until) = (from.as_secs(), until.as_secs());
     let count = u64::from(count).min(until.saturating_sub(from)).max(1);
@@ -411,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_of_fields_build_on_each_other() {
+    fn field_sets_are_cumulative() {
         let count = |more: &str| {
             let fields = arguments(more).unwrap().fields().unwrap();
             fields.split(',').count()
@@ -432,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_cut_without_gaps() {
+    fn time_range_is_split_without_gaps() {
         let seconds = Duration::from_secs;
         let cut = parts(seconds(100), seconds(160), 3);
         let expected = [(100, 120), (120, 140), (140, 160)];
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_the_time_of_their_request() {
+    fn entries_use_edge_start_timestamp() {
         let read = lines(b"{\"EdgeStartTimestamp\":7,\"RayID\":\"a\"}\n{\"RayID\":\"b\"}\n");
         assert_eq!((read.len(), read[0].timestamp_nanoseconds), (2, 7));
         assert!(read[1].timestamp_nanoseconds > 7);

@@ -1,7 +1,7 @@
-//! Reads what containers write, from a Docker engine.
+//! Reads container logs from a Docker daemon.
 //!
-//! How far each container was read is on disk with the lines themselves: after a crash, or when a container
-//! comes back, reading goes on with the first line that was not taken.
+//! Each container's position is stored in the same WAL commit as its entries. After a crash, or
+//! when a container returns, reading resumes at the first line that was not ingested.
 //!
 //! ```alloy
 //! loki.source.docker "containers" {
@@ -48,41 +48,41 @@ use tokio_util::sync::CancellationToken;
 
 use super::{super::LogsReceiver, outlet::Outlet, positions::Positions, positions_file};
 
-/// The label that says which container a target is.
+/// The target label that identifies the container.
 const CONTAINER_ID: &str = "__meta_docker_container_id";
 
-/// Containers that are no target any more whose positions are remembered: they may come back.
+/// Number of removed containers whose positions are retained in case they return.
 const GONE_MAX: usize = 1000;
 
-/// Which containers to read, and what is done to their lines.
+/// Arguments of `loki.source.docker`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Where the engine listens, as `discovery.docker` has it.
+    /// Address of the Docker daemon, in the same format as in `discovery.docker`.
     #[attr]
     host: String,
-    /// Labels of all lines.
+    /// Labels to add to every entry.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Path of a file with positions that Promtail has left, for containers that were not read here before.
+    /// Promtail positions file to take starting positions from, for containers that Corten has not
+    /// read before.
     #[attr(default)]
     legacy_positions_file: String,
-    /// How long the engine may take to answer.
+    /// Timeout for requests to the Docker daemon.
     #[attr(default = "60s")]
     refresh_interval: Duration,
-    /// What is done to the labels of lines. Rules see those of the target, and in
-    /// `__meta_docker_container_log_stream` whether a line is of `stdout` or `stderr`. What a rule drops is not
-    /// read.
+    /// Relabeling rules to apply to each entry. They see the target's labels, and `stdout` or
+    /// `stderr` in `__meta_docker_container_log_stream`. Streams that a rule drops are not read.
     #[attr(default)]
     relabel_rules: Rules,
-    /// The containers, as `discovery.docker` finds them: `__meta_docker_container_id` says which one a target
-    /// is. One that is there several times is read once.
+    /// Containers to read, as exported by `discovery.docker` and identified by
+    /// `__meta_docker_container_id`. A container that appears in several targets is read once.
     #[attr]
     targets: Vec<Target>,
-    /// How an engine is asked whose `host` begins with `http://` or `https://`.
+    /// Configures the HTTP client for a `host` that starts with `http://` or `https://`.
     #[block]
     http_client_config: Option<HttpClientArguments>,
 }
@@ -90,7 +90,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let host = Host::parse(&self.host);
         host.map(drop).map_err(|why| ("host", why))
@@ -105,14 +105,14 @@ impl Arguments {
         self.http_client_config.clone().unwrap_or_default()
     }
 
-    /// The containers by their ids, each with the first of its targets.
+    /// Maps each container ID to its first target.
     fn containers(&self) -> BTreeMap<&str, &Target> {
         let mut containers = BTreeMap::new();
         for target in self.targets.iter().collect::<BTreeSet<_>>() {
             let id = target.get(CONTAINER_ID).unwrap_or_default();
-            // It becomes a part of a path.
+            // The ID becomes part of a URL path.
             if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-                tracing::warn!(id, "a target has no {CONTAINER_ID} and is left out");
+                tracing::warn!(id, "skipping target without a valid {CONTAINER_ID} label");
                 continue;
             }
             containers.entry(id).or_insert(target);
@@ -121,11 +121,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of containers.
+/// The `loki.source.docker` component.
 pub struct Component {
     arguments: Arguments,
     host: Host,
@@ -133,11 +133,11 @@ pub struct Component {
     ctx: ComponentContext,
 }
 
-/// What the readers of all containers have in common.
+/// State shared by all container readers.
 struct Work {
     component: Arc<Component>,
     positions: Positions<2>,
-    /// Seconds since 1970 at which Alloy or Promtail read last, by container.
+    /// Positions imported from Alloy or Promtail, as Unix seconds by container ID.
     left: HashMap<String, String>,
     outlet: Outlet,
     entries: Counter,
@@ -178,10 +178,13 @@ impl graph::Component for Component {
             positions: Positions::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             left: self.left().await?,
             outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
-            entries: metric("loki_source_docker_target_entries", "Lines that were taken"),
+            entries: metric(
+                "loki_source_docker_target_entries",
+                "Log entries read from containers",
+            ),
             errors: metric(
                 "loki_source_docker_target_parsing_errors",
-                "Output that cannot be read",
+                "Container log messages that could not be parsed",
             ),
             component: self.clone(),
         };
@@ -193,7 +196,7 @@ impl graph::Component for Component {
         let follow = join_all(containers.iter_mut().map(Container::follow));
         tokio::select! {
             () = stop.cancelled() => {}
-            // All containers are gone, or there are none.
+            // All containers are gone, or there were none.
             _ = follow => stop.cancelled().await,
         }
         Ok(())
@@ -201,7 +204,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Up to when containers were read by an Alloy that had the same folder, or by who has left the named file.
+    /// Imports positions from Alloy's storage directory, or else from `legacy_positions_file`.
     async fn left(&self) -> Result<HashMap<String, String>, String> {
         let left = positions_file::cursors_of_alloy(&self.ctx).await?;
         if !left.is_empty() {
@@ -214,10 +217,10 @@ impl Component {
 }
 
 impl Work {
-    /// Forgets positions of containers that are no target any more, the oldest first, if there are too many.
+    /// Evicts the oldest positions of removed containers beyond [`GONE_MAX`].
     fn forget(&self, containers: &[Container<'_>]) {
         let keys: BTreeSet<u64> = containers.iter().flat_map(Container::keys).collect();
-        // Each container has two: one for each stream.
+        // Each container has one position per stream.
         self.positions
             .retain_latest(2 * GONE_MAX, |key| keys.contains(&key));
     }
@@ -230,7 +233,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_promtail_has_left_is_read() {
+    async fn imports_promtail_positions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("positions.yaml");
         let text = "positions:\n  /var/log/a: \"12\"\n  cursor-0b1c: \"1767312000\"\n";
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_is_read_once_and_one_without_an_id_not_at_all() {
+    fn targets_are_deduplicated_and_need_a_container_id() {
         let text = r#"forward_to = []
             host = "unix:///var/run/docker.sock"
             targets = [

@@ -1,7 +1,7 @@
-//! Reads files to which lines are appended, and archives.
+//! Tails log files and reads compressed ones.
 //!
-//! How far a file was read is on disk with the lines themselves: after a crash reading goes on with the
-//! first line that was not taken.
+//! Each file's offset is stored in the same WAL commit as its entries. After a crash, reading
+//! resumes at the first line that was not ingested.
 //!
 //! ```alloy
 //! loki.source.file "shop" {
@@ -41,62 +41,64 @@ use tokio_util::sync::CancellationToken;
 use super::{outlet::Outlet, pending::Pending, positions::Position, positions_file};
 use crate::{LogsReceiver, labels::INTERNAL};
 
-/// Which files to read, and how.
+/// Arguments of `loki.source.file`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// The files: `__path__` is the path, other labels are those of the lines.
+    /// Files to read. `__path__` is the path; the other labels are added to each entry.
     #[attr]
     targets: Vec<Target>,
-    /// The encoding of the files by its name at IANA, as in `windows-1252`; UTF-8 if it is empty. A
-    /// mark at the beginning of a file wins.
+    /// IANA name of the character encoding, such as `windows-1252`. Defaults to UTF-8. A byte order
+    /// mark takes precedence.
     #[attr(default)]
     encoding: String,
-    /// Path of a file with positions that Promtail or Alloy has left, for files that were not read here before.
+    /// Promtail or Alloy positions file to take starting offsets from, for files that Corten has
+    /// not read before.
     #[attr(default)]
     legacy_positions_file: String,
-    /// What is done where `legacy_positions_file` has a position that is none. The positions of Corten
-    /// are in its log, and need no such rule.
+    /// What to do if an offset in `legacy_positions_file` is invalid. This does not apply to
+    /// Corten's own offsets, which are in the WAL.
     #[attr(default = OnError::RestartFromBeginning)]
     on_positions_file_error: OnError,
-    /// Whether to leave out what files had before the configuration named them. New files are read whole.
+    /// Whether to skip the existing content of files when they are first configured. Files created
+    /// later are read from the beginning.
     #[attr(default = false)]
     tail_from_end: bool,
-    /// Files are archives.
+    /// Configures reading of compressed files.
     #[block]
     decompression: Option<Decompression>,
-    /// Paths are patterns.
+    /// Configures glob matching of paths.
     #[block]
     file_match: Option<FileMatch>,
-    /// How often to look whether a file has grown.
+    /// Configures how often files are polled for new data.
     #[block(default)]
     file_watch: FileWatch,
 }
 
-/// What is done where a position is none.
+/// What to do if an imported offset is invalid.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// The file is not read.
+    /// Skip the file.
     #[keyword("skip")]
     Skip,
-    /// It is read from its end on.
+    /// Read from the end of the file.
     #[keyword("restart_from_end")]
     RestartFromEnd,
-    /// It is read from its beginning.
+    /// Read from the beginning of the file.
     #[keyword("restart_from_beginning")]
     RestartFromBeginning,
 }
 
-/// How archives are packed.
+/// A compression format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// RFC 1952.
+    /// gzip (RFC 1952).
     #[keyword("gz")]
     Gzip,
-    /// RFC 1950.
+    /// zlib (RFC 1950).
     #[keyword("z")]
     Zlib,
     /// bzip2.
@@ -114,31 +116,31 @@ impl From<Format> for tail::Format {
     }
 }
 
-/// Files are archives.
+/// Configures reading of compressed files.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Decompression {
-    /// Whether they are.
+    /// Whether the files are compressed.
     #[attr]
     enabled: bool,
-    /// `gz`, `z` or `bz2`.
+    /// Compression format: `gz`, `z` or `bz2`.
     #[attr]
     format: Format,
-    /// How long to wait before a new archive is read, which may still be written.
+    /// How long to wait before reading a new file, which may still be being written.
     #[attr(default = "0s")]
     initial_delay: Duration,
 }
 
-/// Paths are patterns.
+/// Configures glob matching of paths.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct FileMatch {
-    /// Whether they are.
+    /// Whether to treat `__path__` as a glob pattern.
     #[attr(default = false)]
     enabled: bool,
-    /// The age of the last change of a file above which it is passed by; `"0s"` is never.
+    /// Skips files that were last modified longer ago than this. `"0s"` disables the check.
     #[attr(default = "0s")]
     ignore_older_than: Duration,
-    /// How often files are looked for.
+    /// How often to search for matching files.
     #[attr(default = "10s")]
     sync_period: Duration,
 }
@@ -146,20 +148,20 @@ pub struct FileMatch {
 impl FileMatch {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.sync_period.is_zero() {
-            true => Err(("sync_period", "must be above zero".to_owned())),
+            true => Err(("sync_period", "must be greater than 0".to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// How often to look whether a file has grown.
+/// Configures how often files are polled for new data.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct FileWatch {
-    /// The longest pause, which is reached where nothing happens for a while.
+    /// Maximum polling interval, reached when a file is idle.
     #[attr(default = "250ms")]
     max_poll_frequency: Duration,
-    /// The shortest pause.
+    /// Minimum polling interval.
     #[attr(default = "250ms")]
     min_poll_frequency: Duration,
 }
@@ -167,7 +169,7 @@ pub struct FileWatch {
 impl FileWatch {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.min_poll_frequency.is_zero() {
-            return Err(("min_poll_frequency", "must be above zero".to_owned()));
+            return Err(("min_poll_frequency", "must be greater than 0".to_owned()));
         }
         Ok(())
     }
@@ -194,8 +196,8 @@ impl Arguments {
                 self.on_positions_file_error == OnError::RestartFromEnd,
             ),
         ];
-        let why =
-            "has no effect where decompression is enabled: archives are read from the beginning";
+        let why = "has no effect when decompression is enabled: compressed files are read from the \
+             beginning";
         let asked = from_end.into_iter().filter(|(_, asked)| archives && *asked);
         asked.map(|(argument, _)| (argument, why)).collect()
     }
@@ -204,16 +206,16 @@ impl Arguments {
         match self.encoding.as_str() {
             "" => Ok(UTF_8.into()),
             name => Charset::named(name)
-                .ok_or_else(|| format!("is {name:?}, which is the name of no encoding")),
+                .ok_or_else(|| format!("is {name:?}, which is not a known encoding")),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of files.
+/// The `loki.source.file` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -258,7 +260,7 @@ impl graph::Component for Component {
     }
 }
 
-/// The files that patterns find next; none ever if there are no patterns.
+/// Waits for the next glob search. Never returns if glob matching is disabled.
 async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, String> {
     match patterns {
         Some(patterns) => patterns.find().await,
@@ -266,7 +268,7 @@ async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, String> {
     }
 }
 
-/// The files of a component.
+/// State shared by the tailers of a component.
 struct Files {
     work: Work,
     outlet: Outlet,
@@ -275,7 +277,7 @@ struct Files {
     options: tail::Options,
     legacy: Legacy,
     on_legacy_error: OnError,
-    /// Files that were made before are read from their end on, if they were not read before.
+    /// Unread files created before this time are read from the end.
     from_end_before: Option<u64>,
 }
 
@@ -351,17 +353,17 @@ impl Source for Files {
     }
 }
 
-/// Positions that Promtail or Alloy have left.
+/// Offsets imported from Promtail or Alloy.
 #[derive(Debug, Default)]
 struct Legacy {
-    /// By path: the labels of the target, if there are any, and the offset, if it is one.
+    /// The target labels and offset per path. The offset is `None` if it is invalid.
     offsets: HashMap<String, Vec<(String, Option<u64>)>>,
-    /// They are those of files that were made before then.
+    /// The offsets apply only to files created before this time.
     before: u64,
 }
 
 impl Legacy {
-    /// Those of an Alloy that had the same folder, or in a file that the configuration names.
+    /// Imports offsets from Alloy's storage directory, or else from `legacy_positions_file`.
     async fn find(path: &str, ctx: &ComponentContext, first_run: u64) -> Result<Self, String> {
         let left = positions_file::of_alloy(ctx).await?;
         if !left.is_empty() {
@@ -381,33 +383,33 @@ impl Legacy {
         Self { offsets, before }
     }
 
-    /// The offset for a path; nothing inside if it is none.
+    /// Returns the offset for a path. The inner value is `None` if the offset is invalid.
     fn of(&self, path: &str, labels: &Labels) -> Option<Option<u64>> {
         let offsets = self.offsets.get(path)?;
-        // Alloy had no `filename` in it.
+        // Alloy's keys do not include `filename`.
         let mut labels = labels.clone();
         labels.remove("filename");
         let labels = labels.to_string();
         let same = offsets.iter().find(|(known, _)| *known == labels);
-        // Labels that it does not have any more were there longest ago.
+        // If the labels changed, the largest offset is the most recent one.
         let last = offsets.iter().max_by_key(|(_, offset)| *offset);
         same.or(last).map(|(_, offset)| *offset)
     }
 }
 
-/// The paths of targets, and the labels of their lines.
+/// Returns each target's path and entry labels.
 fn named(targets: &[Target]) -> Vec<(String, Labels)> {
     let named = targets.iter().filter_map(|target| {
         let path = target.get("__path__").filter(|path| !path.is_empty());
         if path.is_none() {
-            tracing::error!("a target has no __path__ and is left out");
+            tracing::error!("skipping target without a __path__ label");
         }
         path.map(|path| (path.to_owned(), labels(target, path)))
     });
     named.collect()
 }
 
-/// The labels of a file's lines.
+/// Returns the labels of a file's entries.
 fn labels(target: &Target, path: &str) -> Labels {
     let shown = target
         .iter()
@@ -420,7 +422,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_of_other_programs_are_found_by_path_and_labels() {
+    fn legacy_offsets_match_by_path_and_labels() {
         let text = "positions:\n  /a: \"123\"\n  /bad: \"x\"\n  \
                     ? path: /b\n    labels: '{job=\"x\"}'\n  : \"7\"\n  \
                     ? path: /b\n    labels: '{job=\"y\"}'\n  : \"9\"\n";
@@ -437,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_honoured_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         let check = |text: &str| {
             let text = format!("targets = []\nforward_to = []\n{text}");
             common::testing::decode::<Arguments>(&text)
@@ -462,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_a_target_are_those_of_its_lines() {
+    fn entries_get_target_labels_and_filename() {
         let target = Target::new([("__path__", "/a"), ("job", "x"), ("__meta", "y")]);
         let labels = labels(&target, "/a");
         assert_eq!(labels.to_string(), r#"{filename="/a", job="x"}"#);

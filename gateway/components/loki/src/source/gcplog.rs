@@ -1,4 +1,4 @@
-//! Takes log entries of Google Cloud out of a subscription of Pub/Sub: fetched from there, or pushed here.
+//! Receives Google Cloud log entries from a Pub/Sub subscription, by pull or by push.
 //!
 //! ```alloy
 //! loki.source.gcplog "audit" {
@@ -18,9 +18,10 @@
 //! }
 //! ```
 //!
-//! Pub/Sub hears that a message was taken when its line is on disk. Who we are says the file that
-//! `GOOGLE_APPLICATION_CREDENTIALS` names, or the machine. Messages that are no log entries are passed by, counted and
-//! named in the log.
+//! A message is acknowledged once its entry is on disk. Pull subscriptions authenticate with
+//! Google's Application Default Credentials: the file in `GOOGLE_APPLICATION_CREDENTIALS`, the
+//! `gcloud` login, or the metadata server. Messages that are not log entries are skipped, counted
+//! and logged.
 
 mod entry;
 mod pull;
@@ -39,107 +40,110 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::LogsReceiver;
 
-/// Where entries come from, and what is done to them.
+/// Arguments of `loki.source.gcplog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// What is done to the labels of lines. Rules see what is known of an entry in `__gcp_logname`, `__gcp_severity`,
-    /// `__gcp_resource_type`, `__gcp_resource_labels_` and `__gcp_labels_` with a name behind them; of a pushed one also
-    /// in `__gcp_message_id`, `__gcp_subscription_name` and `__gcp_attributes_`.
+    /// Relabeling rules to apply to each entry. They see `__gcp_logname`, `__gcp_severity`,
+    /// `__gcp_resource_type`, `__gcp_resource_labels_<name>` and `__gcp_labels_<name>`. Pushed
+    /// entries also have `__gcp_message_id`, `__gcp_subscription_name` and
+    /// `__gcp_attributes_<name>`.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Entries are fetched.
+    /// Pulls entries from a subscription.
     #[block]
     pull: Option<Pull>,
-    /// Entries are pushed to `/gcp/api/v1/push`.
+    /// Accepts entries that Pub/Sub pushes to `/gcp/api/v1/push`.
     #[block]
     push: Option<Push>,
 }
 
-/// Which subscription is asked.
+/// Configures a pull subscription.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Pull {
-    /// The project.
+    /// Google Cloud project ID.
     #[attr]
     project_id: String,
-    /// Its subscription.
+    /// Name of the subscription.
     #[attr]
     subscription: String,
-    /// Labels of all lines. Without them, and without rules, there is `job`, the name of the component.
+    /// Labels to add to every entry. If there are no labels and no rules, `job` is set to the
+    /// component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Whether a line is the whole entry as JSON, also where that has a text.
+    /// Whether to use the whole JSON entry as the line, even if it has a `textPayload`.
     #[attr(default = false)]
     use_full_line: bool,
-    /// Whether the time of an entry counts, instead of the time at which it comes.
+    /// Whether to use the entry's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// How much is fetched at once.
+    /// Limits how much is pulled at once.
     #[block]
     limit: Option<Limit>,
 }
 
-/// How much is fetched at once.
+/// Limits how much is pulled at once.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Limit {
-    /// Bytes.
+    /// Maximum size of unacknowledged messages.
     #[attr(
         default = "1GiB",
-        unused = "max_outstanding_messages counts, and Pub/Sub gives at most 10 MiB at once"
+        unused = "only max_outstanding_messages applies; Pub/Sub returns at most 10 MiB per pull"
     )]
     max_outstanding_bytes: ByteSize,
-    /// Messages.
+    /// Maximum number of messages per pull.
     #[attr(default = 1000)]
     max_outstanding_messages: u32,
 }
 
-/// Where entries are pushed.
+/// Configures the server for a push subscription.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Push {
-    /// How long requests under way may take to end when the component stops.
-    #[attr(default = "30s", unused = "requests under way always end")]
+    /// How long to wait for in-flight requests on shutdown.
+    #[attr(default = "30s", unused = "in-flight requests always complete")]
     graceful_shutdown_timeout: Duration,
-    /// Labels of all lines. Without them, and without rules, there is `job`, the name of the component.
+    /// Labels to add to every entry. If there are no labels and no rules, `job` is set to the
+    /// component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// How long the answer may take.
-    #[attr(
-        default = "0s",
-        unused = "server_write_timeout of the http block counts"
-    )]
+    /// Timeout for handling a request.
+    #[attr(default = "0s", unused = "use server_write_timeout in the http block")]
     push_timeout: Duration,
-    /// Whether a line is the whole entry as JSON, also where that has a text.
+    /// Whether to use the whole JSON entry as the line, even if it has a `textPayload`.
     #[attr(default = false)]
     use_full_line: bool,
-    /// Whether the time of an entry counts, instead of the time at which it comes.
+    /// Whether to use the entry's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures Alloy's gRPC server.
+    #[block(unused = "this component has no gRPC services")]
     grpc: Option<GrpcServer>,
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match (&self.pull, &self.push) {
-            (Some(_), Some(_)) => Err(("pull", "and push are both there, keep one of them".into())),
-            (None, None) => Err(("pull", "or push must be there".to_owned())),
+            (Some(_), Some(_)) => Err((
+                "pull",
+                "and push are mutually exclusive; set only one".into(),
+            )),
+            (None, None) => Err(("pull", "or push must be set".to_owned())),
             _ => Ok(()),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A subscription.
+/// The `loki.source.gcplog` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -152,7 +156,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         if let Some(push) = &arguments.push {
-            // Certificates are tried here, so that a bad one changes nothing.
+            // Load the certificates now, so that invalid ones fail the reload.
             push.http.server()?;
             push.http.address()?;
         }

@@ -1,7 +1,7 @@
-//! Listens for messages of the Graylog Extended Log Format, as datagrams.
+//! Receives Graylog Extended Log Format (GELF) messages over UDP.
 //!
-//! A sender never hears whether a message has arrived. What comes while lines are written to disk waits in the
-//! kernel, as far as that has room.
+//! GELF has no acknowledgements. Packets that arrive during a disk write wait in the kernel's
+//! receive buffer, and are lost if it is full.
 //!
 //! ```alloy
 //! loki.source.gelf "default" {
@@ -40,16 +40,16 @@ use super::{
     outlet::{Attached, Drops, Outlet},
 };
 
-/// The largest datagram.
+/// Maximum UDP packet size.
 const DATAGRAM_BYTES: usize = 1 << 16;
 
-/// Bytes of a message without compression above which it is none.
+/// Maximum message size after decompression.
 const MESSAGE_BYTES_MAX: u64 = 2 << 20;
 
-/// Lines that are handed on together.
+/// Maximum number of entries per batch.
 const BATCH_LINES: usize = 1000;
 
-/// The names of levels, from 0 on.
+/// Syslog level names, indexed by level.
 const LEVELS: [&str; 8] = [
     "emergency",
     "alert",
@@ -61,22 +61,22 @@ const LEVELS: [&str; 8] = [
     "debug",
 ];
 
-/// Where to listen, and what is done to what comes.
+/// Arguments of `loki.source.gelf`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Where to listen, `host:port`.
+    /// UDP address to listen on, as `host:port`.
     #[attr(default = "0.0.0.0:12201")]
     listen_address: String,
-    /// What is done to the labels of lines, of which `job` is the name of the component. Rules see what is known of a
-    /// message in `__gelf_message_level`, `__gelf_message_host`, `__gelf_message_version` and
+    /// Relabeling rules to apply to each entry. They see `job`, which is the component ID, and
+    /// `__gelf_message_level`, `__gelf_message_host`, `__gelf_message_version` and
     /// `__gelf_message_facility`.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the time in a message counts, instead of the time at which it comes.
+    /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
 }
@@ -93,11 +93,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A listener.
+/// The `loki.source.gelf` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -119,7 +119,7 @@ impl graph::Component for Component {
         let place = Address::Udp(self.arguments.listen_address.clone());
         let socket = self.ctx.services().listeners().open(&place).await?;
         let Some(socket) = socket.datagrams() else {
-            return Err("it cannot be listened on for datagrams".to_owned());
+            return Err("listener is not a UDP socket".to_owned());
         };
         let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
         let (mut reader, mut chunks) = (Reader::new(&self), Chunks::default());
@@ -150,7 +150,7 @@ impl graph::Component for Component {
     }
 }
 
-/// From messages to lines.
+/// Converts messages to entries.
 struct Reader {
     labeller: Labeller,
     keeps_time: bool,
@@ -174,12 +174,12 @@ impl Reader {
             entries: counter(
                 ctx,
                 "loki_source_gelf_target_entries",
-                "Messages that were taken",
+                "GELF messages received",
             ),
             errors: counter(
                 ctx,
                 "loki_source_gelf_target_parsing_errors",
-                "Messages that are no JSON, and were taken as text",
+                "GELF messages that are not valid JSON and were ingested as plain text",
             ),
         }
     }
@@ -227,7 +227,7 @@ impl Reader {
             .filter(|time| self.keeps_time && *time > 0.0);
         #[expect(
             clippy::cast_possible_truncation,
-            reason = "it is as exact as the message"
+            reason = "the timestamp is a float in the message"
         )]
         let time = time.map(|seconds| (seconds * 1e9) as i64);
         let entry = Entry {
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_lines_with_what_is_known_of_them() {
+    fn messages_become_entries() {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("loki.source.gelf.x", services);
         let text = "forward_to = []\nuse_incoming_timestamp = true";

@@ -1,4 +1,4 @@
-//! Takes lines that Heroku delivers to an HTTPS drain, and answers when they are on disk.
+//! Receives logs from a Heroku HTTPS drain, and acknowledges them once they are on disk.
 //!
 //! ```alloy
 //! loki.source.heroku "default" {
@@ -18,7 +18,7 @@
 //! }
 //! ```
 //!
-//! Heroku is told by `heroku drains:add https://HOST:PORT/heroku/api/v1/drain -a APP`.
+//! Add the drain with `heroku drains:add https://HOST:PORT/heroku/api/v1/drain -a APP`.
 
 use std::{
     collections::BTreeMap,
@@ -48,42 +48,43 @@ use tokio_util::sync::CancellationToken;
 use super::{super::LogsReceiver, Times, labeller::Labeller};
 use crate::{fanout, text};
 
-/// Bytes of a request: Heroku sends at most a megabyte.
+/// Maximum request size. Heroku sends at most one megabyte.
 const BODY_BYTES_MAX: u64 = 16 << 20;
 
-/// Where to listen, and what is done to what comes.
+/// Arguments of `loki.source.heroku`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// How long requests under way may take to end when the component stops.
-    #[attr(default = "30s", unused = "requests under way always end")]
+    /// How long to wait for in-flight requests on shutdown.
+    #[attr(default = "30s", unused = "in-flight requests always complete")]
     graceful_shutdown_timeout: Duration,
-    /// Labels of all lines. Without them, and without rules, there is `job`, the name of the component.
+    /// Labels to add to every entry. If there are no labels and no rules, `job` is set to the
+    /// component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// What is done to the labels of lines. Rules see where a line comes from in `__heroku_drain_host`,
-    /// `__heroku_drain_app`, `__heroku_drain_proc` and `__heroku_drain_log_id`, and what stands in the URL of the drain in
-    /// `__heroku_drain_param_` and its name.
+    /// Relabeling rules to apply to each entry. They see `__heroku_drain_host`,
+    /// `__heroku_drain_app`, `__heroku_drain_proc` and `__heroku_drain_log_id`, and the drain URL's
+    /// query parameters as `__heroku_drain_param_<name>`.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the time in a message counts, instead of the time at which it comes.
+    /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures Alloy's gRPC server.
+    #[block(unused = "this component has no gRPC services")]
     grpc: Option<GrpcServer>,
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server.
+/// The `loki.source.heroku` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -95,7 +96,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that invalid ones fail the reload.
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
@@ -119,19 +120,19 @@ impl graph::Component for Component {
             entries: counter(
                 &self.ctx,
                 "loki_source_heroku_drain_entries",
-                "Messages that were taken",
+                "Messages received from Heroku",
             ),
             errors: counter(
                 &self.ctx,
                 "loki_source_heroku_drain_parsing_errors",
-                "Requests that are no messages of Heroku",
+                "Requests that are not valid Heroku drain messages",
             ),
         };
         http.serve(&self.ctx, service, stop).await
     }
 }
 
-/// What takes requests.
+/// The request handler.
 struct Service {
     entrance: PushIngest,
     keeps_time: bool,
@@ -140,7 +141,7 @@ struct Service {
     errors: Counter,
 }
 
-/// A message of Heroku: syslog without structured data, behind its length.
+/// A drain message: length-prefixed syslog without structured data.
 #[derive(Debug, PartialEq, Eq)]
 struct Message<'m> {
     time: Option<i64>,
@@ -221,7 +222,7 @@ impl Service {
     }
 }
 
-/// What stands in the URL, as labels. Several values of a name are one.
+/// Converts query parameters to labels. Repeated values are joined with commas.
 fn parameters(query: &str) -> Vec<(String, String)> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let decode = |text: &str| {
@@ -239,7 +240,7 @@ fn parameters(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The next message, and what stands behind it.
+/// Parses the next message and advances `rest`.
 fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<Message<'m>>, String> {
     if rest.is_empty() {
         return Ok(None);
@@ -248,9 +249,9 @@ fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<Message<'m>>, String> {
     let length = std::str::from_utf8(&rest[..digits]).ok();
     let length: Option<usize> = length.and_then(|length| length.parse().ok());
     let length = length.filter(|_| rest.get(digits) == Some(&b' '));
-    let length = length.ok_or("a message does not begin with its length")?;
+    let length = length.ok_or("message does not start with a length prefix")?;
     let message = rest[digits + 1..].split_at_checked(length);
-    let (message, behind) = message.ok_or("a message is shorter than its length")?;
+    let (message, behind) = message.ok_or("message is shorter than its length prefix")?;
     *rest = behind;
     let mut fields = message.splitn(7, |byte| *byte == b' ');
     let mut field = || {
@@ -258,7 +259,7 @@ fn next<'m>(rest: &mut &'m [u8]) -> Result<Option<Message<'m>>, String> {
         std::str::from_utf8(field).ok()
     };
     let (_, time, host, app, process, id) = (field(), field(), field(), field(), field(), field());
-    let text = fields.next().ok_or("a message lacks fields")?;
+    let text = fields.next().ok_or("message has too few fields")?;
     let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
     let time = time.map(SystemTime::from);
     let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_stand_behind_their_lengths() {
+    fn parses_length_prefixed_messages() {
         let one = framed("<190>1 2022-06-13T14:52:23.621815+00:00 host app web.1 - GET  /\n");
         let two = framed("<158>1 2022-06-13T14:52:24+00:00 host heroku router - at=info");
         let both = one + &two;
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused() {
+    fn invalid_messages_are_rejected() {
         for bad in [
             "a",
             "5",
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_of_the_drain_are_labels() {
+    fn query_parameters_become_labels() {
         let found = parameters("a=1&b%20c=x+y&a=2&");
         let expected = [
             ("__heroku_drain_param_a", "1,2"),

@@ -1,7 +1,7 @@
-//! Reads the journal of systemd, by way of `journalctl`.
+//! Reads the systemd journal by running `journalctl`.
 //!
-//! How far it was read is on disk with the lines themselves: after a crash reading goes on with the first
-//! entry that was not taken.
+//! The cursor is stored in the same WAL commit as the entries. After a crash, reading resumes at
+//! the first entry that was not ingested.
 //!
 //! ```alloy
 //! loki.source.journal "default" {
@@ -60,63 +60,62 @@ use super::{
 };
 use crate::LogsReceiver;
 
-/// Bytes of entries that are handed on together, at about.
+/// Approximate batch size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The key of the one position of a component.
+/// The key of the component's only position.
 const KEY: u64 = 1;
 
-/// Where the id of the machine stands whose journal is read.
+/// The file with the host's machine ID.
 const MACHINE_ID: &str = "/etc/machine-id";
 
-/// Where journals are, each in a folder that has the id of its machine for a name.
+/// Directories that contain one journal directory per machine ID.
 const JOURNALS: [&str; 2] = ["/var/log/journal", "/run/log/journal"];
 
-/// The names of priorities, from 0 on.
+/// Priority names, indexed by priority.
 const PRIORITIES: [&str; 8] = [
     "emerg", "alert", "crit", "error", "warning", "notice", "info", "debug",
 ];
 
-/// Which journal to read, and what is done to its entries.
+/// Arguments of `loki.source.journal`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Whether the line is the whole entry as JSON, and not its message alone.
+    /// Whether to use the whole journal entry as JSON for the line, instead of only its message.
     #[attr(default = false)]
     format_as_json: bool,
-    /// Labels of all lines. `job` is the name of the component if it is not set here.
+    /// Labels to add to every entry. `job` defaults to the component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Fields that entries must have, as in `_SYSTEMD_UNIT=nginx.service PRIORITY=3`. Of several values of a
-    /// field any will do.
+    /// Journal matches to filter by, such as `_SYSTEMD_UNIT=nginx.service PRIORITY=3`. If a field
+    /// is listed more than once, any of its values matches.
     #[attr(default)]
     matches: String,
-    /// The age of entries above which they are passed by when reading begins; zero is any.
+    /// Entries older than this are skipped when reading starts. 0 disables the limit.
     #[attr(default = "7h")]
     max_age: Duration,
-    /// Path of a folder with journal files; the journal of this machine if it is empty.
+    /// Directory with journal files. Defaults to the host's journal.
     #[attr(default)]
     path: String,
-    /// What is done to the labels of each line. Rules see the fields of an entry, in labels that begin with
-    /// `__journal_` and go on with the name in small letters; and the name of the priority as
-    /// `__journal_priority_keyword`.
+    /// Relabeling rules to apply to each entry. They see each journal field as
+    /// `__journal_<lowercase name>`, and the priority name as `__journal_priority_keyword`.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Where reading begins if this component has not read before.
+    /// Imports the starting position, for use when the component has no saved cursor.
     #[block]
     legacy_position: Option<LegacyPosition>,
 }
 
-/// A position that Promtail or the static mode of Grafana's agent has left.
+/// A position saved by Promtail or Grafana Agent in static mode.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct LegacyPosition {
-    /// Path of its file with positions.
+    /// Path of the positions file.
     #[attr]
     file: String,
-    /// The name of its job for the journal.
+    /// Name of the journal job in that file.
     #[attr]
     name: String,
 }
@@ -131,18 +130,18 @@ impl Arguments {
         match self.matches.split_whitespace().find(|text| !is_match(text)) {
             None => Ok(()),
             Some(other) => {
-                let reason = format!("has {other:?}, which is not of the form FIELD=value");
+                let reason = format!("contains {other:?}, which is not of the form FIELD=value");
                 Err(("matches", reason))
             }
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of a journal.
+/// The `loki.source.journal` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -178,7 +177,7 @@ impl graph::Component for Component {
         };
         let mut process = self.start(start).await?;
         let (Some(entries), Some(words)) = (process.stdout.take(), process.stderr.take()) else {
-            return Err("journalctl was started without its output".to_owned());
+            return Err("failed to capture the output of journalctl".to_owned());
         };
         let reader = Reader::new(&self.arguments, &self.ctx, position, start);
         let reads = async { tokio::join!(reader.read(entries), said(words)) };
@@ -187,13 +186,13 @@ impl graph::Component for Component {
             ended = reads => ended,
         };
         let status = process.wait().await.map_err(|error| error.to_string())?;
-        ended.map_err(|error| format!("cannot read what journalctl writes: {error}"))?;
-        Err(format!("journalctl ended with {status}: {said}"))
+        ended.map_err(|error| format!("failed to read the output of journalctl: {error}"))?;
+        Err(format!("journalctl exited with {status}: {said}"))
     }
 }
 
 impl Component {
-    /// Starts to read at a place, or as far back as entries may be old.
+    /// Starts `journalctl` at the cursor, or at `max_age` if the cursor is missing or older.
     async fn start(&self, start: Option<Cursor>) -> Result<Child, String> {
         let arguments = &self.arguments;
         let now = SystemTime::now();
@@ -204,7 +203,7 @@ impl Component {
         };
         let is_young = |cursor: &Cursor| Duration::from_micros(cursor.microseconds()) >= oldest;
         let mut command = Command::new("journalctl");
-        // Without `--merge`, `--follow` shows nothing from before the last start of the machine.
+        // Without `--merge`, `--follow` omits entries from earlier boots.
         command.args(["--follow", "--merge", "--no-tail", "--no-pager", "--quiet"]);
         command.arg("--output=export");
         match start.filter(is_young) {
@@ -212,7 +211,7 @@ impl Component {
             None => command.arg(format!("--since=@{}", oldest.as_secs())),
         };
         match arguments.path.as_str() {
-            // With `--merge`, entries that other machines have sent are shown, too.
+            // `--merge` also includes entries from remote hosts, so filter by machine ID.
             "" => {
                 let id = tokio::fs::read_to_string(MACHINE_ID).await;
                 let id = id.unwrap_or_default();
@@ -232,8 +231,8 @@ impl Component {
             .kill_on_drop(true);
         command.spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => {
-                "journalctl is missing: it comes with systemd, and on Debian and \
-                                        its kind with the package systemd (apt-get install systemd)"
+                "journalctl not found: install systemd (on Debian and Ubuntu: apt-get install \
+                 systemd)"
                     .to_owned()
             }
             _ => format!("cannot start journalctl: {error}"),
@@ -242,7 +241,7 @@ impl Component {
 }
 
 impl LegacyPosition {
-    /// The place that was left; nothing if there is no such file, or it does not know the job.
+    /// Returns the imported cursor, or `None` if the file or the job does not exist.
     async fn cursor(&self, ctx: &ComponentContext) -> Result<Option<Cursor>, String> {
         Ok(self.find(positions_file::named(ctx, &self.file).await?))
     }
@@ -254,7 +253,7 @@ impl LegacyPosition {
     }
 }
 
-/// Tells what journalctl complains about, and gives the last of it back.
+/// Logs the stderr of `journalctl` and returns its last line.
 async fn said(words: ChildStderr) -> String {
     let mut lines = BufReader::new(words).lines();
     let mut last = String::new();
@@ -271,15 +270,15 @@ struct ErrorLabels {
     error: &'static str,
 }
 
-/// Makes lines of entries.
+/// Converts journal entries to log entries.
 struct Reader {
     format_as_json: bool,
     labeller: Labeller,
     outlet: Outlet,
     position: Position<8>,
-    /// The entry that was taken last, which is shown once more.
+    /// The last ingested entry, which `journalctl` outputs again.
     taken: Option<Cursor>,
-    /// The name of a label.
+    /// Scratch buffer for label names.
     name: String,
     lines: Counter,
     without_message: Counter,
@@ -299,7 +298,7 @@ impl Reader {
         labels.entry("job".to_owned()).or_insert_with(job);
         let errors: Family<ErrorLabels, Counter> = ctx.services().metrics().family(
             "loki_source_journal_target_parsing_errors",
-            "Entries that became no line",
+            "Journal entries that were dropped because they have no message or no labels",
         );
         let error = |error| {
             let component_id = ctx.id().to_string();
@@ -319,7 +318,7 @@ impl Reader {
             lines: counter(
                 ctx,
                 "loki_source_journal_target_lines",
-                "Entries that were taken",
+                "Journal entries read",
             ),
             without_message: error("no_message"),
             without_labels: error("empty_labels"),
@@ -327,7 +326,7 @@ impl Reader {
         }
     }
 
-    /// Reads until there is no more. Nothing is read before what was read is on disk.
+    /// Reads until end of input. Each batch is on disk before the next is read.
     async fn read(mut self, mut from: ChildStdout) -> io::Result<()> {
         let (mut export, mut entry) = (Export::default(), Entry::default());
         loop {
@@ -367,7 +366,7 @@ impl Reader {
         self.lines.inc_by(lines);
     }
 
-    /// The line that an entry is; nothing if it has no message, or rules drop it.
+    /// Converts one entry. Returns `None` if it has no message or relabeling drops it.
     fn line(&mut self, entry: &mut Entry) -> Option<(Arc<Labels>, batch::Entry)> {
         let fields = &mut entry.fields;
         let line = match self.format_as_json {
@@ -420,15 +419,15 @@ impl Reader {
     }
 }
 
-/// Whether a machine has a journal among these folders. A container has an id of its own, or none, and the journal that
-/// it is given is that of its host.
+/// Whether one of the directories has a journal for this machine ID. In a container, the ID is
+/// missing or differs from that of the mounted host journal.
 fn has_journal(id: &str, folders: &[&str]) -> bool {
     let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut folders = folders.iter();
     is_id && folders.any(|folder| Path::new(folder).join(id).is_dir())
 }
 
-/// Fields as JSON, by name.
+/// Encodes fields as a JSON object, sorted by name.
 fn json(fields: &mut LabelSet) -> String {
     fields.settle();
     let members = fields
@@ -442,7 +441,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matches_are_fields_with_values() {
+    fn matches_must_be_field_value_pairs() {
         let check = |matches: &str| {
             let text = format!("forward_to = []\nmatches = {matches:?}");
             common::testing::decode::<Arguments>(&text).map(drop)
@@ -455,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn what_promtail_has_left_is_read() {
+    fn imports_promtail_cursor() {
         let legacy = LegacyPosition {
             file: String::new(),
             name: "journal".to_owned(),
@@ -472,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_a_journal_reads_the_one_that_it_is_given() {
+    fn machine_id_filter_needs_a_matching_journal() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_str().unwrap();
         let id = "0b9fd9599a694576815d42c2598330b3";
@@ -484,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_written_as_json_by_name() {
+    fn json_fields_are_sorted_by_name() {
         let mut fields: LabelSet = [("PRIORITY", "6"), ("MESSAGE", "a <b>"), ("PRIORITY", "7")]
             .into_iter()
             .collect();

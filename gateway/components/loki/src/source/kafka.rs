@@ -1,4 +1,4 @@
-//! Reads lines out of topics of Kafka, as a member of a consumer group.
+//! Consumes log lines from Kafka topics as a member of a consumer group.
 //!
 //! ```alloy
 //! loki.source.kafka "events" {
@@ -15,10 +15,10 @@
 //! }
 //! ```
 //!
-//! The group hears of an offset when the lines before it are on disk, and how far was read is noted with them: after a
-//! crash no line is missing, and none comes twice. While Kafka is away, the component is unhealthy, and it goes on by
-//! itself when that is back. A group that is new begins with the oldest records. It works with Kafka from 2.1 on, with
-//! Redpanda and with Azure Event Hubs.
+//! Offsets are stored in the same WAL commit as the entries and only then committed to the group,
+//! so a crash neither loses nor duplicates lines. While Kafka is unreachable, the component is
+//! unhealthy and keeps reconnecting. A new group starts at the oldest records. Kafka 2.1 and later,
+//! Redpanda and Azure Event Hubs are supported.
 
 use std::{
     collections::BTreeMap,
@@ -57,95 +57,99 @@ use super::{
     positions::{Position, Positions},
 };
 
-/// Bytes that a broker gives at once: they are one commit.
+/// Maximum fetch size. Each fetch is one WAL commit.
 const FETCH_BYTES: i32 = 4 << 20;
 
-/// What a position has for the offset of a group that has noted none.
+/// Stored in a position if the group has no committed offset.
 const NONE: u64 = u64::MAX;
 
-/// Which topics are read, and what is done to their lines.
+/// Arguments of `loki.source.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Brokers that are asked first, `host:port`; the others are found by them.
+    /// Bootstrap brokers, as `host:port`.
     #[attr]
     brokers: Vec<String>,
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Topics. One that begins with `^` is a pattern for their names.
+    /// Topics to consume. A name that starts with `^` is a regular expression.
     #[attr]
     topics: Vec<String>,
-    /// How partitions are shared out among the members of the group: `range`, `roundrobin` or `sticky`.
+    /// Partition assignment strategy: `range`, `roundrobin` or `sticky`.
     #[attr(default = "range")]
     assignor: String,
-    /// The group. Who reads in the same one shares the partitions.
+    /// Consumer group ID. Partitions are distributed among the members of the group.
     #[attr(default = "loki.source.kafka")]
     group_id: String,
-    /// Labels of all lines. Without them, and without rules, there is `job`, the name of the component.
+    /// Labels to add to every entry. If there are no labels and no rules, `job` is set to the
+    /// component ID.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// What is done to the labels of lines. Rules see where a line comes from in `__meta_kafka_topic`,
-    /// `__meta_kafka_partition`, `__meta_kafka_group_id`, `__meta_kafka_member_id`, `__meta_kafka_message_key`, which
-    /// is `none` without a key, and `__meta_kafka_message_offset`.
+    /// Relabeling rules to apply to each entry. They see `__meta_kafka_topic`,
+    /// `__meta_kafka_partition`, `__meta_kafka_group_id`, `__meta_kafka_member_id`,
+    /// `__meta_kafka_message_offset` and `__meta_kafka_message_key`, which is `none` for records
+    /// without a key.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the time that a record has in Kafka counts, instead of the time at which it is read.
+    /// Whether to use the record's timestamp instead of the time at which it is read.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// Needs no setting: what is spoken is agreed on with each broker.
+    /// Kafka protocol version. There is no need to set it: the version is negotiated with each
+    /// broker.
     #[attr(default = "2.2.1")]
     version: String,
-    /// How brokers know who we are.
+    /// Configures authentication with the brokers.
     #[block(default)]
     authentication: Authentication,
 }
 
-/// How brokers know who we are.
+/// Configures authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Authentication {
-    /// `none`, `ssl` or `sasl`.
+    /// Authentication type: `none`, `ssl` or `sasl`.
     #[attr(default = "none")]
     r#type: String,
-    /// Encryption, if the type is `ssl`.
+    /// Configures TLS for the type `ssl`.
     #[block(default)]
     tls_config: TlsConfig,
-    /// A name and a password, or a token, if the type is `sasl`.
+    /// Configures SASL for the type `sasl`.
     #[block(default)]
     sasl_config: SaslConfig,
 }
 
-/// A name and a password, or a token.
+/// Configures SASL authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct SaslConfig {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
+    /// SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     #[attr(default = "PLAIN")]
     mechanism: String,
-    /// The password.
+    /// SASL password.
     #[attr]
     password: Option<Secret>,
-    /// Whether the connection is encrypted, too.
+    /// Whether to encrypt the connection with TLS.
     #[attr(default = false)]
     use_tls: bool,
-    /// The name.
+    /// SASL username.
     #[attr(default)]
     user: String,
-    /// Who gives out tokens for `OAUTHBEARER`.
+    /// Configures the token provider for `OAUTHBEARER`.
     #[block]
     oauth_config: Option<OAuthConfig>,
-    /// Encryption, if `use_tls` is set.
+    /// Configures TLS if `use_tls` is set.
     #[block(default)]
     tls_config: TlsConfig,
 }
 
-/// Who gives out tokens.
+/// Configures the OAuth token provider.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct OAuthConfig {
-    /// What tokens are to be good for: `https://NAMESPACE.servicebus.windows.net/.default`.
+    /// Scopes to request, such as `https://NAMESPACE.servicebus.windows.net/.default`.
     #[attr]
     scopes: Vec<String>,
-    /// `azure`: Microsoft Entra, which knows us by what the environment or the machine has.
+    /// Token provider. Only `azure` is supported: Microsoft Entra ID, with credentials from the
+    /// environment or a managed identity.
     #[attr]
     token_provider: String,
 }
@@ -161,13 +165,13 @@ impl Authentication {
                 sasl.map(drop).map_err(|why| ("sasl_config", why))
             }
             other => {
-                let why = format!("{other:?} is none: use \"none\", \"ssl\" or \"sasl\"");
+                let why = format!("is {other:?}, expected \"none\", \"ssl\" or \"sasl\"");
                 Err(("type", why))
             }
         }
     }
 
-    /// TLS, if there is any.
+    /// Returns the TLS settings if TLS is enabled.
     fn tls(&self) -> Option<&TlsConfig> {
         match self.r#type.as_str() {
             "ssl" => Some(&self.tls_config),
@@ -196,7 +200,7 @@ impl SaslConfig {
                 "oauth_config.token_provider {:?} is not supported: use \"azure\"",
                 config.token_provider
             )),
-            None => Err("mechanism \"OAUTHBEARER\" needs an oauth_config block".to_owned()),
+            None => Err("mechanism \"OAUTHBEARER\" requires an oauth_config block".to_owned()),
         }
     }
 }
@@ -205,7 +209,7 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         if self.topics.is_empty() {
-            return Err(("topics", "names no topic".to_owned()));
+            return Err(("topics", "must not be empty".to_owned()));
         }
         wanted(&self.topics).map_err(|why| ("topics", why))?;
         self.strategy().map(drop).map_err(|why| ("assignor", why))
@@ -220,7 +224,7 @@ impl Arguments {
             .filter(|strategy| *strategy != Strategy::CooperativeSticky)
             .ok_or_else(|| {
                 let name = &self.assignor;
-                format!("{name:?} is none: use \"range\", \"roundrobin\" or \"sticky\"")
+                format!("is {name:?}, expected \"range\", \"roundrobin\" or \"sticky\"")
             })
     }
 
@@ -267,11 +271,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A member of a group.
+/// The `loki.source.kafka` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -282,7 +286,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are read here, so that a bad one changes nothing.
+        // Load the certificates now, so that invalid ones fail the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
     }
@@ -302,7 +306,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Reads until told to stop, or until the cluster fails.
+    /// Consumes until cancelled or until the connection to the cluster fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
         let cluster = self.arguments.access()?.cluster();
         let options = self.arguments.options()?;
@@ -312,7 +316,7 @@ impl Component {
     }
 }
 
-/// From records to lines.
+/// Converts records to entries.
 struct Lines {
     ctx: ComponentContext,
     group: String,
@@ -326,7 +330,7 @@ struct Lines {
 struct State {
     labeller: Labeller,
     times: Times,
-    /// What the group calls us.
+    /// This consumer's member ID.
     member: String,
     positions: BTreeMap<Partition, Position<2>>,
 }
@@ -352,7 +356,7 @@ impl Lines {
             entries: counter(
                 ctx,
                 "loki_source_kafka_entries",
-                "Records that became lines",
+                "Kafka records ingested as log entries",
             ),
         })
     }
@@ -361,7 +365,7 @@ impl Lines {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is to be noted when a partition is taken up to there.
+    /// Returns the WAL metadata updates that move a partition's position to `next`.
     fn notes(&self, partition: &Partition, next: i64) -> Vec<(wal::Tally, u64)> {
         let state = self.state();
         let Some(position) = state.positions.get(partition) else {
@@ -401,7 +405,7 @@ impl Lines {
     }
 }
 
-/// The labels of a line; nothing if a rule drops it.
+/// Returns an entry's labels, or `None` if relabeling drops it.
 fn labels(
     state: &mut State,
     group: &str,
@@ -430,9 +434,9 @@ impl Reader for Lines {
     fn assigned(&self, member: &str, partitions: &[Partition]) {
         self.state().member = member.to_owned();
         let partitions = partitions.len();
-        tracing::info!(partitions, member, "reading as a member of the group");
+        tracing::info!(partitions, member, "joined the consumer group");
         self.ctx.report(Health::healthy(format!(
-            "reads {partitions} partitions as {member}"
+            "consuming {partitions} partitions as {member}"
         )));
     }
 
@@ -445,9 +449,12 @@ impl Reader for Lines {
                 self.state().positions.insert(partition.clone(), position);
                 start
             }
-            // Then lines can come twice after a crash.
+            // Without a local position, a crash can cause duplicates.
             Err(error) => {
-                tracing::warn!("how far was read is noted by Kafka alone: {error}");
+                tracing::warn!(
+                    "failed to load the local position; relying on Kafka's committed offsets: \
+                     {error}"
+                );
                 committed
             }
         }
@@ -484,8 +491,9 @@ impl Reader for Lines {
     }
 }
 
-/// Where to go on: lines may be on disk of which the group did not hear before a crash. Where it has noted something
-/// else than we told it, somebody else has read on, or wants to read again.
+/// Chooses the offset to resume at. After a crash, the WAL may be ahead of the group's committed
+/// offset. If that offset is not one that this node committed, another member has advanced it or an
+/// operator has reset it, and it takes precedence.
 fn resume(committed: Option<i64>, position: Option<[u64; 2]>) -> Option<i64> {
     let Some([noted, taken]) = position else {
         return committed;
@@ -514,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn accepts_alloy_arguments_and_rejects_invalid_ones() {
         let sasl = |block: &str| {
             format!(
                 "topics = [\"a\"]\nauthentication {{\ntype = \"sasl\"\nsasl_config {{\n{block}\n}}\n}}"
@@ -528,7 +536,7 @@ mod tests {
             assert_eq!(check(good), Ok(()), "{good}");
         }
         for (bad, part) in [
-            ("topics = []", "names no topic"),
+            ("topics = []", "must not be empty"),
             ("topics = [\"\"]", "empty name"),
             ("topics = [\"^(\"]", "^("),
             ("topics = [\"a\"]\nassignor = \"fair\"", "roundrobin"),
@@ -547,16 +555,16 @@ mod tests {
     }
 
     #[test]
-    fn reading_goes_on_behind_what_is_on_disk() {
+    fn resumes_after_last_ingested_offset() {
         for (committed, position, expected) in [
-            // The first time.
+            // First start.
             (None, None, None),
             (Some(5), None, Some(5)),
-            // Killed before the group heard anything, or the last of it.
+            // Killed before the first or the latest commit to the group.
             (None, Some([NONE, 7]), Some(7)),
             (Some(5), Some([5, 7]), Some(7)),
             (Some(6), Some([5, 7]), Some(7)),
-            // Others have read on, or somebody wants to read again.
+            // Another member advanced the offset, or an operator reset it.
             (Some(9), Some([5, 7]), Some(9)),
             (Some(2), Some([7, 7]), Some(2)),
             // The group was removed.
@@ -571,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_names_and_patterns() {
+    fn topics_match_by_name_or_regex() {
         let names = wanted(&["a".to_owned(), "b.c".to_owned()]).unwrap();
         assert_eq!(names.names.map(|names| names.len()), Some(2));
         assert!((names.matches)("b.c") && !(names.matches)("b-c"));

@@ -1,7 +1,7 @@
-//! Reads the logs of containers in a Kubernetes cluster, through its API server.
+//! Tails container logs through the Kubernetes API server.
 //!
-//! How far each log was read is on disk with the lines themselves. With `clustering` each is read by one
-//! node, and goes on where it was when another node takes it over.
+//! Each position is stored in the same WAL commit as the entries. With `clustering`, each container
+//! is read by one node, and its position is handed off when another node takes over.
 //!
 //! ```alloy
 //! loki.source.kubernetes "pods" {
@@ -36,36 +36,36 @@ use super::{
 };
 use crate::LogsReceiver;
 
-/// Which containers are read, and how the API server is reached.
+/// Arguments of `loki.source.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// The containers, as `discovery.kubernetes` finds them with the role `pod`: labels say which one a target
-    /// is, `__meta_kubernetes_namespace` or `__pod_namespace__`, `__meta_kubernetes_pod_name` or
+    /// Containers to read, as exported by `discovery.kubernetes` with the `pod` role. Each target
+    /// needs `__meta_kubernetes_namespace` or `__pod_namespace__`, `__meta_kubernetes_pod_name` or
     /// `__pod_name__`, `__meta_kubernetes_pod_container_name` or `__pod_container_name__`, and
-    /// `__meta_kubernetes_pod_uid` or `__pod_uid__`. Those that do not begin with `__` are labels of the
-    /// lines.
+    /// `__meta_kubernetes_pod_uid` or `__pod_uid__`. Labels that do not start with `__` are added
+    /// to each entry.
     #[attr]
     targets: Vec<Target>,
-    /// How the API server is reached.
+    /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
-    /// Whether containers are shared out in the cluster of Corten's nodes.
+    /// Distributes containers among the nodes of a Corten cluster.
     #[block]
     clustering: Option<Clustering>,
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of containers.
+/// The `loki.source.kubernetes` component.
 pub struct Component {
     arguments: Arguments,
     containers: Vec<Named>,
-    /// What is wrong with targets that are left out.
+    /// Error messages for the skipped targets.
     faults: Vec<String>,
     ctx: ComponentContext,
 }
@@ -75,13 +75,13 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Its files are read once more when it runs.
+        // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         let (mut containers, mut faults) = (Vec::new(), Vec::new());
         for target in &arguments.targets {
             match Container::new(target, ctx.id(), false) {
                 Ok(container) => containers.push((container, target.clone())),
-                Err(why) => faults.push(format!("a target is left out: {why}: {target:?}")),
+                Err(why) => faults.push(format!("skipping invalid target: {why}: {target:?}")),
             }
         }
         Ok(Self {
@@ -104,7 +104,7 @@ impl graph::Component for Component {
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }
-        let problems = Arc::new(Problems::new(&self.ctx, "reads containers"));
+        let problems = Arc::new(Problems::new(&self.ctx, "tailing container logs"));
         if let Some(fault) = self.faults.first() {
             problems.add("", fault);
         }

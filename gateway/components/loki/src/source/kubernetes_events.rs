@@ -1,7 +1,7 @@
-//! Reads the events of a Kubernetes cluster: what happens to its objects.
+//! Reads Kubernetes events and forwards them as log entries.
 //!
-//! How far they were read is on disk with the lines themselves, as the version up to which the API server's
-//! changes were taken. After a pause reading goes on there, or with what the server still has.
+//! The last ingested resource version is stored in the same WAL commit as the entries. After a
+//! restart, reading resumes there, or with the events that the API server still has.
 //!
 //! ```alloy
 //! loki.source.kubernetes_events "default" {
@@ -45,31 +45,31 @@ use super::{
 };
 use crate::LogsReceiver;
 
-/// Namespaces that one component may name: each is a connection.
+/// Maximum number of namespaces per component. Each needs a connection.
 const NAMESPACES_MAX: usize = 1_000;
 
-/// Which events are read, and what lines become of them. These have the labels `namespace`, of the object
-/// that an event is about, `job`, and the component's name as `instance`.
+/// Arguments of `loki.source.kubernetes_events`. Entries get the labels `job`, `instance` (the
+/// component ID) and `namespace` (that of the involved object).
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Value of the label `job`.
+    /// Value of the `job` label.
     #[attr(default = "loki.source.kubernetes_events")]
     job_name: String,
-    /// How lines are written: `logfmt` or `json`.
+    /// Format of the lines: `logfmt` or `json`.
     #[attr(default = Format::Logfmt)]
     log_format: Format,
-    /// Whose events are read; those of all namespaces if none is named.
+    /// Namespaces to watch. If empty, all namespaces are watched.
     #[attr(default)]
     namespaces: Vec<String>,
-    /// How the API server is reached.
+    /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
-    /// Whether namespaces are shared out in the cluster of Corten's nodes. Where none is named one node reads
-    /// all events.
+    /// Distributes namespaces among the nodes of a Corten cluster. If `namespaces` is empty, one
+    /// node reads all events.
     #[block]
     clustering: Option<Clustering>,
 }
@@ -80,42 +80,44 @@ impl Arguments {
             return Err(("job_name", "must not be empty".to_owned()));
         }
         if self.namespaces.len() > NAMESPACES_MAX {
-            let why = format!("names more than {NAMESPACES_MAX}: name none to read all");
+            let why = format!(
+                "has more than {NAMESPACES_MAX} entries; leave it empty to watch all namespaces"
+            );
             return Err(("namespaces", why));
         }
         match self.namespaces.iter().any(String::is_empty) {
-            true => Err(("namespaces", "has an empty name".to_owned())),
+            true => Err(("namespaces", "contains an empty name".to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of events.
+/// The `loki.source.kubernetes_events` component.
 pub struct Component {
     arguments: Arguments,
     times: Times,
     ctx: ComponentContext,
 }
 
-/// When the last event was, for each namespace that is read here; in nanoseconds since 1970.
+/// Unix time in nanoseconds of the last event in each namespace that this node watches.
 type Times = Arc<Mutex<BTreeMap<String, u64>>>;
 
-/// What the readers of all namespaces have in common.
+/// State shared by all namespace watchers.
 struct Events {
     arguments: Arguments,
     client: Client,
     outlet: Outlet,
     wal: wal::Log,
-    /// Value of the label `instance`.
+    /// Value of the `instance` label.
     instance: Arc<str>,
     times: Times,
-    /// What is wrong, by namespace.
+    /// Current errors by namespace.
     problems: Problems,
-    /// Microseconds since 1970 at which Alloy read last, by namespace.
+    /// Positions imported from Alloy, as Unix microseconds by namespace.
     left: HashMap<String, String>,
 }
 
@@ -128,7 +130,7 @@ impl Events {
 impl Source<2> for Events {
     const NAMES: [&'static str; 2] = ["time", "version"];
 
-    /// The name of a namespace; empty for all of them.
+    /// A namespace name. Empty means all namespaces.
     type Thing = String;
     type Reader = Watch;
 
@@ -148,7 +150,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Its files are read once more when it runs.
+        // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
             arguments,
@@ -181,7 +183,7 @@ impl graph::Component for Component {
             wal: self.ctx.services().log().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
-            problems: Problems::new(&self.ctx, "reads events"),
+            problems: Problems::new(&self.ctx, "watching events"),
             left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };
@@ -199,7 +201,7 @@ impl graph::Component for Component {
     }
 }
 
-/// What instances of a component leave to the next.
+/// State that is kept across reloads.
 #[derive(Default)]
 struct KeptEvents(Arc<Kept<Events, 2>>);
 
@@ -208,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_done_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         for (text, words) in [
             ("job_name = \"\"", "job_name"),
             ("log_format = \"text\"", "log_format"),

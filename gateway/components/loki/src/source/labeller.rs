@@ -1,5 +1,5 @@
-//! The labels of lines that a source takes: those of its configuration, and what rules make of what is
-//! known of a line.
+//! Computes the labels of a source's entries from its configured labels, per-entry metadata and
+//! relabeling rules.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,21 +12,20 @@ use protos::prometheus::LabelSet;
 
 use crate::labels::INTERNAL;
 
-/// Gives lines their labels.
+/// Computes entry labels.
 #[derive(Debug, Default)]
 pub(super) struct Labeller {
     fixed: BTreeMap<String, String>,
     rules: Rules,
     set: LabelSet,
     scratch: Scratch,
-    /// What was known of the last line, and what became of it: the next one is mostly like it.
+    /// The last input and its result. Consecutive entries usually have the same metadata.
     known: Option<(LabelSet, Option<Arc<Labels>>)>,
-    /// The last labels that were kept.
+    /// The last labels that were not dropped.
     last: Arc<Labels>,
 }
 
 impl Labeller {
-    /// Labels that each line has, and what is done to them.
     pub(super) fn new(fixed: BTreeMap<String, String>, rules: Rules) -> Self {
         Self {
             fixed,
@@ -35,8 +34,8 @@ impl Labeller {
         }
     }
 
-    /// The same, where a line without any label would go nowhere: if nothing is said, it has the component's name as
-    /// `job`.
+    /// Like [`Labeller::new`], but without labels and rules it sets `job` to the component ID,
+    /// because Loki rejects entries without labels.
     pub(super) fn with_job(
         ctx: &ComponentContext,
         fixed: &BTreeMap<String, String>,
@@ -49,12 +48,12 @@ impl Labeller {
         Self::new(fixed, rules)
     }
 
-    /// Whether anybody looks at what is known of a line. Otherwise it need not be found out.
+    /// Whether there are rules. If not, callers can skip collecting metadata.
     pub(super) fn has_rules(&self) -> bool {
         !self.rules.is_empty()
     }
 
-    /// The labels of the next line, to which what is known of it is to be added.
+    /// Starts the next entry. Returns the label set to add its metadata to.
     pub(super) fn begin(&mut self) -> &mut LabelSet {
         self.set.clear();
         for (name, value) in &self.fixed {
@@ -63,8 +62,7 @@ impl Labeller {
         &mut self.set
     }
 
-    /// What rules leave of the labels, without those that are for rules alone; nothing if a rule drops
-    /// the line.
+    /// Applies the rules and removes internal labels. Returns `None` if a rule drops the entry.
     pub(super) fn finish(&mut self) -> Option<Arc<Labels>> {
         if let Some((seen, made)) = &self.known
             && seen.iter().eq(self.set.iter())
@@ -78,7 +76,7 @@ impl Labeller {
     }
 
     fn apply(&mut self) -> Option<Arc<Labels>> {
-        // Of several values of one name the last counts.
+        // For duplicate names, the last value wins.
         self.set.settle();
         if !self.rules.apply(&mut self.set, &mut self.scratch) {
             return None;
@@ -100,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_see_what_lines_behind_them_do_not() {
+    fn rules_see_internal_labels_but_entries_do_not() {
         let rule = |action, regex: &str| {
             let settings = Settings {
                 action,

@@ -1,4 +1,4 @@
-//! Components that take lines from where they are written.
+//! The `loki.source.*` components.
 
 pub mod api;
 pub mod awsfirehose;
@@ -26,20 +26,19 @@ use common::{outlet, positions};
 
 use crate::now;
 
-/// Times for lines that have none. Each gets its own, so that those that are alike are not taken for
-/// one.
+/// Generates strictly increasing timestamps, so that Loki does not deduplicate identical lines.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     last: i64,
 }
 
 impl Times {
-    /// Goes on with the present time, unless the last line has a later one.
+    /// Advances to the current time, without going backwards.
     fn catch_up(&mut self) {
         self.last = self.last.max(now());
     }
 
-    /// The time of the next line, in nanoseconds since 1970.
+    /// Returns the next Unix time in nanoseconds.
     fn next(&mut self) -> i64 {
         self.last += 1;
         self.last

@@ -1,4 +1,4 @@
-//! Lines of a stream that were read and not taken yet, of a source that notes how far it has read.
+//! Batches the entries of a source that tracks its position.
 
 use engine::batch::{Entry, Labels, Loki, Stream};
 
@@ -7,21 +7,21 @@ use super::{
     positions::Position,
 };
 
-/// Lines that are handed on together.
+/// Maximum number of entries per batch.
 const BATCH_LINES: usize = 2000;
 
-/// Bytes of lines that are handed on together, at about.
+/// Approximate maximum batch size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A line, and how far its source was read with it.
+/// An entry and its source position.
 #[derive(Debug)]
 pub(super) struct Line<const N: usize> {
     pub(super) entry: Entry,
-    /// The position behind the line.
+    /// The position after the line.
     pub(super) end: [u64; N],
 }
 
-/// The lines of one stream, and how far it was taken.
+/// The buffered entries of one stream, and its committed position.
 pub(super) struct Pending<const N: usize> {
     outlet: Outlet,
     labels: Labels,
@@ -31,7 +31,6 @@ pub(super) struct Pending<const N: usize> {
 }
 
 impl<const N: usize> Pending<N> {
-    /// Nothing yet, from a position on.
     pub(super) fn new(outlet: Outlet, labels: Labels, position: Position<N>) -> Self {
         Self {
             outlet,
@@ -42,29 +41,27 @@ impl<const N: usize> Pending<N> {
         }
     }
 
-    /// How far lines were taken.
+    /// The committed position.
     pub(super) fn position(&self) -> &Position<N> {
         &self.position
     }
 
-    /// Whether there are none that were not taken.
     pub(super) fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
-    /// Adds a line.
     pub(super) fn add(&mut self, line: Line<N>) {
         self.bytes += line.entry.line.len();
         self.lines.push(line);
     }
 
-    /// Forgets what was not taken: it is read again.
+    /// Discards the buffered entries, which will be read again.
     pub(super) fn clear(&mut self) {
         self.lines.clear();
         self.bytes = 0;
     }
 
-    /// Hands lines on where there are enough of them. How many were taken.
+    /// Forwards the batch if it is full. Returns the number of entries forwarded.
     pub(super) async fn forward_full(&mut self) -> usize {
         match self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
             true => self.offer().await,
@@ -72,8 +69,8 @@ impl<const N: usize> Pending<N> {
         }
     }
 
-    /// Hands on what there is, where nothing more comes at the moment, and notes how far that is in the very commit
-    /// with which it is on disk. How many lines were taken. They are still here if this is broken off.
+    /// Forwards the buffered entries and commits their position atomically with them. Returns their
+    /// number. If cancelled, the entries stay buffered.
     pub(super) async fn offer(&mut self) -> usize {
         let Some(last) = self.lines.last() else {
             return 0;

@@ -1,7 +1,7 @@
-//! Reads the logs of the containers that `PodLogs` resources of a Kubernetes cluster select.
+//! Tails the logs of the containers that Kubernetes `PodLogs` resources select.
 //!
-//! It is `loki.source.kubernetes` with a discovery of its own: who runs something in the cluster says with a
-//! resource beside it that its logs are wanted, and what labels they get.
+//! This is `loki.source.kubernetes` with built-in discovery: application owners deploy a `PodLogs`
+//! resource that selects their pods and sets the labels.
 //!
 //! ```alloy
 //! loki.source.podlogs "default" {
@@ -47,55 +47,55 @@ use super::{
 };
 use crate::LogsReceiver;
 
-/// The pause after containers were looked for: in a large cluster something changes all the time.
+/// Minimum time between reconciliations, because large clusters change constantly.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The variable with the name of the node that Corten runs on, where a manifest sets it.
+/// The environment variable with the name of the local Kubernetes node.
 const NODE_NAME: &str = "NODE_NAME";
 
-/// Which resources count, and how the API server is reached.
+/// Arguments of `loki.source.podlogs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Whether what is known of a pod stays with its lines, in labels that begin with `__meta_`: components
-    /// behind this one see them, and Loki does not get them.
+    /// Whether to keep the discovered `__meta_` labels on entries for downstream components. They
+    /// are not sent to Loki.
     #[attr(default = false)]
     preserve_discovered_labels: bool,
-    /// Whether a log that was not read before is read from its end on.
+    /// Whether to start at the end of logs that have no saved position.
     #[attr(default = false)]
     tail_from_end: bool,
-    /// How the API server is reached.
+    /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
-    /// Whether containers are shared out in the cluster of Corten's nodes.
+    /// Distributes containers among the nodes of a Corten cluster.
     #[block]
     clustering: Option<Clustering>,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces in which `PodLogs` resources are discovered.
     #[block(default)]
     namespace_selector: SelectorBlock,
-    /// The nodes whose pods are read.
+    /// Restricts discovery to the pods of one Kubernetes node.
     #[block(default)]
     node_filter: NodeFilter,
-    /// The resources that count.
+    /// Selects the `PodLogs` resources to use.
     #[block(default)]
     selector: SelectorBlock,
 }
 
-/// The nodes whose pods are read: all of them, if it is not enabled.
+/// Restricts discovery to the pods of one Kubernetes node.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct NodeFilter {
-    /// Whether only those of one node are.
+    /// Whether to filter pods by node.
     #[attr(default = false)]
     enabled: bool,
-    /// The name of the node; the value of the variable `NODE_NAME` if it is empty.
+    /// Name of the node. Defaults to the `NODE_NAME` environment variable.
     #[attr(default)]
     node_name: String,
 }
 
 impl NodeFilter {
-    /// The fields that pods must have.
+    /// Returns the field selector for pods.
     fn fields(&self) -> Result<String, String> {
         if !self.enabled {
             return Ok(String::new());
@@ -106,27 +106,28 @@ impl NodeFilter {
         };
         match name.as_str() {
             "" => Err(format!(
-                "node_filter is enabled and does not know the node: set node_name, or the variable {NODE_NAME}"
+                "node_filter is enabled, but the node name is unknown; set node_name or the \
+                 {NODE_NAME} environment variable"
             )),
             name => Ok(format!("spec.nodeName={name}")),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of the containers that resources select.
+/// The `loki.source.podlogs` component.
 pub struct Component {
     arguments: Arguments,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces of `PodLogs` resources.
     namespaces: Selector,
     found: Mutex<(Vec<Named>, Vec<Report>)>,
     ctx: ComponentContext,
 }
 
-/// The objects that are watched.
+/// The watched objects.
 struct Cluster {
     pod_logs: Seen<PodLogs>,
     namespaces: Seen<Namespace>,
@@ -134,7 +135,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// What is known now, once all has been listed.
+    /// Waits for the initial lists and returns a snapshot.
     async fn world(&self) -> World {
         World {
             pod_logs: self.pod_logs.objects().await,
@@ -149,7 +150,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Its files are read once more when it runs.
+        // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
             namespaces: arguments.namespace_selector.selector()?,
@@ -172,7 +173,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let problems = Arc::new(Problems::new(&self.ctx, "reads what resources select"));
+        let problems = Arc::new(Problems::new(
+            &self.ctx,
+            "tailing the logs selected by PodLogs resources",
+        ));
         let way = Way {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
@@ -188,7 +192,7 @@ impl graph::Component for Component {
         tokio::select! {
             () = stop.cancelled() => {}
             failed = self.follow(&cluster, (&board, &problems), &mut readers) => return Err(failed),
-            _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+            _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
         }
         readers.end().await;
         Ok(())
@@ -196,7 +200,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Starts to watch what containers are found by.
+    /// Starts watching `PodLogs` resources, namespaces and pods.
     async fn watch(
         &self,
         board: &Arc<WatchStatus>,
@@ -224,7 +228,7 @@ impl Component {
         })
     }
 
-    /// Reads the containers that are wanted, looking for them again after each change, until a reader fails.
+    /// Reconciles the readers after every change. Returns when a reader fails.
     async fn follow(
         &self,
         cluster: &Cluster,
@@ -236,7 +240,7 @@ impl Component {
                 biased;
                 world = cluster.world() => world,
                 () = board.changed() => {
-                    // Something that is watched has failed, and nothing can be said yet.
+                    // A watch failed before the initial lists completed.
                     report(problems, board.problem());
                     continue;
                 }
@@ -261,7 +265,7 @@ impl Component {
     }
 }
 
-/// Says what is wrong with the resources, or with the watches of the cluster.
+/// Reports an error of the resources or the watches in the component's health.
 fn report(problems: &Problems, problem: Option<String>) {
     match problem {
         Some(problem) => drop(problems.add("", &problem)),
@@ -274,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_kubernetes_does_not_know_is_refused() {
+    fn invalid_selectors_are_rejected() {
         let decode = |text: &str| {
             let text = format!("forward_to = []\n{text}");
             common::testing::decode::<Arguments>(&text)

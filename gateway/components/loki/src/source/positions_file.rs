@@ -1,4 +1,4 @@
-//! Positions that Promtail or Alloy have left in a file.
+//! Imports positions from a Promtail or Alloy positions file.
 //!
 //! ```yaml
 //! positions:
@@ -15,23 +15,24 @@ use std::{collections::HashMap, io::ErrorKind, path::Path};
 use engine::graph::ComponentContext;
 use saphyr_parser::{Event, Parser};
 
-/// What the name of a position begins with that is not one in a file.
+/// Prefix of positions that are not file offsets.
 const CURSOR: &str = "cursor-";
 
-/// A position as it was written.
+/// An entry of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// A path, or the name of a cursor.
+    /// A path or a cursor name.
     pub(super) name: String,
-    /// The labels of the target, where Alloy has written it: `{job="a"}`.
+    /// The target's labels, such as `{job="a"}`. Only Alloy writes them.
     pub(super) labels: String,
     pub(super) value: String,
 }
 
-/// Positions that Alloy has left of a component, if `--storage.path` is the folder that it had.
+/// Reads the component's positions file from Alloy, if `--storage.path` is Alloy's storage
+/// directory.
 ///
 /// # Errors
-/// If they are there and cannot be read.
+/// Fails if the file exists but cannot be read.
 pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<Entry>, String> {
     let Some(storage) = ctx.services().storage() else {
         return Ok(Vec::new());
@@ -40,22 +41,22 @@ pub(super) async fn of_alloy(ctx: &ComponentContext) -> Result<Vec<Entry>, Strin
     let entries = read_file(&path).await?;
     if !entries.is_empty() {
         let (component, path) = (ctx.id(), path.display());
-        tracing::info!(%component, "what was not read here before goes on where Alloy ended, by {path}");
+        tracing::info!(%component, "targets without a saved position resume from Alloy's positions in {path}");
     }
     Ok(entries)
 }
 
-/// Those of them that are not in a file: their names without what all begin with, and what they are.
+/// Like [`of_alloy`], but returns only the cursors, keyed by name without the prefix.
 ///
 /// # Errors
-/// If they are there and cannot be read.
+/// Fails if the file exists but cannot be read.
 pub(super) async fn cursors_of_alloy(
     ctx: &ComponentContext,
 ) -> Result<HashMap<String, String>, String> {
     Ok(cursors(of_alloy(ctx).await?))
 }
 
-/// Positions that are not in a file, by their names.
+/// Returns the cursors by name.
 pub(super) fn cursors(entries: Vec<Entry>) -> HashMap<String, String> {
     let cursors = entries.into_iter().filter_map(|entry| {
         let name = entry.name.strip_prefix(CURSOR)?;
@@ -64,10 +65,10 @@ pub(super) fn cursors(entries: Vec<Entry>) -> HashMap<String, String> {
     cursors.collect()
 }
 
-/// Those in a file that the configuration names, for what was not read here before.
+/// Reads the positions file that the configuration specifies.
 ///
 /// # Errors
-/// If it is there and cannot be read.
+/// Fails if the file exists but cannot be read.
 pub(super) async fn named(ctx: &ComponentContext, path: &str) -> Result<Vec<Entry>, String> {
     if path.is_empty() {
         return Ok(Vec::new());
@@ -75,15 +76,15 @@ pub(super) async fn named(ctx: &ComponentContext, path: &str) -> Result<Vec<Entr
     let entries = read_file(path.as_ref()).await?;
     if !entries.is_empty() {
         let component = ctx.id();
-        tracing::info!(%component, "what was not read here before goes on by the positions in {path}");
+        tracing::info!(%component, "targets without a saved position resume from the positions in {path}");
     }
     Ok(entries)
 }
 
-/// The positions in a file; none if there is no such file.
+/// Reads a positions file. A missing file has no positions.
 ///
 /// # Errors
-/// If it is there and cannot be read.
+/// Fails if the file exists but cannot be read.
 async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
     match tokio::fs::read(path).await {
         Ok(text) => {
@@ -92,7 +93,8 @@ async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
             if is_damaged(&text) {
                 let (count, path) = (entries.len(), path.display());
                 tracing::warn!(
-                    "{path} is damaged: what it has behind its first {count} positions is read from its beginning"
+                    "{path} is corrupt after its first {count} positions; the remaining \
+                     targets are read from the beginning"
                 );
             }
             Ok(entries)
@@ -102,7 +104,7 @@ async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
     }
 }
 
-/// Whether a file is not what Promtail or Alloy write, as after a crash, when it may be cut off or zeros.
+/// Whether the file is invalid YAML, for example truncated or zeroed by a crash.
 fn is_damaged(text: &str) -> bool {
     let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
     loop {
@@ -114,13 +116,13 @@ fn is_damaged(text: &str) -> bool {
     }
 }
 
-/// All positions of a file. One that was cut off in a crash has those before that.
+/// Parses a positions file. For a truncated file, returns the entries before the cut.
 pub(super) fn read(text: &str) -> Vec<Entry> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut next = move || Some(parser.next_event()?.ok()?.0);
     let mut entries = Vec::new();
-    // The list is in the mapping of the file.
+    // Skip to the `positions` key.
     while let Some(event) = next() {
         if matches!(&event, Event::Scalar(name, ..) if name == "positions") {
             break;
@@ -160,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_are_read_in_all_forms_in_which_go_writes_them() {
+    fn parses_all_yaml_forms_that_go_writes() {
         let long = format!("/var/log/pods/{}/0.log", "a".repeat(130));
         let text = format!(
             "positions:\n  /var/log/a.log: \"123\"\n  '/var/log/b: c.log': \"9\"\n  \

@@ -1,5 +1,4 @@
-//! What is wrong with a component that reads in many places: the others go on, and its health names those that
-//! do not.
+//! Aggregates the errors of a component that reads many sources into its health.
 
 use std::{
     collections::BTreeMap,
@@ -8,13 +7,13 @@ use std::{
 
 use engine::graph::{ComponentContext, Health};
 
-/// Problems that are named. Of others it is said how many there are.
+/// Maximum number of errors in the health message. The rest are counted.
 const NAMED_MAX: usize = 3;
 
-/// What is wrong, by its place.
+/// The current errors, by source.
 pub(super) struct Problems {
     ctx: ComponentContext,
-    /// What is said where nothing is wrong.
+    /// The health message when there are no errors.
     fine: &'static str,
     known: Mutex<BTreeMap<String, String>>,
 }
@@ -28,7 +27,7 @@ impl Problems {
         }
     }
 
-    /// Something is wrong in a place. Whether that is news: then it is to be logged.
+    /// Records a source's error. Returns true if it is new and should be logged.
     pub(super) fn add(&self, place: &str, why: &str) -> bool {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.get(place).is_some_and(|known| known == why) {
@@ -39,7 +38,7 @@ impl Problems {
         true
     }
 
-    /// Nothing is wrong in a place, or it is read no more.
+    /// Clears a source's error.
     pub(super) fn remove(&self, place: &str) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.remove(place).is_some() {
@@ -47,7 +46,7 @@ impl Problems {
         }
     }
 
-    /// Whether something is wrong in a place.
+    /// Whether a source has an error.
     pub(super) fn has(&self, place: &str) -> bool {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.contains_key(place)
@@ -74,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_problems_are_named_and_the_others_counted() {
+    fn summary_lists_first_errors_and_counts_the_rest() {
         let known = |count: usize| {
             let places = (0..count).map(|number| (number.to_string(), format!("no {number}")));
             sum(&places.collect())

@@ -1,9 +1,9 @@
-//! Readers of what a whole cluster of nodes can reach, such as the logs of containers: each thing is read by
-//! one node, from the position on that was reached, whichever node that was.
+//! Runs readers for targets that every node can reach, such as container logs. Each target is read
+//! by one node, and its position moves with it.
 //!
 //! ```text
-//! the things there are -> Share: which are this node's -> a reader for each, from its position on
-//!                                                       -> the positions of others, left to their nodes
+//! targets -> sharding -> owned targets: one reader each, from the saved position
+//!                     -> other targets: positions are handed off to their owners
 //! ```
 
 use std::{
@@ -28,33 +28,34 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::positions::{Position, Positions};
 
-/// Things that one component may read: each has a task here, and mostly a connection.
+/// Maximum number of targets per component. Each has a task and usually a connection.
 const THINGS_MAX: usize = 100_000;
 
-/// How long after a change of the cluster things are not begun with whose position another node may still
-/// leave to this one: it hears of the change at most two seconds later, and offers positions for five.
+/// How long to wait for a position handoff after a cluster change. The previous owner notices the
+/// change within two seconds and retries the handoff for five.
 const LETTER_WAIT: Duration = Duration::from_secs(10);
 
-/// How far a node may have been behind that has died without leaving its positions: the new owner begins so
-/// long before it was given the thing.
+/// The assumed lag of a node that died without a handoff. The new owner starts this long before the
+/// change.
 const BEHIND: Duration = Duration::from_secs(60);
 
-/// Things that are there no more whose positions are remembered: discovery may have lost sight of them.
+/// Number of removed targets whose positions are retained, in case discovery lost them temporarily.
 const GONE_MAX: usize = 10_000;
 
-/// What a component reads. `N` numbers say how far a thing was read; the first is a time in nanoseconds
-/// since 1970.
+/// A kind of target. A position consists of `N` numbers, the first of which is a Unix time in
+/// nanoseconds.
 pub(super) trait Source<const N: usize>: Send + Sync + 'static {
-    /// The numbers of a position.
+    /// The names of a position's numbers.
     const NAMES: [&'static str; N];
 
-    /// One thing to read.
+    /// One target.
     type Thing: Clone + PartialEq + Send + Sync + 'static;
 
-    /// What reads it.
+    /// The reader of one target.
     type Reader: Reader;
 
-    /// A reader that goes on at a position, and with what is left of one before; it counts what it reads.
+    /// Creates a reader that resumes at `position` with the previous reader's state, and reports
+    /// its load.
     fn reader(
         self: &Arc<Self>,
         thing: &Self::Thing,
@@ -64,35 +65,35 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
     ) -> Self::Reader;
 }
 
-/// Reads one thing.
+/// Reads one target.
 pub(super) trait Reader: Send + 'static {
-    /// What the next reader of the same thing can go on with, such as a connection.
+    /// State that the target's next reader can reuse, such as a connection.
     type Rest: Send + 'static;
 
-    /// Reads from the position on until nothing more can come. It is broken off where it has to stop.
+    /// Reads until the target is exhausted. The future is dropped to stop it.
     fn follow(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// What is left of it then.
+    /// Returns the reusable state of a stopped reader.
     fn rest(self) -> Option<Self::Rest>;
 }
 
-/// What instances of a component leave to the next.
+/// State that is kept across reloads.
 pub(super) struct Kept<S: Source<N>, const N: usize> {
     positions: OnceLock<Arc<Positions<N>>>,
-    /// What is left of readers that were broken off.
+    /// The reusable state of stopped readers.
     rests: Mutex<HashMap<u64, <S::Reader as Reader>::Rest>>,
-    /// Who read each thing last, as far as this node has seen.
+    /// The last known owner of each target.
     seen: Mutex<HashMap<u64, Whose>>,
-    /// Since when the things are shared out as they are.
+    /// The time of the last ownership change.
     since: Mutex<Instant>,
     letters: Arc<Handoffs>,
 }
 
-/// Who reads a thing.
+/// Which node reads a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Whose {
     Mine,
-    /// Another node's.
+    /// Another node.
     Others,
 }
 
@@ -109,7 +110,7 @@ impl<S: Source<N>, const N: usize> Default for Kept<S, N> {
 }
 
 impl<S: Source<N>, const N: usize> Kept<S, N> {
-    /// Things are to be read in another way: what is left of readers is of no use any more.
+    /// Discards the readers' reusable state after a configuration change that invalidates it.
     pub(super) fn forget_rests(&self) {
         lock(&self.rests).clear();
     }
@@ -123,20 +124,20 @@ pub(super) struct Readers<S: Source<N>, const N: usize> {
     positions: Arc<Positions<N>>,
     share: Share,
     things: HashMap<u64, (RingKey, S::Thing)>,
-    /// Those that this node is to read.
+    /// The targets that this node owns.
     mine: HashSet<u64>,
     running: HashMap<u64, (S::Thing, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
-    /// Positions on their way to other nodes.
+    /// Handoffs in flight.
     leaving: JoinSet<(u64, Left)>,
     _letterbox: Option<Open>,
 }
 
 impl<S: Source<N>, const N: usize> Readers<S, N> {
-    /// No readers yet.
+    /// Creates an empty set of readers.
     ///
     /// # Errors
-    /// If the log cannot give out the positions.
+    /// Fails if the positions cannot be loaded from the WAL.
     pub(super) async fn new(
         ctx: &ComponentContext,
         source: Arc<S>,
@@ -171,13 +172,13 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         })
     }
 
-    /// Reads these things and no others from now on, each under a name that stays the same on all nodes.
+    /// Replaces the targets. Each name must be the same on all nodes.
     pub(super) async fn set(&mut self, things: Vec<(String, S::Thing)>) {
         if things.len() > THINGS_MAX {
             tracing::error!(
                 component = %self.ctx.id(),
                 limit = THINGS_MAX,
-                "there is too much to read, the rest is left out"
+                "too many targets; skipping those above the limit"
             );
         }
         let things = things.into_iter().take(THINGS_MAX);
@@ -195,10 +196,10 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         self.settle().await;
     }
 
-    /// Reads until told to stop.
+    /// Reads until cancelled.
     ///
     /// # Errors
-    /// If a reader has panicked.
+    /// Fails if a reader panics.
     pub(super) async fn run(mut self, stop: &CancellationToken) -> Result<(), String> {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -208,8 +209,8 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         Ok(())
     }
 
-    /// Keeps the readers as they should be until one fails, and says why. It may be broken off if
-    /// [`Readers::set`] or [`Readers::end`] comes next.
+    /// Supervises the readers until one fails, and returns its error. It may be cancelled if
+    /// [`Readers::set`] or [`Readers::end`] is called next.
     pub(super) async fn work(&mut self) -> String {
         loop {
             tokio::select! {
@@ -226,15 +227,15 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         }
     }
 
-    /// Breaks all off. What is on its way to other nodes arrives first.
+    /// Stops all readers and waits for the handoffs in flight.
     pub(super) async fn end(mut self) {
-        // Nothing is begun any more.
+        // Prevent restarts.
         self.mine.clear();
         for (_, stop) in self.running.values() {
             stop.cancel();
         }
         while let Some(ended) = self.tasks.join_next().await {
-            // One that has panicked leaves nothing.
+            // A reader that panicked has no state to keep.
             ended.into_iter().for_each(|ended| self.ended(ended));
         }
         while let Some(left) = self.leaving.join_next().await {
@@ -243,7 +244,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         self.share.give_back().await;
     }
 
-    /// Breaks off the readers that are not wanted as they are, and starts those that are missing.
+    /// Stops the readers whose target changed or moved, and starts the missing ones.
     async fn settle(&mut self) {
         let numbers: Vec<u64> = self.things.keys().copied().collect();
         let keys: Vec<RingKey> = numbers.iter().map(|number| self.things[number].0).collect();
@@ -278,7 +279,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             Ok(position) => position,
             Err(error) => {
                 let id = self.ctx.id();
-                tracing::error!(component = %id, "not read, for its position is not known: {error}");
+                tracing::error!(component = %id, "skipping target because its position cannot be loaded: {error}");
                 return;
             }
         };
@@ -287,7 +288,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let mut reader = self.source.reader(&thing, position.clone(), rest, toll);
         let may_be_known = match seen {
             Some(Whose::Mine) => false,
-            // Also if this node is the last one now.
+            // This holds even if no other node is left.
             Some(Whose::Others) => true,
             None => self.share.has_others(),
         };
@@ -308,7 +309,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
                 }
                 lock(&kept.seen).insert(number, Whose::Mine);
                 reader.follow().await;
-                // It is there for as long as the thing is, so that nothing is read to its end again.
+                // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
             };
             tokio::select! {
@@ -319,7 +320,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         });
     }
 
-    /// Keeps what a reader leaves to the next, or leaves its position to the node that reads the thing now.
+    /// Keeps a stopped reader's state, or hands its position off to the new owner.
     fn ended(&mut self, (number, reader): (u64, S::Reader)) {
         self.running.remove(&number);
         let rest = reader.rest();
@@ -340,7 +341,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let (letters, log) = (self.kept.letters.clone(), self.ctx.services().log().clone());
         let id = self.ctx.id().clone();
         let legacy = async move {
-            // Lines may be under way. They are settled before the log answers; an error says so, too.
+            // Entries may be in flight. An empty commit waits for them, even if it fails.
             let _ = log.commit(Vec::new()).await;
             adopt(&position, letters.take(number));
             let numbers = position.get().unwrap_or([0; N]);
@@ -351,7 +352,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         self.leaving.spawn(async move { (number, left.await) });
     }
 
-    /// A position that another node has is of no more use here.
+    /// Deletes a position once another node has accepted it.
     fn left(&self, left: Result<(u64, Left), JoinError>) {
         match left {
             Ok((number, Left::Taken)) if !self.running.contains_key(&number) => {
@@ -360,7 +361,8 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             Ok((_, Left::Lost)) => {
                 tracing::warn!(
                     component = %self.ctx.id(),
-                    "another node did not take a position: it begins {BEHIND:?} back, or where it ended last"
+                    "failed to hand off a position; the new owner starts {BEHIND:?} back or at \
+                     its own last position"
                 );
             }
             _ => {}
@@ -368,20 +370,21 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     }
 }
 
-/// What to do before a thing is read that another node may have read.
+/// Waits for the position of a target that another node may have read.
 struct Inheritance<const N: usize> {
     number: u64,
     position: Position<N>,
     letters: Arc<Handoffs>,
-    /// Since when things are shared out as they are.
+    /// The time of the last ownership change.
     since: Instant,
-    /// Whether this node has seen that another one had it.
+    /// Whether this node saw another node own the target.
     was_read: bool,
 }
 
 impl<const N: usize> Inheritance<N> {
-    /// Finds out where to begin: where the node before has ended; if it does not say so, where this one
-    /// ended last; if it never read, a little before the change; and if nobody did, at the beginning.
+    /// Chooses the starting position. In order of preference: the previous owner's position, this
+    /// node's last position, shortly before the ownership change, or the beginning if no node has
+    /// read the target.
     async fn take(self) {
         let letter = self.letters.wait_for(self.number, self.since + LETTER_WAIT);
         let letter = letter.await;
@@ -399,14 +402,14 @@ impl<const N: usize> Inheritance<N> {
     }
 }
 
-/// Makes the position the one in a letter, if that is later.
+/// Adopts a handed-off position if it is later than the local one.
 fn adopt<const N: usize>(position: &Position<N>, letter: Option<Letter>) {
     let Some(mut text) = letter.map(|letter| letter.text) else {
         return;
     };
     let mut numbers = [0; N];
     for number in &mut numbers {
-        // One of another version is as if it had not come.
+        // Ignore handoffs in the format of another version.
         let Ok(read) = text.try_get_u64() else {
             return;
         };

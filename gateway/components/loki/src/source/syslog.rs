@@ -1,9 +1,8 @@
-//! Listens for syslog messages over TCP, TLS and UDP.
+//! Receives syslog messages over TCP, TLS and UDP.
 //!
-//! Syslog knows no acknowledgement. What can be done is done: lines are on disk before more is read from
-//! a connection, so a sender has to wait where Corten cannot take them, instead of losing them here. What
-//! is under way when either side goes away is lost, and so are datagrams for which there is no room;
-//! those are counted.
+//! Syslog has no acknowledgements. Entries are written to disk before more is read from a
+//! connection, so TCP senders get backpressure instead of losing data. Messages in flight are lost
+//! if either side stops. UDP packets that overflow the receive buffer are lost and counted.
 //!
 //! ```alloy
 //! loki.source.syslog "default" {
@@ -52,134 +51,134 @@ use super::{
     outlet::{Drops, Outlet},
 };
 
-/// Where to listen, and what is done to what comes.
+/// Arguments of `loki.source.syslog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// What is done to the labels of each line. Rules see what is known of a message, in labels that begin
-    /// with `__syslog_`: `connection_ip_address` and `connection_hostname` of the sender, and of the
-    /// message `message_severity`, `message_facility`, `message_hostname`, `message_app_name`,
-    /// `message_proc_id`, `message_msg_id`, `message_msg_counter` and `message_sequence`. A rule that drops
-    /// drops the line, which it does not in Alloy.
+    /// Relabeling rules to apply to each entry. They see these labels, each with the prefix
+    /// `__syslog_`: `connection_ip_address`, `connection_hostname`, `message_severity`,
+    /// `message_facility`, `message_hostname`, `message_app_name`, `message_proc_id`,
+    /// `message_msg_id`, `message_msg_counter` and `message_sequence`. Unlike in Alloy, a `drop`
+    /// rule drops the entry.
     #[attr(default)]
     relabel_rules: Rules,
-    /// An address to listen on.
+    /// Configures a listener.
     #[block(name = "listener")]
     listeners: Vec<ListenerBlock>,
 }
 
-/// An address to listen on, and what comes there.
+/// Configures a listener.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct ListenerBlock {
-    /// Where to listen, `host:port`; without a host on all addresses of the machine.
+    /// Address to listen on, as `host:port`. Without a host, it listens on all interfaces.
     #[attr]
     address: String,
-    /// How long a connection may be silent before it is closed.
+    /// How long an idle connection stays open.
     #[attr(default = "120s")]
     idle_timeout: Duration,
-    /// Whether rules see structured data, too: `[example@99999 test="yes"]` as the label
-    /// `__syslog_message_sd_example_99999_test`.
+    /// Whether to expose structured data to relabeling rules. `[example@99999 test="yes"]` becomes
+    /// the label `__syslog_message_sd_example_99999_test`.
     #[attr(default = false)]
     label_structured_data: bool,
-    /// Labels of all lines.
+    /// Labels to add to every entry.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Bytes that a message may have which comes with its length in front, or as a datagram. The rest of a longer
-    /// one is cut off. A message that ends with its line may have 2 MiB.
+    /// Maximum size in bytes of an octet-counted or UDP message. Longer messages are truncated.
+    /// Newline-delimited messages may have up to 2 MiB.
     #[attr(default = 8192)]
     max_message_length: usize,
-    /// `tcp` or `udp`.
+    /// Transport protocol: `tcp` or `udp`.
     #[attr(default = Protocol::Tcp)]
     protocol: Protocol,
-    /// Whether a time without a year, as RFC 3164 has it, is of the present one. Without it such a time says
-    /// nothing, and the time counts at which a message came.
+    /// Whether to assume the current year for RFC 3164 timestamps, which have none. If `false`,
+    /// such messages get the time of receipt.
     #[attr(default = false)]
     rfc3164_default_to_current_year: bool,
-    /// Whether messages of RFC 5424 without a text are taken.
+    /// Whether to accept RFC 5424 messages with an empty text.
     #[attr(default = false)]
     rfc5424_allow_empty_msg: bool,
-    /// How messages are written. A message in the form of the other standard is read as what it is, and one that is
-    /// in neither is a line with what is known of it.
+    /// Message format. Messages in the other RFC format are detected and parsed too. Messages in
+    /// neither format are ingested as plain text.
     #[attr(default = Format::Rfc5424)]
     syslog_format: Format,
-    /// Senders of datagrams whose names are remembered.
+    /// Number of UDP senders whose host names are cached.
     #[attr(default = 128)]
     udp_host_cache_size: usize,
-    /// Datagrams that are taken in while those before them are written to disk. Further ones wait in the
-    /// kernel, as far as it has room.
+    /// Number of UDP packets to buffer during a disk write. Further packets wait in the kernel's
+    /// receive buffer.
     #[attr(default = 10)]
     udp_queue_size: usize,
-    /// Whether the time in a message counts, instead of the time at which it comes.
+    /// Whether to use the message's timestamp instead of the time of receipt.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// Whether the line is the whole message of RFC 5424, and not its text alone.
+    /// Whether to use the whole RFC 5424 message as the line, instead of only its text.
     #[attr(default = false)]
     use_rfc5424_message: bool,
-    /// How lines are told apart where `syslog_format` is `raw`.
+    /// Configures framing for `syslog_format = "raw"`.
     #[block]
     raw_format_options: Option<RawFormatOptions>,
-    /// What devices by Cisco put in front of the time.
+    /// Configures parsing of the fields that Cisco devices put before the timestamp.
     #[block]
     rfc3164_cisco_components: Option<CiscoComponents>,
-    /// How connections are encrypted; without this block they are not.
+    /// Configures TLS. Without this block, connections are not encrypted.
     #[block]
     tls_config: Option<TlsConfig>,
 }
 
-/// How messages get here.
+/// A transport protocol.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Over connections.
+    /// TCP.
     #[keyword("tcp")]
     Tcp,
-    /// As datagrams.
+    /// UDP.
     #[keyword("udp")]
     Udp,
 }
 
-/// How messages are written.
+/// A message format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// As RFC 5424 says.
+    /// RFC 5424.
     #[keyword("rfc5424")]
     Rfc5424,
-    /// As RFC 3164 says, which is how BSD did it.
+    /// RFC 3164 (BSD syslog).
     #[keyword("rfc3164")]
     Rfc3164,
-    /// In any way: a line is taken as it is, without its priority.
+    /// Any format. The line is used unchanged, except that a leading priority is removed.
     #[keyword("raw")]
     Raw,
 }
 
-/// How raw lines are told apart.
+/// Configures framing of raw messages.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 pub struct RawFormatOptions {
-    /// Whether a line ends with a zero byte, and not with a line feed.
+    /// Whether messages end with a null byte instead of a newline.
     #[attr(default = false)]
     use_null_terminator_delimiter: bool,
 }
 
-/// What devices by Cisco put in front of the time. It must be what the devices are set to send, for it
-/// cannot be told apart otherwise.
+/// The fields that Cisco devices put before the timestamp. They cannot be detected, so these
+/// settings must match the devices' configuration.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct CiscoComponents {
-    /// All of these.
+    /// Enables all fields.
     #[attr(default = false)]
     enable_all: bool,
-    /// The name of the device.
+    /// Whether messages include the device's host name.
     #[attr(default = false)]
     hostname: bool,
-    /// A number that counts messages to this receiver.
+    /// Whether messages include the per-destination message counter.
     #[attr(default = false)]
     message_counter: bool,
-    /// Fractions of seconds in the time. They are read in any case.
+    /// Whether timestamps include fractional seconds. They are parsed regardless.
     #[attr(default = false)]
     second_fractions: bool,
-    /// A number that counts all messages.
+    /// Whether messages include the global sequence number.
     #[attr(default = false)]
     sequence_number: bool,
 }
@@ -204,7 +203,10 @@ impl CiscoComponents {
 impl ListenerBlock {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if !has_port(&self.address) {
-            let reason = format!("{:?} is not host:port, as in \"0.0.0.0:514\"", self.address);
+            let reason = format!(
+                "is {:?}, expected host:port, such as \"0.0.0.0:514\"",
+                self.address
+            );
             return Err(("address", reason));
         }
         let (format, is_raw) = (self.syslog_format, self.syslog_format == Format::Raw);
@@ -243,11 +245,11 @@ impl ListenerBlock {
             return Vec::new();
         };
         if self.protocol == Protocol::Udp {
-            let why = "has no effect: protocol is \"udp\", over which nothing is encrypted";
+            let why = "has no effect: TLS is not supported with protocol \"udp\"";
             return vec![("tls_config", why.to_owned())];
         }
         let unused = tls.unused_by_servers();
-        let said = |argument| format!("has {argument}, which has no effect on a server");
+        let said = |argument| format!("sets {argument}, which has no effect on a server");
         unused
             .map(|argument| ("tls_config", said(argument)))
             .collect()
@@ -286,22 +288,22 @@ impl ListenerBlock {
     }
 }
 
-/// A number, or as in Alloy what stands for it where it is zero.
+/// As in Alloy, 0 selects the default.
 fn positive(number: usize, default: usize) -> usize {
     if number == 0 { default } else { number }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Listeners.
+/// The `loki.source.syslog` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
 }
 
-/// What all connections of a listener have in common.
+/// State shared by all connections of a listener.
 struct Work {
     block: ListenerBlock,
     rules: Rules,
@@ -311,7 +313,7 @@ struct Work {
     failures: Failures,
 }
 
-/// What became of messages, under Alloy's names.
+/// Message counters. The names match Alloy's.
 #[derive(Clone)]
 struct Counts {
     entries: Counter,
@@ -323,14 +325,14 @@ impl Counts {
     fn new(ctx: &ComponentContext) -> Self {
         let metric = |name, help| counter(ctx, name, help);
         Self {
-            entries: metric("loki_source_syslog_entries", "Messages that were taken"),
+            entries: metric("loki_source_syslog_entries", "Syslog messages received"),
             errors: metric(
                 "loki_source_syslog_parsing_errors",
-                "Messages that are in no known form, and were taken as text",
+                "Syslog messages in an unknown format that were ingested as plain text",
             ),
             empty: metric(
                 "loki_source_syslog_empty_messages",
-                "Messages without a text",
+                "Syslog messages with an empty text",
             ),
         }
     }
@@ -341,12 +343,12 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that invalid ones fail the reload.
         for block in &arguments.listeners {
             block.encryption()?;
             if block.tls_config.is_some() && block.protocol == Protocol::Udp {
                 let (component, address) = (ctx.id(), &block.address);
-                tracing::warn!(%component, address, "datagrams are not encrypted: tls_config has no effect");
+                tracing::warn!(%component, address, "tls_config has no effect: UDP is not encrypted");
             }
         }
         Ok(Self { arguments, ctx })
@@ -394,7 +396,7 @@ impl graph::Component for Component {
             };
             listeners.push(Arc::new(work).listen(socket, stop.clone()));
         }
-        // Without a listener it has nothing to do.
+        // Without listeners, idle until cancelled.
         match listeners.is_empty() {
             true => stop.cancelled().await,
             false => drop(join_all(listeners).await),
@@ -446,7 +448,7 @@ impl senders::Service for Work {
     }
 }
 
-/// Messages of one connection.
+/// The reader of one TCP connection.
 struct Connection {
     frames: Frames,
     reader: Reader,
@@ -473,7 +475,7 @@ impl senders::Reader for Connection {
     }
 }
 
-/// Messages as datagrams.
+/// The reader of a UDP socket.
 struct Datagrams {
     reader: Reader,
     hosts: Hosts,
@@ -481,7 +483,7 @@ struct Datagrams {
 
 impl senders::Datagrams for Datagrams {
     fn bytes_max(&self) -> usize {
-        // One more tells that a message is too long.
+        // One extra byte reveals that a message is too long.
         self.reader.block().framing().message_bytes_max + 1
     }
 
@@ -519,7 +521,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_effect_is_refused_by_name() {
+    fn arguments_without_effect_are_rejected() {
         let check = |text: &str| {
             let text = format!("forward_to = []\nlistener {{\n{text}\n}}");
             common::testing::decode::<Arguments>(&text)

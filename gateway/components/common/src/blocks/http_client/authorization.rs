@@ -1,4 +1,4 @@
-//! The `Authorization` header: the blocks that say what is in it.
+//! The blocks that configure the `Authorization` header.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::HeaderValue;
@@ -10,35 +10,35 @@ use super::{
     oauth2::Token,
 };
 
-/// The usual word before a token.
+/// The default authorization scheme.
 const BEARER: &str = "Bearer";
 
-/// An `Authorization` header of any type.
+/// An `Authorization` header with a custom scheme.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Authorization {
-    /// The secret.
+    /// Credentials to send.
     #[attr]
     pub credentials: Option<Secret>,
-    /// Path of a file with the secret, read for each request.
+    /// File containing the credentials. It is read on every request.
     #[attr(file, default)]
     pub credentials_file: String,
-    /// What stands before the secret.
+    /// Authorization scheme that precedes the credentials in the header.
     #[attr(default = "Bearer", name = "type")]
     pub kind: String,
 }
 
-/// Name and password.
+/// HTTP basic authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct BasicAuth {
-    /// The password.
+    /// Password for basic authentication.
     #[attr]
     pub password: Option<Secret>,
-    /// Path of a file with the password, read for each request.
+    /// File containing the password. It is read on every request.
     #[attr(file, default)]
     pub password_file: String,
-    /// The name.
+    /// Username for basic authentication.
     #[attr(default)]
     pub username: String,
 }
@@ -47,10 +47,13 @@ impl Authorization {
     fn check(&self) -> Result<(), Wrong> {
         let kind = self.kind.trim();
         if kind.eq_ignore_ascii_case("basic") {
-            return Err(("type", "is \"Basic\": use the block basic_auth".to_owned()));
+            return Err((
+                "type",
+                "cannot be \"Basic\"; use the basic_auth block".to_owned(),
+            ));
         }
         if HeaderValue::from_str(kind).is_err() {
-            return Err(("type", "cannot stand in a header".to_owned()));
+            return Err(("type", "is not a valid HTTP header value".to_owned()));
         }
         once(
             "credentials",
@@ -66,17 +69,16 @@ impl BasicAuth {
     }
 }
 
-/// What is sent, or how it is found.
+/// The source of the `Authorization` header.
 pub(super) enum Scheme {
     None,
-    /// A word before a secret.
+    /// A scheme name followed by credentials.
     Word(String, Credential),
     Basic(String, Credential),
     Token(Box<Token>),
 }
 
 impl Scheme {
-    /// What the arguments say.
     pub(super) fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
         if let Some(block) = &arguments.authorization {
             let kind = match block.kind.trim() {
@@ -84,7 +86,7 @@ impl Scheme {
                 kind => kind,
             };
             let credential = Credential::new(block.credentials.as_ref(), &block.credentials_file);
-            // Another word may be all that a server wants.
+            // Some servers expect a custom scheme without credentials.
             return match credential.is_empty() && kind == BEARER {
                 true => Ok(Self::None),
                 false => Ok(Self::Word(kind.to_owned(), credential)),
@@ -105,10 +107,10 @@ impl Scheme {
         }
     }
 
-    /// The header of a request that is sent now.
+    /// Returns the current header value.
     ///
     /// # Errors
-    /// If a file cannot be read, or no token is given out.
+    /// Fails if a credentials file cannot be read or the token request fails.
     pub(super) async fn header(&self) -> Result<Option<HeaderValue>, String> {
         let text = match self {
             Self::None => return Ok(None),
@@ -126,12 +128,13 @@ impl Scheme {
             Self::Token(token) => token.get().await?.expose().to_owned(),
         };
         let mut value = HeaderValue::from_str(&text)
-            .map_err(|_| "the credentials cannot stand in a header".to_owned())?;
+            .map_err(|_| "credentials are not a valid HTTP header value".to_owned())?;
         value.set_sensitive(true);
         Ok(Some(value))
     }
 
-    /// Forgets a token that was refused. Whether the next one may fare better, because this one was not new.
+    /// Discards a rejected token. Returns true if the token was old enough for a retry with a new
+    /// one to help.
     pub(super) fn refused(&self) -> bool {
         match self {
             Self::Token(token) => token.forget(),

@@ -1,4 +1,4 @@
-//! Sends requests as the arguments say: credentials, headers, redirects.
+//! An HTTP client that applies the configured credentials, headers and redirect policy.
 
 use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 
@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use super::{HttpClientArguments, authorization::Scheme, headers, settings};
 
-/// Redirects that are followed, as many as Prometheus follows.
+/// Maximum number of redirects. Matches Prometheus.
 const REDIRECTS_MAX: usize = 10;
 
-/// A client for what targets and sources of targets expose. Cheap to clone.
+/// An HTTP client for scraping, discovery and pushing. Cheap to clone.
 #[derive(Clone)]
 pub struct HttpClient {
     shared: Arc<Shared>,
@@ -29,13 +29,13 @@ struct Shared {
     follow_redirects: bool,
 }
 
-/// How a request is sent, beside what is the same for all.
+/// Per-request options.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
     headers: &'a HeaderMap,
-    /// Headers that go to no other host.
+    /// Headers that are sent only to the original host and its subdomains.
     private: Option<&'a HeaderMap>,
-    /// Whether a redirect that takes the body away is an answer.
+    /// If true, a redirect that would drop the body is returned instead of followed.
     keeps_body: bool,
 }
 
@@ -56,10 +56,10 @@ impl fmt::Debug for HttpClient {
 }
 
 impl HttpClient {
-    /// A client that has opened nothing yet.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// If a file that the arguments name cannot be read, or does not hold what it should.
+    /// Fails if a configured file is unreadable or invalid.
     pub fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
         let settings = settings(
             arguments.proxy(),
@@ -78,32 +78,33 @@ impl HttpClient {
         })
     }
 
-    /// Looks whether there are credentials to ask with, for who wants to tell that from a server's silence.
+    /// Checks that credentials are available, so that callers can distinguish missing credentials
+    /// from an unreachable server.
     ///
     /// # Errors
-    /// What is missing, or cannot be sent.
+    /// Fails if the credentials are missing or invalid.
     #[boxed]
     pub async fn check_credentials(&self) -> Result<(), String> {
         self.shared.scheme.header().await.map(drop)
     }
 
-    /// Asks for `url` and gives back what answers, with its body still to come. The caller bounds the
-    /// time.
+    /// Sends a GET request and returns the response with a streaming body. The caller applies the
+    /// timeout.
     ///
     /// # Errors
-    /// If nothing answers, or there are no credentials to ask with.
+    /// Fails if the request fails or credentials are unavailable.
     #[boxed]
     pub async fn get(&self, url: &Uri, headers: &HeaderMap) -> Result<Response<Body>, String> {
         let asked = Asked::with(headers);
         self.ask(Method::GET, url, &asked, Bytes::new()).await
     }
 
-    /// Sends a request and gives back what answers, with its body still to come. Nothing that it holds
-    /// is lost on the way: a redirect counts only if the same request is to be sent elsewhere. The
-    /// headers in `private` go to no other host. The caller bounds the time.
+    /// Sends a request and returns the response with a streaming body. Only redirects that preserve
+    /// the method and body (307, 308) are followed. The `private` headers are sent only to the
+    /// original host and its subdomains. The caller applies the timeout.
     ///
     /// # Errors
-    /// As [`HttpClient::get`].
+    /// See [`HttpClient::get`].
     #[boxed]
     pub async fn send(
         &self,
@@ -119,10 +120,10 @@ impl HttpClient {
         self.ask(head.method, &head.uri, &asked, body).await
     }
 
-    /// The same, and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Like [`HttpClient::send`], but reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn deliver(
         &self,
@@ -144,7 +145,7 @@ impl HttpClient {
     ) -> Result<Response<Body>, String> {
         let mut url = url.clone();
         let first = url.clone();
-        // Whoever is redirected to is given nothing that was meant for another host, nor is who comes after.
+        // Once a redirect leaves the original host, no later hop receives credentials.
         let mut is_trusted = true;
         for _ in 0..=REDIRECTS_MAX {
             is_trusted &= may_know(&first, &url);
@@ -170,10 +171,12 @@ impl HttpClient {
                 _ => return Ok(response),
             }
         }
-        Err(format!("{first} redirects more than {REDIRECTS_MAX} times"))
+        Err(format!(
+            "{first} redirected more than {REDIRECTS_MAX} times"
+        ))
     }
 
-    /// Sends a request to one place.
+    /// Sends one request without following redirects.
     async fn once(
         &self,
         (method, body): (&Method, &Bytes),
@@ -187,10 +190,10 @@ impl HttpClient {
         response.map_err(|error| error.to_string())
     }
 
-    /// Asks for `url` and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a GET request and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// If nothing answers in time, or with too much.
+    /// Fails if the request fails or times out, or the response is too large.
     #[boxed]
     pub async fn get_whole(
         &self,
@@ -203,10 +206,10 @@ impl HttpClient {
         whole(asked, url, limit, bytes_max).await
     }
 
-    /// Sends a body to `url` and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a POST request and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn post_whole(
         &self,
@@ -221,10 +224,10 @@ impl HttpClient {
         whole(answer, url, limit, bytes_max).await
     }
 
-    /// Sends a request of any method and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a request with any method and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn send_whole(
         &self,
@@ -238,10 +241,10 @@ impl HttpClient {
         whole(answer, &head.uri, limit, bytes_max).await
     }
 
-    /// What a request that is sent now carries in its `Authorization` header.
+    /// Returns the current value of the `Authorization` header.
     ///
     /// # Errors
-    /// If there are no credentials at the moment.
+    /// Fails if credentials are unavailable.
     #[boxed]
     pub async fn authorization(&self) -> Result<Option<HeaderValue>, String> {
         self.shared.scheme.header().await
@@ -278,7 +281,7 @@ impl HttpClient {
     }
 }
 
-/// An answer with its body, all of it within `limit` and `bytes_max`.
+/// Awaits a response and reads its body within `limit` and `bytes_max`.
 async fn whole(
     asked: impl Future<Output = Result<Response<Body>, String>>,
     url: &Uri,
@@ -290,12 +293,15 @@ async fn whole(
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| format!("the answer of {url} broke off: {error}"))?;
+            let frame =
+                frame.map_err(|error| format!("failed to read response from {url}: {error}"))?;
             let Ok(data) = frame.into_data() else {
                 continue;
             };
             if bytes.len() + data.len() > bytes_max {
-                return Err(format!("{url} answers with more than {bytes_max} bytes"));
+                return Err(format!(
+                    "response from {url} is larger than {bytes_max} bytes"
+                ));
             }
             bytes.extend_from_slice(&data);
         }
@@ -303,24 +309,24 @@ async fn whole(
     };
     match timeout(limit, work).await {
         Ok(result) => result,
-        Err(_) => Err(format!("{url} did not answer within {limit:?}")),
+        Err(_) => Err(format!("request to {url} timed out after {limit:?}")),
     }
 }
 
-/// Whether credentials for the first URL may go to the other: to the same host or one below it, at whatever
-/// port, as Go has it, but never in the open if they were not meant to.
+/// Whether credentials for `first` may be sent to `other`. As in Go, the same host and its
+/// subdomains qualify on any port, but a downgrade from HTTPS to HTTP does not.
 fn may_know(first: &Uri, other: &Uri) -> bool {
     let host = |uri: &Uri| uri.host().unwrap_or_default().to_ascii_lowercase();
     let is_safe = |uri: &Uri| uri.scheme() == Some(&uri::Scheme::HTTPS);
     let (parent, child) = (host(first), host(other));
     let is_below = child.strip_suffix(&parent).is_some_and(|rest| {
-        // An address has none below it.
+        // IP addresses have no subdomains.
         rest.is_empty() || (rest.ends_with('.') && parent.parse::<IpAddr>().is_err())
     });
     is_below && (is_safe(other) || !is_safe(first))
 }
 
-/// Where an answer redirects to.
+/// Returns the target of a redirect response.
 fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, String>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
     let place = response
@@ -328,12 +334,12 @@ fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, String>>
         .get(header::LOCATION)
         .filter(|_| is_redirect)?;
     let place = place.to_str().unwrap_or_default();
-    Some(resolve(url, place).ok_or_else(|| format!("{url} redirects to what is no URL")))
+    Some(resolve(url, place).ok_or_else(|| format!("{url} redirected to an invalid URL")))
 }
 
-/// The URL that `place` is, seen from `url`; none if that is not one of the web.
+/// Resolves `place` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
 pub fn resolve(url: &Uri, place: &str) -> Option<Uri> {
-    // What is behind # is the client's own business.
+    // Fragments are never sent to the server.
     let place = place.split('#').next().unwrap_or_default();
     let scheme = url.scheme_str()?;
     let authority = url.authority()?;
@@ -359,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_are_resolved_as_browsers_do() {
+    fn resolves_relative_redirects() {
         let url: Uri = "http://a:1/b/c?d".parse().unwrap();
         let table = [
             ("https://x/y", Some("https://x/y")),
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_stay_with_their_host_at_any_port() {
+    fn credentials_go_only_to_same_host_or_subdomain() {
         for (first, other, expected) in [
             ("https://a/x", "https://A:443/y", true),
             ("https://a/x", "https://a:8443/y", true),

@@ -1,13 +1,14 @@
-//! A secret that stands in the configuration, or in a file that is read whenever it is needed.
+//! A secret given inline or in a file that is read on every use.
 
 use std::path::PathBuf;
 
 use syntax::Secret;
 
-/// Bytes of a file with a secret: tokens are some kilobytes at most, and each request reads it.
+/// Maximum size of a secret file. Tokens are a few kilobytes at most, and every request reads the
+/// file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Where a secret is.
+/// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Credential {
     Text(Secret),
@@ -15,7 +16,7 @@ pub(super) enum Credential {
 }
 
 impl Credential {
-    /// The secret of an argument and of the one that names a file; empty if neither is given.
+    /// Combines an inline argument and its `_file` variant. The secret is empty if neither is set.
     pub(super) fn new(text: Option<&Secret>, file: &str) -> Self {
         match (given(text), file) {
             (None, file) if !file.is_empty() => Self::File(PathBuf::from(file)),
@@ -23,15 +24,15 @@ impl Credential {
         }
     }
 
-    /// Whether there is nothing in it, now and later.
+    /// Whether the secret is empty and cannot change.
     pub(super) fn is_empty(&self) -> bool {
         matches!(self, Self::Text(secret) if secret.expose().is_empty())
     }
 
-    /// The secret as it is now.
+    /// Returns the current secret.
     ///
     /// # Errors
-    /// If the file cannot be read.
+    /// Fails if the file cannot be read.
     pub(super) async fn read(&self) -> Result<Secret, String> {
         let path = match self {
             Self::Text(secret) => return Ok(secret.clone()),
@@ -43,7 +44,9 @@ impl Credential {
             .map_err(|error| failed(error.to_string()))?
             .len();
         if length > FILE_BYTES_MAX {
-            return Err(failed(format!("it has more than {FILE_BYTES_MAX} bytes")));
+            return Err(failed(format!(
+                "file is larger than {FILE_BYTES_MAX} bytes"
+            )));
         }
         let text = tokio::fs::read_to_string(path)
             .await
@@ -52,12 +55,12 @@ impl Credential {
     }
 }
 
-/// A secret, if there is something in it: an empty one comes from a variable that is not set, and is none.
+/// Treats an empty secret as unset, because it usually comes from an unset environment variable.
 pub(super) fn given(text: Option<&Secret>) -> Option<&Secret> {
     text.filter(|text| !text.expose().is_empty())
 }
 
-/// That an argument and the one for a file are not both given.
+/// Checks that an argument and its `_file` variant are not both set.
 pub(super) fn once(
     argument: &'static str,
     text: Option<&Secret>,
@@ -65,7 +68,7 @@ pub(super) fn once(
 ) -> Result<(), (&'static str, String)> {
     match given(text).is_some() && !file.is_empty() {
         true => {
-            let why = format!("and {argument}_file are both set, keep one of them");
+            let why = format!("and {argument}_file are mutually exclusive; set only one");
             Err((argument, why))
         }
         false => Ok(()),

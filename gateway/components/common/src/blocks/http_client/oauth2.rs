@@ -1,5 +1,5 @@
-//! The `oauth2` block: a token that is fetched with client credentials (RFC 6749, section 4.4) and kept
-//! until it expires.
+//! The `oauth2` block: fetches a token with the client credentials grant (RFC 6749, section 4.4)
+//! and caches it until it expires.
 
 use std::{
     collections::BTreeMap,
@@ -23,68 +23,69 @@ use super::{
     settings, url,
 };
 
-/// How long the server that gives out tokens may take.
+/// Timeout for token requests.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A token is not used in its last moments: the request is under way for a while. Of one that is good for
-/// little more, this is half of its time.
+/// How long before expiry a token is renewed, so that it does not expire in flight. Capped at half
+/// the token's lifetime.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// How long a token is kept of which nobody says how long it is good. One that is refused is renewed at once.
+/// Lifetime of a token without `expires_in`. A rejected token is renewed immediately.
 const LIFETIME: Duration = Duration::from_secs(300);
 
-/// A token that was refused sooner than this after it was given out will be refused again.
+/// If a token younger than this is rejected, a new one would be rejected too.
 const NEW: Duration = Duration::from_secs(10);
 
-/// Bytes of what a server says of a refusal that are repeated.
+/// Maximum length of the server's error description in error messages.
 const WORDS_MAX: usize = 200;
 
-/// Longest time that a token is believed to be good; also keeps absurd answers out of arithmetic.
+/// Maximum token lifetime. Also prevents overflow from huge `expires_in` values.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// What stands in a form as it is.
+/// Characters to percent-encode in a form.
 const FORM: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// A token that is fetched with client credentials.
+/// OAuth 2.0 authentication with the client credentials grant.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct OAuth2 {
-    /// Name of the client.
+    /// OAuth 2.0 client ID.
     #[attr(default)]
     pub client_id: String,
-    /// Secret of the client.
+    /// OAuth 2.0 client secret.
     #[attr]
     pub client_secret: Option<Secret>,
-    /// Path of a file with that secret, read for each token.
+    /// File containing the client secret. It is read on every token request.
     #[attr(file, default)]
     pub client_secret_file: String,
-    /// Further parameters for the server that gives out tokens, which replace those that are sent by
-    /// themselves: another `grant_type`, say.
+    /// Additional parameters for the token request. They override the built-in ones, such as
+    /// `grant_type`.
     #[attr(default)]
     pub endpoint_params: BTreeMap<String, String>,
-    /// Addresses, networks and domains that are asked without the proxy, with commas between them.
+    /// Comma-separated IP addresses, CIDR ranges and domains that bypass the proxy.
     #[attr(default)]
     pub no_proxy: String,
-    /// Headers for the proxy when a tunnel is asked for.
+    /// Headers to send to the proxy in `CONNECT` requests.
     #[attr(default)]
     pub proxy_connect_header: BTreeMap<String, Vec<Secret>>,
-    /// Whether the proxy is the one that `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` say.
+    /// Whether to use the proxy configured by the `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`
+    /// environment variables.
     #[attr(default = false)]
     pub proxy_from_environment: bool,
-    /// Proxy for all requests, `http://host:port` or `socks5://host:port`.
+    /// Proxy to send token requests through: `http://host:port` or `socks5://host:port`.
     #[attr(default)]
     pub proxy_url: String,
-    /// What the token is to be good for.
+    /// Scopes to request.
     #[attr(default)]
     pub scopes: Vec<String>,
-    /// Where tokens are given out.
+    /// URL of the token endpoint.
     #[attr(default)]
     pub token_url: String,
-    /// Whom to trust, and which certificate to show, where tokens are given out.
+    /// Configures TLS for the token endpoint.
     #[block]
     pub tls_config: Option<TlsConfig>,
 }
@@ -120,31 +121,31 @@ impl OAuth2 {
     }
 }
 
-/// The token of a client.
+/// Fetches and caches a client's token.
 pub(super) struct Token {
     client: Client,
     url: Uri,
     id: String,
     secret: Credential,
-    /// What is asked for.
+    /// Parameters of the token request.
     form: BTreeMap<String, String>,
-    /// How the server wants to hear who asks; none until one way has led to a token.
+    /// The authentication style that the server accepts. `None` until a request succeeds.
     style: Mutex<Option<Style>>,
     kept: Mutex<Option<Kept>>,
-    /// One request at a time asks for a token; the others wait for what it gets.
+    /// Serializes token requests, so that concurrent callers share one result.
     asking: tokio::sync::Mutex<()>,
 }
 
-/// How name and secret of a client are sent.
+/// How the client ID and secret are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Style {
-    /// The one that all must know.
+    /// Basic authentication, which the RFC requires servers to support.
     Header,
-    /// The one that some know alone.
+    /// Form parameters, the only style that some servers support.
     Form,
 }
 
-/// A token with the word before it.
+/// A cached `Authorization` header value.
 struct Kept {
     authorization: Secret,
     since: Instant,
@@ -157,14 +158,14 @@ impl fmt::Debug for Token {
     }
 }
 
-/// An answer of a server that gives out tokens.
+/// A response from the token endpoint.
 #[derive(Default)]
 struct Given {
     access_token: String,
     token_type: String,
-    /// Seconds. Some servers write it in quotes.
+    /// Lifetime in seconds. Some servers send it as a string.
     expires_in: Option<serde_json::Value>,
-    /// Why there is no token; some servers say so with a status that means success.
+    /// The error code. Some servers return it with a success status.
     error: String,
     error_description: String,
 }
@@ -190,10 +191,10 @@ impl Token {
         })
     }
 
-    /// What stands in the header of a request that is sent now.
+    /// Returns the `Authorization` header value, fetching a token if needed.
     ///
     /// # Errors
-    /// If no token is given out.
+    /// Fails if the token request fails.
     pub(super) async fn get(&self) -> Result<Secret, String> {
         if let Some(authorization) = self.kept() {
             return Ok(authorization);
@@ -203,7 +204,8 @@ impl Token {
             return Ok(authorization);
         }
         let given = self.ask().await;
-        let given = given.map_err(|why| format!("no token from {}: {why}", self.url))?;
+        let given =
+            given.map_err(|why| format!("failed to get a token from {}: {why}", self.url))?;
         let since = Instant::now();
         let lifetime = given.lifetime();
         let authorization = given.authorization();
@@ -215,7 +217,7 @@ impl Token {
         Ok(authorization)
     }
 
-    /// Forgets the token: it was refused. Whether it was not new, so that another may be taken.
+    /// Discards a rejected token. Returns true if it was old enough for a new one to help.
     pub(super) fn forget(&self) -> bool {
         let kept = lock(&self.kept).take();
         kept.is_some_and(|kept| kept.since.elapsed() > NEW)
@@ -227,7 +229,7 @@ impl Token {
         Some(kept.authorization.clone())
     }
 
-    /// Asks for a token in the way that the server takes, which shows when one is given out.
+    /// Requests a token, detecting which authentication style the server accepts.
     async fn ask(&self) -> Result<Given, String> {
         let secret = self.secret.read().await?;
         let known = *lock(&self.style);
@@ -242,7 +244,8 @@ impl Token {
         given
     }
 
-    /// An answer with or without a token; an error if there is none at all.
+    /// Sends one token request. The outer error is a transport failure; the inner one is a
+    /// rejection.
     async fn post(&self, secret: &Secret, style: Style) -> Result<Result<Given, String>, String> {
         let mut form = self.form.clone();
         let mut request = Request::post(self.url.clone())
@@ -258,7 +261,7 @@ impl Token {
                 let (name, word) = (encode(&self.id), encode(secret.expose()));
                 let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
                 let mut value = HeaderValue::from_str(&text)
-                    .map_err(|_| "the client's secret cannot stand in a header".to_owned())?;
+                    .map_err(|_| "client secret is not a valid HTTP header value".to_owned())?;
                 value.set_sensitive(true);
                 request = request.header(header::AUTHORIZATION, value);
             }
@@ -275,7 +278,7 @@ impl Token {
 }
 
 impl Given {
-    /// The token in an answer, or why there is none.
+    /// Parses a token response.
     fn read(answer: &Answer) -> Result<Self, String> {
         let given = match serde_json::from_slice(&answer.body) {
             Ok(serde_json::Value::Object(fields)) => Self::of_json(&fields),
@@ -291,9 +294,9 @@ impl Given {
             .map(|words| words.chars().take(WORDS_MAX).collect::<String>())
             .collect();
         Err(match (words.is_empty(), status.is_success()) {
-            (false, _) => format!("it answered {status}: {}", words.join(": ")),
-            (true, true) => "there is no access_token in its answer".to_owned(),
-            (true, false) => format!("it answered {status}"),
+            (false, _) => format!("server returned {status}: {}", words.join(": ")),
+            (true, true) => "response has no access_token".to_owned(),
+            (true, false) => format!("server returned {status}"),
         })
     }
 
@@ -311,7 +314,7 @@ impl Given {
         }
     }
 
-    /// Some servers answer with a form.
+    /// Some servers respond with a URL-encoded form.
     fn of_form(text: &str) -> Self {
         let mut given = Self::default();
         for pair in text.trim().split('&') {
@@ -343,7 +346,7 @@ impl Given {
         }
     }
 
-    /// The value of the header, with the word that the server says is to stand there.
+    /// Returns the header value, using the token type from the response as the scheme.
     fn authorization(&self) -> Secret {
         let word = match self.token_type.to_ascii_lowercase().as_str() {
             "" | "bearer" => "Bearer",
@@ -368,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_read_from_all_that_servers_answer() {
+    fn parses_json_and_form_token_responses() {
         let answer = |status, body: &str| {
             Given::read(&Answer {
                 status: StatusCode::from_u16(status).unwrap(),

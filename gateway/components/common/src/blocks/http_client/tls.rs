@@ -1,4 +1,4 @@
-//! The `tls_config` block of Prometheus's clients.
+//! The `tls_config` block of Prometheus-style clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,59 +11,58 @@ use syntax::Secret;
 use super::Wrong;
 use crate::tls::{check, pem};
 
-/// How long certificates are believed to be as they were read. Alloy looks at each request.
+/// How often certificate files are checked for changes. Alloy checks on every request.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whom to trust, and which certificate to show.
+/// TLS settings: trusted CAs and the certificate to present.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct TlsConfig {
-    /// Path of a file with the authorities that may vouch for the server; the system's if none is set.
+    /// File with the CA certificates used to verify the server. Defaults to the system CAs.
     #[attr(file, default)]
     pub ca_file: String,
-    /// The authorities themselves, in PEM form.
+    /// PEM-encoded CA certificates used to verify the server.
     #[attr(default)]
     pub ca_pem: String,
-    /// Path of the certificate shown to the server.
+    /// File with the client certificate.
     #[attr(file, default)]
     pub cert_file: String,
-    /// The certificate itself, in PEM form.
+    /// PEM-encoded client certificate.
     #[attr(default)]
     pub cert_pem: String,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and
-    /// change what is sent.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default = false)]
     pub insecure_skip_verify: bool,
-    /// Path of the key of the certificate.
+    /// File with the private key of the client certificate.
     #[attr(file, default)]
     pub key_file: String,
-    /// The key itself, in PEM form.
+    /// PEM-encoded private key of the client certificate.
     #[attr]
     pub key_pem: Option<Secret>,
-    /// Oldest TLS version to speak, `TLS12` or `TLS13`; for older ones it is `TLS12`.
+    /// Minimum TLS version: `TLS12` or `TLS13`. Older versions are treated as `TLS12`.
     #[attr(default)]
     pub min_version: String,
-    /// The name that the server's certificate must carry, if not the host that is asked.
+    /// Name to verify the server certificate against. Defaults to the host in the URL.
     #[attr(default)]
     pub server_name: String,
 }
 
 impl TlsConfig {
-    /// Reads what the block names, for a client that speaks these protocols.
+    /// Loads the certificates for a client that offers the given ALPN protocols.
     ///
     /// # Errors
-    /// A sentence that names the argument or file at fault.
+    /// The message names the invalid argument or file.
     pub fn client(&self, protocols: &'static [&'static str]) -> Result<Arc<ClientTls>, String> {
         ClientTls::new(self.settings(), self.insecure_skip_verify, protocols)
             .map(Arc::new)
             .map_err(|error| format!("tls_config: {error}"))
     }
 
-    /// Reads what the block names, for a server. Where authorities are given, clients must show a
-    /// certificate that one of them vouches for.
+    /// Loads the certificates for a server. If CAs are configured, clients must present a
+    /// certificate signed by one of them.
     ///
     /// # Errors
-    /// A sentence that names the argument or file at fault.
+    /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerTls, String> {
         let clients = match pem((&self.ca_file, &self.ca_pem)) {
             None => ClientCertificates::Unasked,
@@ -76,7 +75,7 @@ impl TlsConfig {
             .map_err(|error| format!("tls_config: {error}"))
     }
 
-    /// What is set and only means something to a client.
+    /// Returns the arguments that are set but apply only to clients.
     pub fn unused_by_servers(&self) -> impl Iterator<Item = &'static str> {
         let of_clients = [
             ("insecure_skip_verify", self.insecure_skip_verify),
@@ -104,7 +103,7 @@ impl TlsConfig {
         }
     }
 
-    /// The name that the certificate must carry, if one is set.
+    /// Returns `server_name` if it is set.
     pub fn server_name(&self) -> Option<String> {
         Some(self.server_name.clone()).filter(|name| !name.is_empty())
     }
@@ -130,8 +129,8 @@ impl TlsConfig {
         let certificate = written("cert_file", &self.cert_file, "cert_pem");
         let key = written("key_file", &self.key_file, "key_pem");
         match (has(1), has(2)) {
-            (true, false) => return Err((certificate, "needs key_file or key_pem".to_owned())),
-            (false, true) => return Err((key, "needs cert_file or cert_pem".to_owned())),
+            (true, false) => return Err((certificate, "requires key_file or key_pem".to_owned())),
+            (false, true) => return Err((key, "requires cert_file or cert_pem".to_owned())),
             _ => {}
         }
         match self.min_version.as_str() {
@@ -141,7 +140,7 @@ impl TlsConfig {
     }
 }
 
-/// Which of two arguments the operator has written, where one of them is.
+/// Returns the name of whichever argument is set: the file or the inline variant.
 fn written(file: &'static str, path: &str, text: &'static str) -> &'static str {
     if path.is_empty() { text } else { file }
 }
@@ -152,10 +151,10 @@ mod tests {
     use crate::testing::decode;
 
     #[test]
-    fn half_a_pair_is_named_as_it_is_written() {
+    fn incomplete_key_pair_error_names_the_argument() {
         for name in ["cert_file", "cert_pem", "key_file", "key_pem"] {
             let why = decode::<TlsConfig>(&format!("{name} = \"x\"")).unwrap_err();
-            assert!(why.contains(&format!("{name} needs ")), "{why}");
+            assert!(why.contains(&format!("{name} requires ")), "{why}");
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Where requests go.
+//! Parses and validates request URLs.
 
 use engine::net::url::without_account;
 use http::Uri;
 
 use super::{BasicAuth, HttpClientArguments};
 
-/// A URL to which requests can be sent.
+/// Parses an HTTP or HTTPS URL without credentials.
 ///
 /// # Errors
-/// What is wrong with it, to be read behind its argument's name.
+/// The message is meant to follow the argument's name.
 pub fn url(text: &str) -> Result<Uri, String> {
     let uri = address(text)?;
     match without_account(&uri) {
-        (_, Some(_)) => Err("holds a user's name, which belongs into basic_auth".to_owned()),
+        (_, Some(_)) => Err("must not contain a username; use basic_auth".to_owned()),
         _ => Ok(uri),
     }
 }
@@ -20,23 +20,23 @@ pub fn url(text: &str) -> Result<Uri, String> {
 fn address(text: &str) -> Result<Uri, String> {
     let uri: Uri = text
         .parse()
-        .map_err(|_| "is no URL: write http://host:port/path".to_owned())?;
+        .map_err(|_| "is not a valid URL: expected http://host:port/path".to_owned())?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err("must begin with http:// or https://".to_owned());
+        return Err("must start with http:// or https://".to_owned());
     }
     match uri.host() {
-        None | Some("") => Err("lacks the host".to_owned()),
+        None | Some("") => Err("has no host".to_owned()),
         _ => Ok(uri),
     }
 }
 
 impl HttpClientArguments {
-    /// A URL for which these arguments are, and they with the name and the password that stood in it: so
-    /// that neither is shown wherever the URL is. As with Go's clients these come before other credentials,
-    /// but for a token of `oauth2`.
+    /// Parses a URL and moves its username and password into a copy of the arguments, so that they
+    /// are never displayed with the URL. As in Go, they override all other credentials except
+    /// `oauth2`.
     ///
     /// # Errors
-    /// As [`url()`].
+    /// See [`url()`].
     pub fn at(&self, text: &str) -> Result<(Uri, Self), String> {
         let (uri, account) = without_account(&address(text)?);
         let mut arguments = self.clone();
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_moves_from_the_url_into_the_arguments() {
+    fn url_credentials_move_to_basic_auth() {
         let arguments = HttpClientArguments {
             bearer_token: Some(Secret::new("t")),
             ..HttpClientArguments::default()

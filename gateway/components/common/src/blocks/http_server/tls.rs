@@ -5,39 +5,39 @@ use syntax::Secret;
 
 use crate::http::{self, ClientAuthType};
 
-/// How a server encrypts.
+/// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Tls {
-    /// The server's certificate with its chain, in PEM form.
+    /// PEM-encoded server certificate chain.
     #[attr]
     cert_pem: Option<String>,
-    /// Path of the server's certificate. It is read again when it changes.
+    /// File with the server certificate. It is reloaded when it changes.
     #[attr(file)]
     cert_file: Option<String>,
-    /// The key of the certificate, in PEM form.
+    /// PEM-encoded private key of the server certificate.
     #[attr]
     key_pem: Option<Secret>,
-    /// Path of the key of the certificate. It is read again when it changes.
+    /// File with the private key of the server certificate. It is reloaded when it changes.
     #[attr(file)]
     key_file: Option<String>,
-    /// The authorities that may vouch for clients, in PEM form.
+    /// PEM-encoded CA certificates used to verify clients.
     #[attr]
     client_ca: Option<String>,
-    /// The same as `client_ca`.
+    /// Alias of `client_ca`.
     #[attr]
     client_ca_pem: Option<String>,
-    /// Path of a file with the authorities that may vouch for clients.
+    /// File with the CA certificates used to verify clients.
     #[attr(file)]
     client_ca_file: Option<String>,
-    /// Whether clients are asked for a certificate, and what is made of it.
+    /// Whether client certificates are requested, required and verified.
     #[attr(default = "NoClientCert")]
     client_auth_type: ClientAuthType,
-    /// Names of TLS 1.2 cipher suites to offer, with commas between them; all safe ones when empty.
-    /// Suites of TLS 1.3 are always offered.
+    /// Comma-separated TLS 1.2 cipher suites to offer. If empty, all secure suites are offered. TLS
+    /// 1.3 suites are always offered.
     #[attr(default)]
     cipher_suites: String,
-    /// Oldest version to speak: `VersionTLS12` or `VersionTLS13`; for older ones it is
+    /// Minimum TLS version: `VersionTLS12` or `VersionTLS13`. Older versions are treated as
     /// `VersionTLS12`.
     #[attr(default = "VersionTLS12")]
     min_version: String,
@@ -46,7 +46,7 @@ pub struct Tls {
 impl Tls {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.client_ca.is_some() && self.client_ca_pem.is_some() {
-            let reason = "and client_ca_pem are the same, keep one";
+            let reason = "and client_ca_pem are aliases; set only one";
             return Err(("client_ca", reason.to_owned()));
         }
         self.common().check()
@@ -56,15 +56,15 @@ impl Tls {
         self.common().warnings()
     }
 
-    /// Reads what the block names.
+    /// Loads the certificates.
     ///
     /// # Errors
-    /// A sentence that names the argument or the file at fault.
+    /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerTls, String> {
         self.common().server()
     }
 
-    /// The same in the admin server's block.
+    /// Converts to the equivalent block of the admin server.
     fn common(&self) -> http::Tls {
         let suites = self.cipher_suites.split(',').map(str::trim);
         let suites = suites.filter(|name| !name.is_empty()).map(str::to_owned);

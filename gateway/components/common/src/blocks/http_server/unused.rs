@@ -1,10 +1,10 @@
-//! Blocks of a receiver's server that have no effect here.
+//! Server blocks that are accepted for compatibility with Alloy and have no effect.
 
 use std::time::Duration;
 
 use super::Tls;
 
-/// A server for gRPC, which receivers of these kinds open beside the one for HTTP and serve nothing on.
+/// The gRPC server that Alloy starts alongside the HTTP server. It has no services.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct GrpcServer {
     /// Address to listen on.
@@ -13,72 +13,72 @@ pub struct GrpcServer {
     /// Port to listen on.
     #[attr(default = 0)]
     listen_port: u16,
-    /// Connections that may be open at once.
+    /// Maximum number of open connections.
     #[attr(default = 0)]
     conn_limit: u64,
-    /// Age at which a connection is closed.
+    /// Maximum age of a connection.
     #[attr]
     max_connection_age: Option<Duration>,
-    /// Time for what is under way when a connection is closed.
+    /// Grace period for in-flight requests when a connection reaches its maximum age.
     #[attr]
     max_connection_age_grace: Option<Duration>,
-    /// How long a connection may be without a request.
+    /// How long an idle connection stays open.
     #[attr]
     max_connection_idle: Option<Duration>,
-    /// Bytes that a request may have.
+    /// Maximum request size in bytes.
     #[attr(default = 4_194_304)]
     server_max_recv_msg_size: u64,
-    /// Bytes that an answer may have.
+    /// Maximum response size in bytes.
     #[attr(default = 4_194_304)]
     server_max_send_msg_size: u64,
-    /// Requests that a connection may have under way.
+    /// Maximum concurrent streams per connection.
     #[attr(default = 100)]
     server_max_concurrent_streams: u64,
-    /// How connections are encrypted.
+    /// Configures TLS.
     #[block]
     tls: Option<Tls>,
 }
 
-/// How HTTP/2 is spoken.
+/// HTTP/2 settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Http2 {
-    /// Whether it is spoken.
+    /// Whether HTTP/2 is enabled.
     #[attr(default = false)]
     enabled: bool,
-    /// Requests that may be worked on at once.
+    /// Maximum number of concurrent request handlers.
     #[attr(default = 0)]
     max_handlers: u64,
-    /// Requests that a connection may have under way.
+    /// Maximum concurrent streams per connection.
     #[attr(default = 100)]
     max_concurrent_streams: u32,
-    /// Bytes of the table with which headers are read.
+    /// Size of the HPACK decoder table in bytes.
     #[attr(default = 4096)]
     max_decoder_header_table_size: u32,
-    /// Bytes of the table with which headers are written.
+    /// Size of the HPACK encoder table in bytes.
     #[attr(default = 4096)]
     max_encoder_header_table_size: u32,
-    /// Bytes that a frame may have.
+    /// Maximum frame size in bytes.
     #[attr(default = 0)]
     max_read_frame_size: u32,
-    /// Whether broken cipher suites may be used.
+    /// Whether to allow cipher suites that HTTP/2 prohibits.
     #[attr(default = false)]
     permit_prohibited_ciphers: bool,
-    /// How long a connection may be without a request.
+    /// How long an idle connection stays open.
     #[attr(default = "0s")]
     idle_timeout: Duration,
-    /// Silence after which a connection is tried.
+    /// Idle time before a keepalive ping is sent.
     #[attr(default = "0s")]
     read_idle_timeout: Duration,
-    /// Time for the answer to that.
+    /// Timeout for the response to a keepalive ping.
     #[attr(default = "15s")]
     ping_timeout: Duration,
-    /// How long a connection may take nothing that is written.
+    /// How long a write may block before the connection is closed.
     #[attr(default = "0s")]
     write_byte_timeout: Duration,
-    /// Bytes that a connection may send ahead.
+    /// Flow control window per connection, in bytes.
     #[attr(default = 0)]
     max_upload_buffer_per_connection: i32,
-    /// Bytes that a request may send ahead.
+    /// Flow control window per stream, in bytes.
     #[attr(default = 0)]
     max_upload_buffer_per_stream: i32,
 }

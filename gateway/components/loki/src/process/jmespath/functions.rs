@@ -1,4 +1,4 @@
-//! The functions of `JMESPath`, with those of its community edition, as Alloy has them.
+//! The `JMESPath` functions that Alloy supports, including those of the community edition.
 
 use std::cmp::Ordering;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{Node, is_equal};
 
-/// Functions, and how many arguments each takes: at least and at most.
+/// Function names with their minimum and maximum number of arguments.
 const FUNCTIONS: [(&str, usize, usize); 41] = [
     ("abs", 1, 1),
     ("avg", 1, 1),
@@ -52,31 +52,31 @@ const FUNCTIONS: [(&str, usize, usize); 41] = [
     ("zip", 1, usize::MAX),
 ];
 
-/// Bytes that a padded text may have: a line makes it, and an expression may say any width.
+/// Maximum size of a padded string, because the width may come from the log line.
 const PADDED_BYTES_MAX: usize = 64 << 10;
 
-/// What a function gets.
+/// A function argument.
 #[derive(Clone, Debug)]
 pub(super) enum Argument<'n> {
     Value(Json),
-    /// `&expression`: what to find in each item.
+    /// An `&expression`, evaluated on each element.
     By(&'n Node),
 }
 
-/// The function of this name with so many arguments.
+/// Looks up a function and checks the number of arguments.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if the function is unknown or the number is wrong.
 pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, String> {
     let known = FUNCTIONS.iter().find(|(known, ..)| *known == name);
-    let (name, least, most) = known.ok_or_else(|| format!("there is no function {name}()"))?;
+    let (name, least, most) = known.ok_or_else(|| format!("unknown function {name}()"))?;
     match (*least..=*most).contains(&arguments) {
         true => Ok(name),
         false => Err(format!("{name}() does not take {arguments} arguments")),
     }
 }
 
-/// What a function makes of its arguments; none if they are of the wrong types.
+/// Calls a function. Returns `None` if an argument has the wrong type.
 pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
     let given = match given {
         [Argument::Value(items), Argument::By(by)] => return call_by(name, items, by),
@@ -123,7 +123,7 @@ pub(super) fn call(name: &str, given: &[Argument<'_>]) -> Option<Json> {
     }
 }
 
-/// The functions that find something in each item of a list.
+/// Functions that evaluate an expression on each element of a list.
 fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
     let items = items.as_array()?;
     let keys = items.iter().map(|item| by.eval(item));
@@ -142,7 +142,7 @@ fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
         });
     }
     if items.len() > 1 {
-        // Either numbers or texts.
+        // Keys must be all numbers or all strings.
         order(&keys)?;
     }
     let mut places: Vec<usize> = (0..items.len()).collect();
@@ -151,7 +151,7 @@ fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
     let place = match name {
         "sort_by" => return Some(places.iter().map(|at| items[*at].clone()).collect()),
         "min_by" => places.first(),
-        // The first of those that are largest.
+        // The first of the largest elements.
         "max_by" => {
             let last = places.last();
             last.and_then(|last| places.iter().find(|at| same(last, at)))
@@ -161,7 +161,7 @@ fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
     Some(place.map_or(Json::Null, |at| items[*at].clone()))
 }
 
-/// The functions of one value.
+/// Functions with one argument.
 fn call_one(name: &str, value: &Json) -> Option<Json> {
     Some(match name {
         "abs" => value.as_f64()?.abs().into(),
@@ -170,7 +170,7 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
         "sum" => list(value, Json::as_f64)?.iter().sum::<f64>().into(),
         "avg" => {
             let numbers = list(value, Json::as_f64)?;
-            // Of none it is no number, which is null.
+            // The average of an empty list is NaN, which becomes null.
             (numbers.iter().sum::<f64>() / numbers.len() as f64).into()
         }
         "length" => match value {
@@ -238,7 +238,7 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
     })
 }
 
-/// The functions of a text, with what else they get.
+/// Functions whose first argument is a string.
 fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
     let word = |at: usize| rest.get(at).map_or(Some(""), |value| value.as_str());
     let number = |at: usize| rest.get(at).map(|value| whole(value));
@@ -253,7 +253,7 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
                 Some(number) => Some(usize::try_from(number?.max(0)).ok()?.min(text.len())),
             };
             let (start, end) = (bound(1, 0)?, bound(2, text.len())?);
-            // A part begins with a letter, so nothing is missed.
+            // Matches start on character boundaries, so rounding misses none.
             let (start, end) = (
                 text.ceil_char_boundary(start),
                 text.floor_char_boundary(end),
@@ -292,7 +292,7 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
             };
             match first? {
                 _ if text.is_empty() => Json::Array(Vec::new()),
-                // Into letters.
+                // Split into characters.
                 "" => {
                     let places = text.char_indices().map(|(at, _)| at).skip(1);
                     let places: Vec<usize> = places.take(parts - 1).collect();
@@ -323,18 +323,18 @@ fn call_text(name: &str, text: &str, rest: &[&Json]) -> Option<Json> {
     })
 }
 
-/// All items of a list, if each is of a type.
+/// Converts every element of a list, or returns `None` if one has the wrong type.
 fn list<'j, T>(value: &'j Json, of: impl Fn(&'j Json) -> Option<T>) -> Option<Vec<T>> {
     value.as_array()?.iter().map(of).collect()
 }
 
-/// A number without a fraction.
+/// Converts a number without a fractional part.
 fn whole(value: &Json) -> Option<i64> {
     let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
     Some(number as i64)
 }
 
-/// Whether these can be put in order: all are numbers, or all are texts.
+/// Checks that the values are sortable: all numbers or all strings.
 fn order(values: &[Json]) -> Option<()> {
     let are = |is: fn(&Json) -> bool| values.iter().all(is);
     (are(Json::is_number) || are(Json::is_string)).then_some(())

@@ -1,4 +1,4 @@
-//! One container: read from its positions on, for as long as the engine knows it.
+//! Follows the logs of one container until it is removed.
 
 use std::time::Duration;
 
@@ -22,52 +22,53 @@ use super::{
     output::{Broken, Found, Output, Stream},
 };
 
-/// How often it is looked whether a container writes again whose output has ended.
+/// How often to check whether a stopped container has restarted.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// How far the position of a silent stream may be behind that of the other: output is asked for from the older one on.
+/// How far an idle stream's position may lag behind the other's. Logs are requested from the older
+/// position.
 const BEHIND_MAX: u64 = 600_000_000_000;
 
-/// How much out of order the lines of the two streams may be in an engine's log.
+/// How far the two streams may be out of order in the daemon's log.
 const DISORDER: u64 = NANOSECONDS;
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
-/// A container.
+/// The reader of one container.
 pub(super) struct Container<'w> {
     work: &'w Work,
     id: String,
-    /// Standard output and standard error; nothing of one that rules drop.
+    /// Stdout and stderr. `None` if relabeling drops the stream.
     streams: [Option<Side>; 2],
 }
 
-/// One of the streams of a container.
+/// The state of stdout or stderr.
 struct Side {
     key: u64,
     pending: Pending<2>,
     seen: Seen,
 }
 
-/// What the engine says of a container.
+/// The result of inspecting a container.
 struct About {
     has_terminal: bool,
     is_running: bool,
-    /// When it was started and stopped last.
+    /// The last start and stop times.
     times: (Option<String>, Option<String>),
 }
 
 impl<'w> Container<'w> {
-    /// A container that is a target.
+    /// Creates the reader for a target.
     ///
     /// # Errors
-    /// If the log cannot give out its positions.
+    /// Fails if the positions cannot be loaded from the WAL.
     pub(super) fn new(work: &'w Work, id: &str, target: &Target) -> Result<Self, String> {
         let side = |name: &str| {
             let arguments = &work.component.arguments;
             let mut labels =
                 Labeller::new(arguments.labels.clone(), arguments.relabel_rules.clone());
             let set = labels.begin();
-            // The labels of the configuration count where a target has them, too.
+            // Configured labels take precedence over target labels.
             for (name, value) in target
                 .iter()
                 .filter(|(name, _)| !arguments.labels.contains_key(*name))
@@ -98,20 +99,20 @@ impl<'w> Container<'w> {
         })
     }
 
-    /// The keys of its positions.
+    /// The keys of the container's positions.
     pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
         self.streams.iter().flatten().map(|side| side.key)
     }
 
-    /// Reads until the engine does not know the container any more.
+    /// Reads until the container is removed.
     pub(super) async fn follow(&mut self) {
         let mut complained = String::new();
-        // Output that was read to its end is not asked for again until the container has changed.
+        // A fully read log is not requested again until the container's state changes.
         let mut ended = None;
         loop {
             let read = match self.about().await {
                 Ok(None) => {
-                    tracing::info!(container = self.id, "is gone");
+                    tracing::info!(container = self.id, "container was removed");
                     return;
                 }
                 Ok(Some(about)) if !about.is_running && ended.as_ref() == Some(&about.times) => {
@@ -128,7 +129,7 @@ impl<'w> Container<'w> {
                 Ok(()) => complained.clear(),
                 Err(why) if why == complained => {}
                 Err(why) => {
-                    tracing::warn!(container = self.id, "cannot read its output: {why}");
+                    tracing::warn!(container = self.id, "failed to read container logs: {why}");
                     complained = why;
                 }
             }
@@ -136,7 +137,7 @@ impl<'w> Container<'w> {
         }
     }
 
-    /// What the engine says of the container; nothing if it does not know it.
+    /// Inspects the container. Returns `None` if it does not exist.
     async fn about(&self) -> Result<Option<About>, String> {
         let component = &self.work.component;
         let limit = component.arguments.refresh_interval;
@@ -163,7 +164,8 @@ impl<'w> Container<'w> {
         }
     }
 
-    /// Reads the output from the positions on, to its end: of a container that runs, until it stops.
+    /// Reads from the saved positions to the end of the log. For a running container, that is until
+    /// it stops.
     async fn read(&mut self, has_terminal: bool) -> Result<(), String> {
         for side in self.streams.iter_mut().flatten() {
             side.begin();
@@ -175,7 +177,7 @@ impl<'w> Container<'w> {
             .open(&component.client, &self.path(), limit)
             .await?;
         if !answer.status().is_success() {
-            return Err(format!("the engine answers {}", answer.status()));
+            return Err(format!("Docker daemon returned {}", answer.status()));
         }
         let mut body = answer.into_body();
         let mut output = Output::new(has_terminal);
@@ -184,7 +186,7 @@ impl<'w> Container<'w> {
             loop {
                 let found = output.next();
                 let found =
-                    found.map_err(|Broken| "what comes is not the output of a container")?;
+                    found.map_err(|Broken| "response is not a valid container log stream")?;
                 let Some(found) = found else {
                     break;
                 };
@@ -196,7 +198,7 @@ impl<'w> Container<'w> {
                 self.work.outlet.refused("malformed", wrong);
             }
         }
-        // What has no end may get one as long as the container runs: then it is read again.
+        // A running container may still complete the last line, which is then read again.
         let rest = output.rest();
         if !rest.is_empty() && !self.about().await?.is_some_and(|about| about.is_running) {
             for found in rest {
@@ -207,7 +209,7 @@ impl<'w> Container<'w> {
         Ok(())
     }
 
-    /// Hands on what there is of both streams.
+    /// Forwards the buffered entries of both streams.
     async fn offer(&mut self) {
         for side in self.streams.iter_mut().flatten() {
             let taken = side.pending.offer().await;
@@ -227,7 +229,7 @@ impl<'w> Container<'w> {
         }
     }
 
-    /// Where output is asked for.
+    /// Builds the path of the logs request.
     fn path(&self) -> String {
         let sides = self.streams.iter().flatten();
         let taken = sides.map(|side| side.taken()[0]).min();
@@ -242,11 +244,12 @@ impl<'w> Container<'w> {
         )
     }
 
-    /// The next bytes; nothing at the end. Where none come, the lines that wait are handed on.
+    /// Returns the next chunk, or `None` at the end. Flushes buffered entries when no data is
+    /// ready.
     async fn next(&mut self, body: &mut Body) -> Result<Option<bytes::Bytes>, String> {
         loop {
             let mut sides = self.streams.iter().flatten();
-            // What comes at once is handed on together.
+            // Batch the data that is available immediately.
             let wait = sides
                 .any(|side| !side.pending.is_empty())
                 .then_some(Duration::ZERO);
@@ -262,7 +265,7 @@ impl<'w> Container<'w> {
             };
             match frame {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(format!("it broke off: {error}")),
+                Some(Err(error)) => return Err(format!("log stream was interrupted: {error}")),
                 Some(Ok(frame)) => {
                     if let Ok(bytes) = frame.into_data() {
                         return Ok(Some(bytes));
@@ -293,7 +296,8 @@ impl<'w> Container<'w> {
             let taken = side.pending.forward_full().await;
             self.work.entries.inc_by(taken as u64);
             if taken > 0 {
-                // A stream that writes little does not wait until the other is silent.
+                // Flush both streams, so that a quiet one does not wait for the busy one to go
+                // idle.
                 self.offer().await;
             }
         }
@@ -301,13 +305,13 @@ impl<'w> Container<'w> {
 }
 
 impl Side {
-    /// Begins to read from the position on.
+    /// Restarts from the saved position.
     fn begin(&mut self) {
         self.pending.clear();
         self.seen = Seen::up_to(self.taken());
     }
 
-    /// The last line that was taken.
+    /// The position of the last ingested line.
     fn taken(&self) -> [u64; 2] {
         self.pending.position().get().unwrap_or_default()
     }

@@ -1,33 +1,34 @@
-//! From the bytes of an engine to the lines of a container.
+//! Decodes Docker's log stream into lines.
 //!
-//! Each piece of output has its time in front. A long line comes in several pieces, of which only the last
-//! ends with a line feed. What a program writes last may have none, and then the next one begins in the same
-//! output. Without a terminal each piece stands in a frame that says which stream it is of.
+//! Each chunk starts with a timestamp. A long line spans several chunks, and only the last ends
+//! with a newline. A container's final output may lack one, in which case the output after a
+//! restart follows directly. Without a TTY, each chunk is framed with a header that identifies its
+//! stream.
 
 use std::collections::VecDeque;
 
 use common::time::parse_rfc3339;
 
-/// Bytes of a line above which it is cut in two: a program that ends no line must not fill the memory.
+/// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a piece above which it is none: an engine cuts at 16 KiB.
+/// Larger frames are invalid: Docker splits at 16 KiB.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of a long line in each piece but the last.
+/// Size of every chunk of a long line except the last.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// Bytes in front of a piece: its stream and its length.
+/// Size of the frame header, which holds the stream and the length.
 const HEADER_BYTES: usize = 8;
 
-/// Which stream a line is of; a terminal has one.
+/// Stdout or stderr. A TTY has only stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
     Out,
     Error,
 }
 
-/// A line, and when it was written, in nanoseconds since 1970.
+/// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) stream: Stream,
@@ -35,30 +36,30 @@ pub(super) struct Found {
     pub(super) line: String,
 }
 
-/// Bytes that came and are no line yet.
+/// An incremental decoder.
 #[derive(Debug)]
 pub(super) struct Output {
     has_terminal: bool,
     buffer: Vec<u8>,
     start: usize,
-    /// The lines that have begun, of each stream.
+    /// The incomplete line of each stream.
     open: [Option<Open>; 2],
-    /// Lines that are there as a whole.
+    /// Complete lines.
     found: VecDeque<Found>,
-    /// Pieces without a time.
+    /// Number of chunks without a timestamp.
     pub(super) wrong: u64,
 }
 
-/// A line that has begun.
+/// An incomplete line.
 #[derive(Debug)]
 struct Open {
     time: i64,
     text: Vec<u8>,
-    /// Whether its last piece was as long as one can be, so that there is more of it.
+    /// Whether the last chunk had the maximum size, which means that the line continues.
     is_cut: bool,
 }
 
-/// What comes is not the output of a container.
+/// The input is not a Docker log stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Broken;
 
@@ -74,17 +75,16 @@ impl Output {
         }
     }
 
-    /// Adds bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next line that is there as a whole.
+    /// Returns the next complete line.
     ///
     /// # Errors
-    /// If what comes is something else.
+    /// Fails if the framing is invalid.
     pub(super) fn next(&mut self) -> Result<Option<Found>, Broken> {
         loop {
             if let Some(found) = self.found.pop_front() {
@@ -125,7 +125,7 @@ impl Output {
         }
     }
 
-    /// What has begun when the container has ended: its last words.
+    /// Flushes the incomplete lines of a stopped container.
     pub(super) fn rest(&mut self) -> Vec<Found> {
         if self.has_terminal {
             let rest = self.buffer.split_off(self.start);
@@ -136,7 +136,7 @@ impl Output {
         self.found.drain(..).collect()
     }
 
-    /// Adds a piece to the line that has begun, or begins one with it.
+    /// Appends a chunk to the incomplete line, or starts a new line.
     fn add(&mut self, stream: Stream, piece: &[u8]) {
         let space = piece.iter().position(|byte| *byte == b' ');
         let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&piece[..at]).ok()?));
@@ -145,7 +145,7 @@ impl Output {
             _ => piece,
         };
         let open = self.open[stream as usize].as_ref();
-        // All pieces of a line have one time, but for old engines.
+        // All chunks of a line have the same timestamp, except in old Docker versions.
         let is_other = |open: &Open| !open.is_cut && time.is_some_and(|time| time != open.time);
         if open.is_some_and(is_other) {
             self.end(stream);
@@ -181,7 +181,7 @@ impl Output {
         }
     }
 
-    /// A line is there as a whole.
+    /// Completes the current line of a stream.
     fn end(&mut self, stream: Stream) {
         let Some(Open { time, mut text, .. }) = self.open[stream as usize].take() else {
             return;
@@ -214,11 +214,11 @@ impl Output {
     }
 }
 
-/// Bytes of the time that an engine writes: `2026-01-02T03:04:05.000000006Z`.
+/// Length of a Docker timestamp, such as `2026-01-02T03:04:05.000000006Z`.
 const TIME_BYTES: usize = 30;
 
-/// Cuts off what a container has written after its next start, where its last words had no line feed: an
-/// engine's time right behind a letter.
+/// Splits off the output after a restart if the previous run ended without a newline. It is
+/// recognized by a Docker timestamp directly after other text.
 fn next_start(text: &mut Vec<u8>, time: i64) -> Option<(i64, Vec<u8>)> {
     let ends = memchr::memmem::find_iter(text, b"Z ");
     let starts = ends.filter_map(|end| (end + 1).checked_sub(TIME_BYTES).filter(|at| *at > 0));
@@ -234,7 +234,7 @@ fn next_start(text: &mut Vec<u8>, time: i64) -> Option<(i64, Vec<u8>)> {
     Some((time, next))
 }
 
-/// Takes out the times in front of all pieces but the first, where nothing else tells them apart.
+/// Removes the timestamps of continuation chunks in unframed TTY output.
 fn remove_times(line: &mut Vec<u8>, time: i64) {
     let mut at = PIECE_BYTES;
     while let Some(rest) = line.get(at..) {
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_their_bytes_come() {
+    fn decoding_is_independent_of_read_size() {
         let mut bytes = frame(1, &format!("{TIME} one\n"));
         bytes.extend(frame(1, &format!("{TIME} long ")));
         bytes.extend(frame(2, &format!("{TIME} other\r\n")));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_of_a_terminal_are_put_together() {
+    fn long_tty_lines_are_joined() {
         let piece = "x".repeat(PIECE_BYTES);
         let bytes = format!("{TIME} {piece}{TIME} {piece}{TIME} end\r\n");
         let found = read(true, bytes.as_bytes(), 1000).unwrap();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_without_a_line_feed_are_a_line() {
+    fn final_output_without_newline_is_a_line() {
         const NEXT: &str = "2026-01-02T03:04:07.000000006Z";
         let framed = [
             frame(1, &format!("{TIME} panic")),
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_output_is_told_apart_and_endless_lines_are_cut() {
+    fn invalid_framing_is_rejected_and_long_lines_are_split() {
         assert_eq!(read(false, b"<html>404</html>", 99), Err(Broken));
         assert_eq!(read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99), Err(Broken));
         let mut output = Output::new(false);

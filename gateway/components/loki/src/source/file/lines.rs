@@ -1,4 +1,4 @@
-//! The lines of a file as a stream.
+//! Converts the lines of a file to a log stream.
 
 use common::{
     charset::Charset,
@@ -16,7 +16,7 @@ use super::{
     metrics::FileMetrics,
 };
 
-/// Lines that were read and not taken.
+/// Lines that have been read but not yet forwarded.
 pub(super) struct FileLines {
     pending: Pending<5>,
     charset: Charset,

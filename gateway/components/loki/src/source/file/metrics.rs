@@ -1,4 +1,4 @@
-//! The metrics of `loki.source.file`, under Alloy's names.
+//! The metrics of `loki.source.file`. The names match Alloy's.
 
 use engine::graph::ComponentContext;
 use prometheus_client::{
@@ -36,16 +36,21 @@ pub(super) struct FileMetrics {
 impl Metrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
-        let active: Family<ComponentLabels, Gauge> =
-            metrics.family("loki_source_file_files_active_total", "Files that are read");
+        let active: Family<ComponentLabels, Gauge> = metrics.family(
+            "loki_source_file_files_active_total",
+            "Number of files being read",
+        );
         let component_id = ctx.id().to_string();
         Self {
-            read_lines: metrics.family("loki_source_file_read_lines", "Lines that were taken"),
+            read_lines: metrics.family("loki_source_file_read_lines", "Lines read from the file"),
             read_bytes: metrics.family(
                 "loki_source_file_read_bytes_total",
-                "Bytes of the file that were taken",
+                "Bytes read from the file",
             ),
-            file_bytes: metrics.family("loki_source_file_file_bytes_total", "Bytes of the file"),
+            file_bytes: metrics.family(
+                "loki_source_file_file_bytes_total",
+                "Size of the file in bytes",
+            ),
             active: active
                 .get_or_create(&ComponentLabels {
                     component_id: component_id.clone(),
@@ -55,7 +60,6 @@ impl Metrics {
         }
     }
 
-    /// The metrics of a file.
     pub(super) fn of(&self, path: &str) -> FileMetrics {
         let labels = self.labels(path);
         FileMetrics {
@@ -65,7 +69,7 @@ impl Metrics {
         }
     }
 
-    /// The file is not read any more.
+    /// Removes the series of a file that is no longer read.
     pub(super) fn forget(&self, path: &str) {
         let labels = self.labels(path);
         self.read_lines.remove(&labels);

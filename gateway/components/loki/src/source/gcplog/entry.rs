@@ -1,4 +1,4 @@
-//! Log entries, and the lines that they become.
+//! Converts Google Cloud log entries to Loki entries.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,6 @@ use serde::{Deserialize, Deserializer};
 use super::super::{Times, labeller::Labeller};
 use crate::text;
 
-/// From entries to lines.
 pub(super) struct Lines {
     labeller: Labeller,
     keeps_time: bool,
@@ -52,7 +51,7 @@ struct Resource {
     labels: BTreeMap<String, String>,
 }
 
-/// Programs in Go write `null` for what is empty.
+/// Go programs encode empty values as `null`.
 pub(super) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
     from: D,
 ) -> Result<T, D::Error> {
@@ -77,10 +76,10 @@ impl Lines {
         }
     }
 
-    /// The line that an entry is; nothing if a rule drops it.
+    /// Converts one entry. Returns `None` if relabeling drops it.
     ///
     /// # Errors
-    /// Why it is no entry.
+    /// Fails if the data is not a valid log entry.
     pub(super) fn line(
         &mut self,
         data: &[u8],
@@ -131,13 +130,14 @@ fn time(entry: &LogEntry) -> Result<i64, String> {
         time => time,
     };
     let parsed = time.parse::<jiff::Timestamp>();
-    let parsed = parsed.map_err(|_| format!("its time is none: {time:?}"))?;
+    let parsed = parsed.map_err(|_| format!("invalid timestamp {time:?}"))?;
     let since = SystemTime::from(parsed).duration_since(UNIX_EPOCH);
     let nanoseconds = since.unwrap_or_default().as_nanos();
     Ok(i64::try_from(nanoseconds).unwrap_or(i64::MAX))
 }
 
-/// A name as a label has it: `logging.googleapis.com/insertId` is `logging_googleapis_com_insert_id`.
+/// Converts a key to a label name: `logging.googleapis.com/insertId` becomes
+/// `logging_googleapis_com_insert_id`.
 pub(super) fn snake_case(name: &str) -> String {
     let characters: Vec<char> = name.chars().collect();
     let mut made = String::new();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_its_text_or_all_of_it() {
+    fn line_is_text_payload_or_whole_entry() {
         let entry = line(true, false, ENTRY).unwrap();
         assert_eq!(
             (&*entry.line, entry.timestamp_nanoseconds),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_labels() {
+    fn keys_are_converted_to_snake_case() {
         for (name, expected) in [
             ("bucketName", "bucket_name"),
             (

@@ -1,4 +1,4 @@
-//! Fetches messages, and says that they were taken when their lines are on disk.
+//! Pulls messages, and acknowledges them once their entries are on disk.
 
 use std::{env, time::Duration};
 
@@ -30,16 +30,16 @@ use super::{
 };
 use crate::LogsReceiver;
 
-/// Where Pub/Sub is, unless the environment names an emulator.
+/// The Pub/Sub API, unless the environment specifies an emulator.
 const API: &str = "https://pubsub.googleapis.com";
 
-/// How long an answer may take: Pub/Sub waits for messages.
+/// Request timeout. Pub/Sub holds a pull open until messages arrive.
 const TIMEOUT: Duration = Duration::from_secs(100);
 
-/// Bytes of an answer: 10 MiB of messages, in base64.
+/// Maximum response size: 10 MiB of messages, base64-encoded.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// How long to wait after a failure.
+/// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default, Deserialize)]
@@ -62,12 +62,12 @@ struct Message {
     data: String,
 }
 
-/// A subscription that is asked.
+/// A client for one subscription.
 struct Subscription {
     client: HttpClient,
-    /// Its URL without what is to be done.
+    /// The subscription's URL, without the method suffix.
     url: String,
-    /// Who we are; an emulator does not ask.
+    /// `None` for an emulator, which needs no authentication.
     tokens: Option<Tokens>,
 }
 
@@ -87,12 +87,12 @@ pub(super) async fn run(
     let entries = counter(
         ctx,
         "loki_source_gcplog_pull_entries",
-        "Messages that were taken",
+        "Messages pulled from Pub/Sub",
     );
     let errors = counter(
         ctx,
         "loki_source_gcplog_pull_parsing_errors",
-        "Messages that are no log entries",
+        "Pulled messages that are not valid log entries",
     );
     while !stop.is_cancelled() {
         let body = json!({ "maxMessages": most });
@@ -106,26 +106,26 @@ pub(super) async fn run(
         let messages = match read {
             Ok(answer) => answer.received_messages,
             Err(why) => {
-                tracing::warn!("messages of Pub/Sub are not fetched yet: {why}");
+                tracing::warn!("failed to pull messages from Pub/Sub; will retry: {why}");
                 ctx.report(Health::unhealthy(why));
                 let _ = timeout(PAUSE, stop.cancelled()).await;
                 continue;
             }
         };
-        ctx.report(Health::healthy("fetches messages"));
+        ctx.report(Health::healthy("pulling messages"));
         if messages.is_empty() {
             continue;
         }
         let (mut made, mut drops) = (Vec::new(), Drops::new());
         for received in &messages {
             let data = STANDARD.decode(&received.message.data);
-            let data = data.map_err(|_| "its data is no base64".to_owned());
+            let data = data.map_err(|_| "message data is not valid base64".to_owned());
             match data.and_then(|data| lines.line(&data, &[])) {
                 Ok(Some(line)) => made.push(line),
                 Ok(None) => *drops.entry("relabel").or_default() += 1,
                 Err(why) => {
-                    // It would be no better when it comes again.
-                    tracing::warn!("a message is no log entry and is skipped: {why}");
+                    // Redelivery would not fix the message.
+                    tracing::warn!("skipping message that is not a valid log entry: {why}");
                     errors.inc();
                     *drops.entry("malformed").or_default() += 1;
                 }
@@ -140,7 +140,9 @@ pub(super) async fn run(
         let ids = messages.iter().map(|received| &received.ack_id);
         let body = json!({ "ackIds": ids.collect::<Vec<_>>() });
         if let Err(why) = subscription.ask("acknowledge", body).await {
-            tracing::warn!("Pub/Sub did not hear what was taken, and sends it again: {why}");
+            tracing::warn!(
+                "failed to acknowledge Pub/Sub messages; they will be redelivered: {why}"
+            );
         }
     }
     Ok(())
@@ -173,7 +175,7 @@ impl Subscription {
         let address = format!("{}:{what}", self.url);
         let url: Uri = address
             .parse()
-            .map_err(|_| format!("{address} is no URL"))?;
+            .map_err(|_| format!("{address} is not a valid URL"))?;
         let json = HeaderValue::from_static("application/json");
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, json)]);
         if let Some(tokens) = &self.tokens {
@@ -194,7 +196,7 @@ impl Subscription {
                 let said = answer.body();
                 let said = String::from_utf8_lossy(&said[..said.len().min(500)]);
                 let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-                Err(format!("{url} answers {status}: {said}"))
+                Err(format!("{url} returned {status}: {said}"))
             }
         }
     }

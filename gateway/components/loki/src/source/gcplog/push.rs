@@ -1,4 +1,4 @@
-//! A server for subscriptions that push.
+//! The HTTP server for push subscriptions.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{LogsReceiver, fanout};
 
-/// Bytes of a request: a message has 10 MiB at most.
+/// Maximum request size. A message has at most 10 MiB.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
 struct Service {
@@ -52,7 +52,7 @@ struct Message {
     data: String,
     #[serde(default, rename = "messageId")]
     id: String,
-    /// The same, as older subscriptions send it alone.
+    /// Older subscriptions send only this spelling.
     #[serde(default, rename = "message_id")]
     old_id: String,
 }
@@ -75,12 +75,12 @@ pub(super) async fn run(
         entries: counter(
             ctx,
             "loki_source_gcplog_push_entries",
-            "Messages that were taken",
+            "Messages received from Pub/Sub",
         ),
         errors: counter(
             ctx,
             "loki_source_gcplog_push_parsing_errors",
-            "Requests that have no log entry",
+            "Push requests without a valid log entry",
         ),
     };
     push.http.serve(ctx, service, stop).await
@@ -131,7 +131,7 @@ impl Service {
     }
 }
 
-/// A log entry, and what is known of its message.
+/// A log entry and the labels from its Pub/Sub message.
 type Read = (Vec<u8>, Vec<(String, String)>);
 
 impl Request {
@@ -153,7 +153,7 @@ impl Request {
             }
         }
         let data = STANDARD.decode(data);
-        let data = data.map_err(|_| "the data of the message is no base64".to_owned())?;
+        let data = data.map_err(|_| "message data is not valid base64".to_owned())?;
         let attributes = attributes.iter();
         let attributes = attributes.map(|(name, value)| {
             (
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_data_and_names() {
+    fn push_request_requires_data_id_and_subscription() {
         let read = |text: &str| {
             let request = serde_json::from_str::<Request>(text);
             request.map_err(|error| error.to_string())?.read()

@@ -1,29 +1,29 @@
-//! Messages that come in several datagrams: each has a mark, the id of the message, its number and how many there
-//! are.
+//! Reassembles chunked GELF messages. Each chunk has magic bytes, a message ID, a sequence number
+//! and a count.
 
 use std::{collections::HashMap, time::Duration};
 
 use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
-/// What a chunk begins with.
+/// The magic bytes of a chunk.
 const MARK: [u8; 2] = [0x1e, 0x0f];
 
-/// Chunks that a message may have.
+/// Maximum number of chunks per message.
 const CHUNKS_MAX: usize = 128;
 
-/// How long a message may take to arrive as a whole, from its first chunk on, as GELF says.
+/// All chunks must arrive within this time of the first, as the GELF specification requires.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Bytes of chunks that wait for others; with more, those that wait longest are given up.
+/// Maximum size of incomplete messages. Above it, the oldest are dropped.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// Messages of which something is missing.
+/// The incomplete messages.
 #[derive(Default)]
 pub(super) struct Chunks {
     waiting: HashMap<u64, Waiting>,
     bytes: usize,
-    /// Messages that were given up.
+    /// Number of dropped messages.
     pub(super) lost: u64,
 }
 
@@ -33,7 +33,7 @@ struct Waiting {
 }
 
 impl Chunks {
-    /// A message, if this datagram is all of it or the last of it that was missing.
+    /// Adds a packet. Returns a message if the packet is unchunked or completes one.
     pub(super) fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
         self.give_up();
         let Some(mut rest) = datagram.strip_prefix(&MARK) else {
@@ -100,12 +100,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn messages_are_whole_whatever_the_order_of_their_chunks() {
+    async fn chunks_are_reassembled_in_any_order() {
         let mut chunks = Chunks::default();
         assert_eq!(chunks.add("{}".into()), Some("{}".into()));
         assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None);
         assert_eq!(chunks.add(chunk(2, 0, 2, "x")), None);
-        assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None, "it came twice");
+        assert_eq!(chunks.add(chunk(1, 1, 2, "b")), None, "duplicate chunk");
         assert_eq!(chunks.add(chunk(1, 0, 2, "a")), Some("ab".into()));
         for odd in [
             chunk(3, 2, 2, "a"),
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(
             chunks.add(chunk(2, 1, 2, "y")),
             None,
-            "the other half is too old"
+            "the first chunk has expired"
         );
         assert_eq!((chunks.lost, chunks.waiting.len()), (4, 1));
     }

@@ -1,8 +1,9 @@
-//! Places in a journal, as `journalctl` writes them: `s=…;i=…;b=…;m=…;t=…;x=…`, all in hexadecimal digits.
+//! Journal cursors in the format of `journalctl`: `s=…;i=…;b=…;m=…;t=…;x=…` with hexadecimal
+//! values.
 
 use std::fmt;
 
-/// The names of the numbers that a cursor is kept as.
+/// Names of the counters in which a cursor is stored.
 pub(super) const NAMES: [&str; 8] = [
     "sequence_high",
     "sequence_low",
@@ -14,12 +15,12 @@ pub(super) const NAMES: [&str; 8] = [
     "hash",
 ];
 
-/// The place of an entry.
+/// The position of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cursor(pub(super) [u64; 8]);
 
 impl Cursor {
-    /// Reads a cursor; nothing if it is none.
+    /// Parses a cursor. Returns `None` if it is invalid.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';');
         let mut next = |name: char| {
@@ -42,7 +43,7 @@ impl Cursor {
         ]))
     }
 
-    /// When the entry was written, in microseconds since 1970.
+    /// The entry's Unix time in microseconds.
     pub(super) fn microseconds(self) -> u64 {
         self.0[6]
     }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_written_as_it_was_read() {
+    fn cursor_round_trips() {
         let text = "s=0b9fd9599a694576815d42c2598330b3;i=3;b=4f5b5a0a7e1b4b1a9f0e7f0a1b2c3d4e;\
                     m=bb8;t=662ce161755c8;x=31bdc14844accd66";
         let cursor = Cursor::parse(text).unwrap();

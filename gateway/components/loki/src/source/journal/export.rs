@@ -1,26 +1,26 @@
-//! Systemd's export format: a field in each line, `NAME=value`, or `NAME`, a length and bytes where a value
-//! has line feeds or is no text; and an empty line behind each entry.
+//! Decodes the journal export format. Each field is a `NAME=value` line, or `NAME`, a length and
+//! raw bytes for multiline and binary values. An empty line ends an entry.
 
 use protos::prometheus::LabelSet;
 
 use super::cursor::Cursor;
 
-/// Bytes of a field's value that are kept: programs may log whole files.
+/// Longer field values are truncated. Programs sometimes log whole files.
 const VALUE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of all fields of an entry that are kept.
+/// Maximum total size of an entry's fields.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
 
-/// An entry of a journal.
+/// A journal entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
     pub(super) cursor: Option<Cursor>,
-    /// Names and values, without those that only say where the entry stands.
+    /// The fields, excluding address fields such as `__CURSOR`.
     pub(super) fields: LabelSet,
     bytes: usize,
 }
 
-/// Bytes that came and are no entry yet.
+/// An incremental decoder.
 #[derive(Debug, Default)]
 pub(super) struct Export {
     buffer: Vec<u8>,
@@ -29,17 +29,17 @@ pub(super) struct Export {
     entry: Entry,
 }
 
-/// What the next bytes are.
+/// What the decoder expects next.
 #[derive(Debug, Default)]
 enum State {
     #[default]
     Line,
-    /// The rest of a line that is too long.
+    /// The remainder of an oversized line.
     RestOfLine,
-    /// The length of the value of this field.
+    /// The length of this field's binary value.
     Length(String),
-    /// The value of a field, and a line feed: the name, what has come, how long the value is, and bytes that
-    /// are missing.
+    /// A binary value and its newline. Holds the name, the data so far, the value's length and the
+    /// number of bytes remaining.
     Value(String, Vec<u8>, usize, usize),
 }
 
@@ -58,18 +58,18 @@ impl Entry {
 }
 
 impl Export {
-    /// Where bytes are to be added.
+    /// The buffer to append input to.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Gives the memory back of what was read. To be called when [`Export::next`] finds nothing more.
+    /// Discards consumed input. Call it when [`Export::next`] returns false.
     pub(super) fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.start = 0;
     }
 
-    /// Puts the next entry that is there as a whole in place of the last. Whether there is one.
+    /// Decodes the next complete entry into `entry`. Returns false if there is none.
     pub(super) fn next(&mut self, entry: &mut Entry) -> bool {
         loop {
             let rest = &self.buffer[self.start..];
@@ -143,7 +143,7 @@ mod tests {
 
     const CURSOR: &str = "s=1;i=2;b=3;m=4;t=5;x=6";
 
-    /// The fields of entries whose bytes come in pieces of some size.
+    /// Decodes input in chunks of `size` bytes and returns each entry's fields.
     fn read(bytes: &[u8], size: usize) -> Vec<Vec<(String, String)>> {
         let mut export = Export::default();
         let mut entry = Entry::default();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_the_same_however_their_bytes_come() {
+    fn decoding_is_independent_of_read_size() {
         let mut bytes = format!("__CURSOR={CURSOR}\n__REALTIME_TIMESTAMP=5\nMESSAGE=a=b\n\n");
         bytes += &format!("__CURSOR={CURSOR}\nMESSAGE\n");
         let mut bytes = bytes.into_bytes();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_too_long_are_cut_off() {
+    fn oversized_values_are_truncated() {
         let long = "x".repeat(VALUE_BYTES_MAX + 9);
         let mut bytes = format!("__CURSOR={CURSOR}\nA={long}\nB\n").into_bytes();
         bytes.extend_from_slice(&(long.len() as u64).to_le_bytes());

@@ -1,4 +1,4 @@
-//! The line that an event becomes, as Alloy writes it.
+//! Formats an event as a log line, identically to Alloy.
 
 use std::fmt::Write;
 
@@ -8,18 +8,18 @@ use serde_json::{Map, Value as Json};
 
 use crate::labels::quote;
 
-/// How lines are written.
+/// The format of a line.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
-    /// As JSON.
+    /// JSON.
     #[keyword("json")]
     Json,
-    /// As pairs of names and values.
+    /// logfmt.
     #[keyword("logfmt")]
     Logfmt,
 }
 
-/// When an event was, in nanoseconds since 1970.
+/// Returns the Unix time in nanoseconds of an event's most recent occurrence.
 pub(super) fn time(event: &Event) -> u64 {
     let last = event.last_timestamp.as_ref().map(|time| time.0);
     let created = || {
@@ -34,7 +34,7 @@ pub(super) fn time(event: &Event) -> u64 {
     u64::try_from(time).unwrap_or_default()
 }
 
-/// The line that an event is.
+/// Formats an event.
 pub(super) fn line(event: &Event, format: Format) -> String {
     let object = &event.involved_object;
     let source = event.source.as_ref();
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_written_as_alloy_writes_them() {
+    fn format_matches_alloy() {
         let event: Event = serde_json::from_value(json!({
             "metadata": { "name": "web.1", "resourceVersion": "77" },
             "involvedObject": { "name": "web", "kind": "Pod", "namespace": "shop", "apiVersion": "v1" },

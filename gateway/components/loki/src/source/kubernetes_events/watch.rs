@@ -1,5 +1,5 @@
-//! The events of one namespace, or of all: listed once, and then watched from the version on up to which they
-//! were taken.
+//! Lists the events of one or all namespaces, and then watches from the last ingested resource
+//! version.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,40 +21,41 @@ use super::{
     Events, line,
 };
 
-/// Events that are asked for, and handed on, together.
+/// Page size and maximum batch size.
 const BATCH_EVENTS: usize = 500;
 
-/// How long the server is asked to answer a watch, in seconds. Then the next one begins.
+/// Server-side timeout of a watch, in seconds.
 const WATCH_SECONDS: u32 = 290;
 
-/// How long a watch may be silent before its connection counts as dead: the server would have ended it.
+/// A watch that is idle for this long has a dead connection, because the server would have closed
+/// it.
 const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
-/// How long the API server may take to begin to answer.
+/// Timeout for the API server's response headers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-/// The first and the longest pause before the server is asked again after a failure.
+/// Minimum and maximum backoff after a failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// What the server answers when it no longer has the changes since the last one that was seen.
+/// The status for a resource version that is too old.
 const GONE: u16 = 410;
 
-/// A reader of events.
+/// The event reader of one namespace.
 pub(super) struct Watch {
     events: Arc<Events>,
     namespace: String,
     position: Position<2>,
     toll: LoadMeter,
-    /// The version up to which they were taken; none if they have to be listed.
+    /// The last ingested resource version. `None` if a list is needed.
     version: Option<String>,
 }
 
-/// Nothing goes on from one reader to the next.
+/// Event readers keep no state across reloads.
 pub(super) enum Rest {}
 
-/// Why events cannot be read at the moment.
+/// Why reading events failed.
 enum Trouble {
-    /// The server no longer has the changes since the last one.
+    /// The resource version has expired.
     Gone,
     Other(String),
 }
@@ -81,7 +82,7 @@ impl Watch {
         };
         let left = left.and_then(|left| left.parse::<u64>().ok());
         if let (None, Some(microseconds)) = (position.get(), left) {
-            // Which version that was is not known.
+            // Alloy does not store the resource version.
             position.set([microseconds.saturating_mul(1000), 0]);
         }
         let time = position.get().map_or(0, |[time, _]| time);
@@ -103,7 +104,7 @@ impl Watch {
         }
     }
 
-    /// Reads what comes until the server ends it.
+    /// Runs one watch until the server closes it.
     async fn read(&mut self) -> Result<(), Trouble> {
         let version = match &self.version {
             Some(version) => version.clone(),
@@ -119,7 +120,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Takes all events there are that were not taken before. The version at which they were listed.
+    /// Lists and forwards the events that were not ingested yet. Returns the list's resource
+    /// version.
     async fn list(&mut self) -> Result<String, Trouble> {
         let api = self.api();
         let mut asked = ListParams::default().limit(BATCH_EVENTS as u32);
@@ -133,7 +135,7 @@ impl Watch {
             new.sort_by_key(version_of);
             last = new.iter().map(line::time).fold(last, u64::max);
             asked.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            // Pages are in the order of names: only when all are taken it is known up to where.
+            // Pages are ordered by name, so the position is valid only after the last page.
             let is_last = asked.continue_token.is_none();
             let end = is_last.then(|| [last, number(&version)]);
             self.forward(&new, end).await;
@@ -144,7 +146,7 @@ impl Watch {
         }
     }
 
-    /// Takes what a watch says.
+    /// Handles a batch of watch events.
     async fn take(
         &mut self,
         found: Vec<Result<WatchEvent<Event>, kube::Error>>,
@@ -164,11 +166,11 @@ impl Watch {
                     version = Some(bookmark.metadata.resource_version);
                 }
                 Ok(WatchEvent::Error(status)) => trouble = Some(kube::Error::Api(status)),
-                // What cannot be read does not cost what stands behind it.
+                // Skip an undecodable event without losing the ones after it.
                 Err(kube::Error::SerdeError(error)) => {
                     tracing::warn!(
                         namespace = self.namespace,
-                        "an event cannot be read: {error}"
+                        "failed to decode event: {error}"
                     );
                     self.events.outlet.refused("malformed", 1);
                 }
@@ -183,7 +185,7 @@ impl Watch {
         trouble.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Hands events on, with the position behind them if it is known.
+    /// Forwards events and commits the position `end`, if it is known.
     async fn forward(&self, events: &[Event], end: Option<[u64; 2]>) {
         let lines = events.iter().filter_map(|event| self.line(event));
         let lines = lines.inspect(|(_, entry)| self.toll.add(entry.line.len() as u64));
@@ -228,8 +230,8 @@ impl Reader for Watch {
     type Rest = Rest;
 
     async fn follow(&mut self) {
-        // Lines of the reader before may be under way. They are settled before the log answers; an error says
-        // so, too.
+        // The previous reader's entries may be in flight. An empty commit waits for them, even if
+        // it fails.
         let _ = self.events.wal.commit(Vec::new()).await;
         let known = self.position.get().filter(|[_, version]| *version != 0);
         self.version = known.map(|[_, version]| version.to_string());
@@ -241,8 +243,10 @@ impl Reader for Watch {
                 Err(Trouble::Gone) => self.version = None,
                 Err(Trouble::Other(why)) => {
                     let why = match self.namespace.as_str() {
-                        "" => format!("cannot read events: {why}"),
-                        namespace => format!("cannot read the events of {namespace}: {why}"),
+                        "" => format!("failed to read events: {why}"),
+                        namespace => {
+                            format!("failed to read events in namespace {namespace}: {why}")
+                        }
                     };
                     if self.events.problems.add(&self.namespace, &why) {
                         tracing::warn!(component = %self.events.instance, "{why}");
@@ -261,16 +265,18 @@ impl Reader for Watch {
     }
 }
 
-/// What the server answers, if it does in time.
+/// Applies the response timeout to a request.
 async fn answered<T>(answer: impl Future<Output = Result<T, kube::Error>>) -> Result<T, Trouble> {
     match timeout(ANSWER_LIMIT, answer).await {
         Ok(answer) => answer.map_err(Trouble::from),
-        Err(_) => Err(Trouble::Other(format!("no answer within {ANSWER_LIMIT:?}"))),
+        Err(_) => Err(Trouble::Other(format!(
+            "request timed out after {ANSWER_LIMIT:?}"
+        ))),
     }
 }
 
-/// Whether an event that was listed at a version was not taken before. Where the server has begun to count
-/// anew, as it does after a restore, only times say so.
+/// Whether a listed event has not been ingested yet. If resource versions went backwards, as after
+/// an etcd restore, timestamps decide.
 fn is_new(event: &Event, listed_at: u64, known: Option<[u64; 2]>) -> bool {
     match known {
         None => true,
@@ -283,7 +289,7 @@ fn version_of(event: &Event) -> u64 {
     event.metadata.resource_version.as_deref().map_or(0, number)
 }
 
-/// A version as a number, which it is with every server that keeps its objects in etcd; else 0.
+/// Parses a resource version, which is numeric on every etcd-backed server. Returns 0 otherwise.
 fn number(version: &str) -> u64 {
     version.parse().unwrap_or_default()
 }
@@ -295,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_listed_anew_is_taken_once() {
+    fn relisting_skips_ingested_events() {
         let event = |version: &str, second: u32| -> Event {
             serde_json::from_value(json!({
                 "metadata": { "resourceVersion": version },
@@ -308,12 +314,12 @@ mod tests {
         for (version, second, listed_at, known, expected) in [
             ("5", 1, 9, None, true),
             ("5", 9, 9, Some([at(3), 5]), false),
-            // It is older and came later.
+            // An older timestamp with a newer version.
             ("6", 1, 9, Some([at(3), 5]), true),
-            // The server was restored, and counts from less.
+            // Versions went backwards after a restore.
             ("2", 4, 3, Some([at(3), 5]), true),
             ("2", 3, 3, Some([at(3), 5]), false),
-            // Another node has read, and only about when is known.
+            // Another node read before, and only the approximate time is known.
             ("2", 4, 9, Some([at(3), 0]), true),
         ] {
             let found = is_new(&event(version, second), listed_at, known);

@@ -1,4 +1,4 @@
-//! From the objects of a cluster to the containers whose logs are wanted.
+//! Matches `PodLogs` resources to containers.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
@@ -21,14 +21,14 @@ use super::{
     resource::{PodLogs, Wanted},
 };
 
-/// What is seen of a cluster at one moment.
+/// A snapshot of the watched objects.
 pub(super) struct World {
     pub(super) pod_logs: Objects<PodLogs>,
     pub(super) namespaces: Objects<Namespace>,
     pub(super) pods: Objects<Pod>,
 }
 
-/// What became of a resource, for people.
+/// The reconciliation result of one resource, for the debug page.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     namespace: String,
@@ -42,18 +42,19 @@ pub(super) struct Report {
 #[derive(Clone, Debug)]
 struct Seen {
     discovered: Target,
-    /// Its labels, or why it is not read.
+    /// Its labels, or the reason why it is not read.
     result: Result<engine::batch::Labels, String>,
 }
 
-/// A container to read, and the target that it was found as.
+/// A container to read and its discovered target.
 type Found = (Container, Target);
 
 impl World {
-    /// The containers that resources in selected namespaces want, and what became of each resource.
+    /// Returns the containers that resources in the selected namespaces match, and a report per
+    /// resource.
     pub(super) fn find(&self, selector: &Selector, keeps_meta: bool) -> (Vec<Found>, Vec<Report>) {
         let (mut found, mut reports) = (Vec::new(), Vec::new());
-        // In the order of their names.
+        // Sort by name.
         let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
         for resource in resources.into_values() {
             let metadata = kube::Resource::meta(&**resource);
@@ -84,7 +85,7 @@ impl World {
         (found, reports)
     }
 
-    /// Whether a namespace is there and has the labels.
+    /// Whether a namespace exists and matches the selector.
     fn selects(&self, selector: &Selector, name: &str) -> bool {
         let namespace = self.namespaces.get(&join("", name));
         namespace.is_some_and(|found| {
@@ -94,7 +95,7 @@ impl World {
     }
 }
 
-/// One resource at work.
+/// The evaluation of one resource.
 struct Search<'w> {
     world: &'w World,
     resource: &'w PodLogs,
@@ -122,7 +123,7 @@ impl Search<'_> {
                 if !self.wanted.rules.apply(&mut set, &mut scratch) {
                     continue;
                 }
-                // Whose log it is stays known, whichever labels a resource keeps.
+                // Restore the labels that identify the container if relabeling dropped them.
                 for name in IDENTITY {
                     if set.get(name).is_empty() {
                         set.set(name, discovered.get(name).unwrap_or_default());
@@ -143,13 +144,13 @@ impl Search<'_> {
         }
     }
 
-    /// Where the resource is.
+    /// The resource's `namespace/name`.
     fn place(&self) -> String {
         let metadata = kube::Resource::meta(self.resource);
         join(namespace(metadata), name(metadata))
     }
 
-    /// What is said of all containers of a pod.
+    /// Returns the labels shared by all containers of a pod.
     fn of_pod(&self, pod: &Pod) -> Labels {
         let metadata = kube::Resource::meta(self.resource);
         let mut labels = pod::labels(pod);
@@ -180,13 +181,13 @@ impl Search<'_> {
 }
 
 impl Report {
-    /// Why a resource cannot be used, if it cannot.
+    /// Returns the resource's error, if any.
     pub(super) fn problem(&self) -> Option<String> {
         let error = self.error.as_ref()?;
         Some(format!("PodLogs {}/{}: {error}", self.namespace, self.name))
     }
 
-    /// A `pod_logs` block.
+    /// Returns the `pod_logs` debug block.
     pub(super) fn show(&self) -> Object {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_are_found_by_the_labels_of_pods_and_namespaces() {
+    fn selects_containers_by_pod_and_namespace_labels() {
         let pod = |name: &str, namespace: &str, app: &str| {
             json!({
                 "metadata": {

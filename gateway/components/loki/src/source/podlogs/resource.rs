@@ -1,4 +1,4 @@
-//! The custom resource `PodLogs`: whose logs are read, and what is done to their labels.
+//! The `PodLogs` custom resource: pod selectors and relabeling rules.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use k8s_openapi::{
 use kube::{Resource, core::Selector};
 use serde::Deserialize;
 
-/// Which pods are read.
+/// A `PodLogs` resource.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct PodLogs {
     metadata: ObjectMeta,
@@ -22,17 +22,17 @@ pub(super) struct PodLogs {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Spec {
-    /// Of the pods.
+    /// Selects pods.
     #[serde(default)]
     selector: LabelSelector,
-    /// Of the namespaces in which they are.
+    /// Selects the pods' namespaces.
     #[serde(default)]
     namespace_selector: LabelSelector,
     #[serde(default)]
     relabelings: Vec<Relabeling>,
 }
 
-/// What a resource says, ready to be used.
+/// A resource's compiled selectors and rules.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) pods: Selector,
@@ -70,10 +70,10 @@ impl Resource for PodLogs {
 }
 
 impl PodLogs {
-    /// What it says.
+    /// Compiles the resource.
     ///
     /// # Errors
-    /// If a selector or a rule is none.
+    /// Fails if a selector or rule is invalid.
     pub(super) fn wanted(&self) -> Result<Wanted, String> {
         let selector = |name: &str, selector: &LabelSelector| {
             let read = Selector::try_from(selector.clone());
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_and_rules_are_read_as_kubernetes_writes_them() {
+    fn parses_selectors_and_relabelings() {
         let found = wanted(json!({
             "selector": {
                 "matchLabels": { "app": "web" },
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_said() {
+    fn errors_name_the_invalid_field() {
         for (spec, words) in [
             (
                 json!({ "selector": { "matchExpressions": [{ "key": "a", "operator": "Near" }] } }),

@@ -1,13 +1,13 @@
-//! Which container a target is, and what labels its lines have.
+//! Derives a container's identity and entry labels from a target.
 
 use engine::{batch::Labels, discovery::Target};
 
 use crate::labels::INTERNAL;
 
-/// What discovery says of a target, for rules.
+/// Prefix of discovery labels.
 const META: &str = "__meta_";
 
-/// Labels that say which container a target is; of each pair the first that is there.
+/// The labels that identify a container. In each pair, the first one present is used.
 const NAMESPACE: [&str; 2] = ["__pod_namespace__", "__meta_kubernetes_namespace"];
 const POD: [&str; 2] = ["__pod_name__", "__meta_kubernetes_pod_name"];
 const NAME: [&str; 2] = [
@@ -16,7 +16,7 @@ const NAME: [&str; 2] = [
 ];
 const UID: [&str; 2] = ["__pod_uid__", "__meta_kubernetes_pod_uid"];
 
-/// Those of them that are for nothing else.
+/// The labels that serve only to identify a container.
 pub(in super::super) const IDENTITY: [&str; 4] = [NAMESPACE[0], POD[0], NAME[0], UID[0]];
 
 /// A container of a pod.
@@ -25,18 +25,18 @@ pub(in super::super) struct Container {
     pub(super) namespace: String,
     pub(super) pod: String,
     pub(super) name: String,
-    /// Of the pod: another one may have its name later.
+    /// The pod's UID, because pod names can be reused.
     pub(super) uid: String,
-    /// Those of its lines.
+    /// The labels of its entries.
     pub(in super::super) labels: Labels,
 }
 
 impl Container {
-    /// The container that a target is. Lines get its labels, `job` if it has none, and where the
-    /// container is as `instance`.
+    /// Parses a target. Entries get the target's labels. `job` defaults to the given value and
+    /// `instance` to `namespace/pod:container`.
     ///
     /// # Errors
-    /// If it does not say which one it is.
+    /// Fails if an identifying label is missing.
     pub(in super::super) fn new(
         target: &Target,
         job: &str,
@@ -47,12 +47,12 @@ impl Container {
             let value = values.find(|value| !value.is_empty());
             value
                 .map(str::to_owned)
-                .ok_or_else(|| format!("it has neither {} nor {}, {what}", names[0], names[1]))
+                .ok_or_else(|| format!("missing label {} or {} ({what})", names[0], names[1]))
         };
-        let namespace = part("the namespace of a pod", NAMESPACE)?;
-        let pod = part("the name of a pod", POD)?;
-        let name = part("the name of a container", NAME)?;
-        let uid = part("the UID of a pod", UID)?;
+        let namespace = part("pod namespace", NAMESPACE)?;
+        let pod = part("pod name", POD)?;
+        let name = part("container name", NAME)?;
+        let uid = part("pod UID", UID)?;
         let shown = target.iter().filter(|(name, value)| {
             let is_shown = !name.starts_with(INTERNAL) || (keeps_meta && name.starts_with(META));
             is_shown && !value.is_empty()
@@ -73,12 +73,12 @@ impl Container {
         })
     }
 
-    /// Where it is, for people.
+    /// Returns `namespace/pod:container`.
     pub(super) fn place(&self) -> String {
         format!("{}/{}:{}", self.namespace, self.pod, self.name)
     }
 
-    /// What tells it from others, whatever its labels are.
+    /// Identifies the container independently of its labels.
     pub(super) fn identity(&self) -> String {
         format!("{}:{}", self.place(), self.uid)
     }
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_the_labels_that_are_shown() {
+    fn entries_get_public_target_labels() {
         let labels = |target: &Target, keeps_meta| {
             let container = Container::new(target, "a.b", keeps_meta).unwrap();
             container.labels.to_string()

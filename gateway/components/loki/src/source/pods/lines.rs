@@ -1,35 +1,34 @@
-//! From the bytes of a log, as an API server sends them, to its lines: each has its time in front.
+//! Splits a container log from the API server into timestamped lines.
 
 use common::time::parse_rfc3339;
 
-/// Bytes of a line above which it is cut in two: a program that ends no line must not fill the memory.
+/// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a message that is no line of which are kept.
+/// Longer kubelet messages are truncated.
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// A line, and when it was written, in nanoseconds since 1970.
+/// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) time: u64,
     pub(super) line: String,
 }
 
-/// Bytes that came and are no line yet.
+/// An incremental decoder.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     buffer: Vec<u8>,
     start: usize,
-    /// How far the buffer has no end of a line.
+    /// The buffer has no newline before this offset.
     searched: usize,
-    /// The time of a line that was cut, whose rest has none.
+    /// The timestamp of a split line, for its remainder.
     cut: Option<u64>,
-    /// What a server says in place of a line: what it could not read, and why.
+    /// Lines without a timestamp, which are error messages from the kubelet.
     pub(super) messages: Vec<String>,
 }
 
 impl Lines {
-    /// Adds bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.searched -= self.start;
@@ -37,7 +36,7 @@ impl Lines {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next line that is there as a whole, or too long.
+    /// Returns the next complete or oversized line.
     pub(super) fn next(&mut self) -> Option<Found> {
         loop {
             let end = self.buffer[self.searched..]
@@ -61,7 +60,7 @@ impl Lines {
         }
     }
 
-    /// What has come of a line that was not ended.
+    /// Returns the incomplete last line.
     pub(super) fn rest(&mut self) -> Option<Found> {
         let end = self.buffer.len();
         let found = self.line(end, false);
@@ -95,7 +94,7 @@ impl Lines {
     }
 }
 
-/// The time in front of a text, and what stands behind it.
+/// Splits off the leading timestamp.
 fn timed(text: &[u8]) -> Option<(u64, &[u8])> {
     let space = text.iter().position(|byte| *byte == b' ')?;
     let time = parse_rfc3339(std::str::from_utf8(&text[..space]).ok()?)?;
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_their_bytes_come() {
+    fn decoding_is_independent_of_read_size() {
         let text = format!(
             "{TIME} one\n{TIME} \n{TIME} two  words\r\nfailed to watch the log\n\n{TIME} \u{e4}\n{TIME} half"
         );
@@ -135,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_lines_are_cut_and_nothing_of_them_is_missing() {
+    fn oversized_lines_are_split_without_loss() {
         let long = "x".repeat(2 * LINE_BYTES_MAX + 100);
         let (found, _) = read(format!("{TIME} {long}\n{TIME} next\n").as_bytes(), 1 << 16);
         assert_eq!(found.len(), 3);

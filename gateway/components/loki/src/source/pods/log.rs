@@ -1,9 +1,8 @@
-//! The log of one container: read from the position on, through breaks of the connection, rotations, and
-//! restarts of the container.
+//! Tails one container's log across disconnects, log rotations and container restarts.
 //!
-//! A position is the time of the last line that was taken, how many lines in a row had it, and the instance
-//! of the container that wrote it. An API server gives lines from the beginning of a second on, so those up to
-//! the position come again, and are passed by.
+//! A position consists of the last ingested line's timestamp, the number of consecutive lines with
+//! that timestamp, and the container instance that wrote it. The API server resumes only at whole
+//! seconds, so lines up to the position are received again and skipped.
 
 use std::{
     pin::Pin,
@@ -36,41 +35,41 @@ use super::{
     silence::Silence,
 };
 
-/// How long the API server may take to begin to answer.
+/// Timeout for the API server's response headers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-/// The first pause before something is asked again, and the longest where nothing is wrong: a container that
-/// has ended may begin again.
+/// Minimum and maximum delay between polls without errors, for example while a stopped container
+/// may restart.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 
-/// The longest pause where something is wrong.
+/// Maximum backoff after errors.
 const TROUBLE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
-/// A reader of a log.
+/// The tailer of one container.
 pub(in super::super) struct Log {
     pods: Arc<Pods>,
     container: Container,
     pending: Pending<3>,
     toll: LoadMeter,
     rest: Rest,
-    /// What is wrong, as it was said last.
+    /// The last logged error.
     complained: String,
 }
 
-/// What goes on when the labels of a container change, or where its lines go.
+/// State that survives a change of the container's labels or receivers.
 pub(in super::super) struct Rest {
     answer: Option<Answer>,
     silence: Silence,
-    /// The instance whose log was read to its end after it had ended.
+    /// The terminated instance whose log has been fully read.
     ended: Option<u64>,
-    /// Nothing more will come.
+    /// The container will produce no more logs.
     is_over: bool,
     status: Status,
 }
 
-/// A log on its way here.
+/// An open log stream.
 struct Answer {
     stream: Pin<Box<dyn AsyncBufRead + Send>>,
     lines: Lines,
@@ -79,36 +78,36 @@ struct Answer {
     seen: Seen,
 }
 
-/// Which log it is.
+/// Identifies the log of one container instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct About {
-    /// The instance of the container.
+    /// Hash of the container ID.
     instance: u64,
-    /// Whether that has ended, so that no more is written.
+    /// Whether the instance has terminated.
     has_ended: bool,
-    /// Whether another one will come.
+    /// Whether the container will be restarted.
     has_next: bool,
-    /// The one that is there now, if this is the one before it.
+    /// The current instance, if this is the previous one.
     successor: Option<u64>,
 }
 
-/// How an answer ends.
+/// How a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// There is no more of it.
+    /// The server closed it.
     Closed,
-    /// It was silent for so long that the connection may be dead.
+    /// It was idle for so long that the connection may be dead.
     Silent,
 }
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
-    /// Ask again.
+    /// Reconnect immediately.
     Again,
-    /// Ask again in a while.
+    /// Reconnect after a delay.
     Later,
-    /// Nothing more will come.
+    /// Stop: the container will produce no more logs.
     Over,
 }
 
@@ -139,15 +138,15 @@ impl Log {
         }
     }
 
-    /// Reads until there is a reason to ask anew.
+    /// Reads until the stream has to be reopened.
     async fn read(&mut self) -> Result<Next, String> {
         if self.rest.answer.is_none() {
             let pods = self.pods.clone();
-            // An error would say that it is closed, which it never is.
+            // The semaphore is never closed.
             let _turn = pods.opening.acquire().await;
             let opened = timeout(ANSWER_LIMIT, self.open()).await;
             if let Some(next) =
-                opened.map_err(|_| format!("no answer within {ANSWER_LIMIT:?}"))??
+                opened.map_err(|_| format!("request timed out after {ANSWER_LIMIT:?}"))??
             {
                 return Ok(next);
             }
@@ -160,7 +159,8 @@ impl Log {
         match end? {
             End::Silent => return Ok(Next::Again),
             End::Closed if !about.has_ended => {
-                // Half a line comes again as a whole, or when it is certain that it has no end.
+                // An incomplete line is read again later, once it is complete or the container has
+                // terminated.
                 self.pending.offer().await;
                 return Ok(Next::Later);
             }
@@ -178,7 +178,7 @@ impl Log {
         Ok(about.next())
     }
 
-    /// Opens the log that is to be read next; or says what to do if there is none.
+    /// Opens the next log to read. If there is none, returns what to do instead.
     async fn open(&mut self) -> Result<Option<Next>, String> {
         let name = &self.container.pod.clone();
         let client = self.pods.client.clone();
@@ -219,7 +219,10 @@ impl Log {
             (Ok(stream), _) => stream,
             (Err(error), Some(successor)) if is_gone(&error) => {
                 let place = self.container.place();
-                tracing::warn!(place, "what it wrote before its restart is gone: {error}");
+                tracing::warn!(
+                    place,
+                    "logs from before the container's restart are no longer available: {error}"
+                );
                 self.go_on_with(successor);
                 return Ok(Some(Next::Again));
             }
@@ -237,12 +240,12 @@ impl Log {
         Ok(None)
     }
 
-    /// All was read that the instance before this one has written, and nothing of this one.
+    /// Moves the position to the start of the next instance.
     fn go_on_with(&self, instance: u64) {
         self.pending.position().set([0, 0, instance]);
     }
 
-    /// Takes lines for as long as they come.
+    /// Ingests lines until the stream ends or goes idle.
     async fn drain(&mut self) -> Result<End, String> {
         let Rest {
             answer: Some(answer),
@@ -254,7 +257,7 @@ impl Log {
         };
         loop {
             let silent = silence.deadline(answer.opened);
-            // What comes at once is handed on together.
+            // Batch the data that is available immediately.
             let until = match self.pending.is_empty() {
                 true => silent,
                 false => Instant::now(),
@@ -265,7 +268,7 @@ impl Log {
                     continue;
                 }
                 Err(_) => return Ok(End::Silent),
-                Ok(Err(error)) => return Err(format!("it broke off: {error}")),
+                Ok(Err(error)) => return Err(format!("log stream was interrupted: {error}")),
                 Ok(Ok([])) => return Ok(End::Closed),
                 Ok(Ok(bytes)) => bytes,
             };
@@ -286,13 +289,13 @@ impl Log {
                 self.pods.note(&self.container, status);
             }
             if let Some(message) = answer.lines.messages.drain(..).next_back() {
-                let error = format!("the kubelet says: {message}");
+                let error = format!("kubelet error: {message}");
                 self.pods.note(&self.container, Status::trouble(error));
             }
         }
     }
 
-    /// What the server says is wrong. Where a namespace is forbidden, one line for all of its containers is enough.
+    /// Describes an API error. Authorization errors are logged once per namespace.
     fn explain(&mut self, error: &kube::Error) -> String {
         let why = explain(error);
         if matches!(error, kube::Error::Api(status) if matches!(status.code, 401 | 403)) {
@@ -302,13 +305,13 @@ impl Log {
         why
     }
 
-    /// Says what is wrong, once for as long as it is the same.
+    /// Reports an error, logging it only when it changes.
     fn complain(&mut self, why: String) {
         let place = self.container.place();
         self.pods
             .note(&self.container, Status::trouble(why.clone()));
         if why != self.complained {
-            tracing::warn!(place, "cannot read the log of a container: {why}");
+            tracing::warn!(place, "failed to read container logs: {why}");
             self.complained = why;
         }
     }
@@ -319,8 +322,8 @@ impl Reader for Log {
 
     async fn follow(&mut self) {
         if self.rest.answer.is_none() {
-            // Lines of the reader before may be under way. They are settled before the log answers; an error
-            // says so, too.
+            // The previous reader's entries may be in flight. An empty commit waits for them, even
+            // if it fails.
             let _ = self.pods.wal.commit(Vec::new()).await;
         }
         let (first, longest) = PAUSES;
@@ -346,7 +349,7 @@ impl Reader for Log {
                 }
                 Err(why) => self.complain(why),
             }
-            // When the server is back not all are to come at once.
+            // Add jitter, so that tailers do not all reconnect at once.
             sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
             pause = (pause * 2).min(TROUBLE_PAUSE_MAX);
         }
@@ -354,13 +357,13 @@ impl Reader for Log {
 
     fn rest(mut self) -> Option<Rest> {
         self.rest.status = self.pods.forget(&self.container);
-        // Of lines that are under way it is not known whether they were taken: they are read again.
+        // Buffered lines may or may not have been committed, so reopen the stream at the position.
         self.pending.is_empty().then_some(self.rest)
     }
 }
 
 impl Answer {
-    /// Adds a line to those that are to be taken, if it was not before.
+    /// Buffers a line unless it was already ingested.
     fn take(&mut self, found: Found, pending: &mut Pending<3>) {
         let Found { time, line } = found;
         if !self.seen.is_new(time) {
@@ -378,8 +381,8 @@ impl Answer {
 }
 
 impl About {
-    /// The log to be read next of a container that was read up to a position: what the instance before the
-    /// last one has written comes first if it may not all have been taken. None if it has not begun.
+    /// Chooses the next log to read. The previous instance comes first if it may not have been
+    /// fully ingested. Returns `None` if the container has not started.
     fn find(pod: &Pod, container: &str, position: Option<[u64; 3]>) -> Option<Self> {
         let status = status(pod, container)?;
         let state = status.state.as_ref();
@@ -396,14 +399,14 @@ impl About {
             (true, _) => id(&status.container_id),
             (false, ended) => ended.and_then(|ended| id(&ended.container_id)),
         };
-        // While it waits to be started again there is the log of the last instance.
+        // While a container waits to restart, the API serves the last instance's log.
         let (instance, ended) = match present {
             Some(present) => (present, ended),
             None => (previous?, last),
         };
         let is_known = match position {
             None => true,
-            // It is known only about when somebody has read it.
+            // Only the approximate time of the position is known.
             Some([time, _, 0]) => {
                 let end = last.and_then(|last| last.finished_at.as_ref());
                 end.is_none_or(|end| end.0.as_nanosecond() < i128::from(time))
@@ -427,7 +430,7 @@ impl About {
         })
     }
 
-    /// What to do once it was read to its end.
+    /// What to do once the log has been fully read.
     fn next(self) -> Next {
         match self.has_next {
             true => Next::Later,
@@ -436,7 +439,7 @@ impl About {
     }
 }
 
-/// Whether an answer says that there is no such log.
+/// Whether the error means that the log does not exist.
 fn is_gone(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 404))
 }
@@ -464,18 +467,22 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_a_restart_is_read_first() {
+    fn previous_instance_is_read_first_after_restart() {
         let [one, two] = ["c://1", "c://2"].map(|id| xxh64(id.as_bytes(), 0));
         let runs = || json!({ "running": {} });
         let found = |position| {
             let about = about(runs(), ended("c://1"), position).unwrap();
             (about.instance, about.has_ended, about.successor)
         };
-        assert_eq!(found(None), (two, false, None), "nobody has read it before");
+        assert_eq!(found(None), (two, false, None), "no saved position");
         assert_eq!(found(Some([9, 1, one])), (one, true, Some(two)));
         assert_eq!(found(Some([9, 1, two])), (two, false, None));
-        assert_eq!(found(Some([9, 1, 0])), (two, false, None), "long ago");
-        // One that waits to be started again has the log of the last.
+        assert_eq!(
+            found(Some([9, 1, 0])),
+            (two, false, None),
+            "position without an instance"
+        );
+        // A container that waits to restart serves the last instance's log.
         let waits = about(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
         assert_eq!((waits.instance, waits.next()), (one, Next::Later));
         let is_over = about(ended("c://2"), json!({}), None).unwrap();

@@ -1,4 +1,4 @@
-//! Reads the logs of containers through the API server of a Kubernetes cluster.
+//! Tails container logs through the Kubernetes API server.
 
 mod container;
 mod lines;
@@ -28,48 +28,47 @@ use crate::LogsReceiver;
 pub(super) use container::{Container, IDENTITY};
 use log::Log;
 
-/// Logs that are being opened at once. When a thousand connections break at the same time, the API server is
-/// to be asked by and by.
+/// Maximum number of logs being opened concurrently. Protects the API server when many connections
+/// break at once.
 const OPENING_MAX: usize = 50;
 
-/// How logs are asked for, and where their lines go.
+/// The settings of a component's tailers.
 pub(super) struct Way<'a> {
     pub(super) server: &'a ServerArguments,
     pub(super) forward_to: &'a [LogsReceiver],
-    /// Whether a log that was not read before is read from its end on.
+    /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a Clustering>,
     pub(super) problems: &'a Arc<Problems>,
 }
 
-/// What the readers of all containers have in common.
+/// State shared by all tailers.
 pub(super) struct Pods {
     client: Client,
     outlet: Outlet,
     wal: wal::Log,
     from_end: bool,
-    /// Microseconds since 1970 at which Alloy read last, by container.
+    /// Positions imported from Alloy, as Unix microseconds by container.
     left: HashMap<String, String>,
     opening: Semaphore,
     statuses: Arc<Statuses>,
-    /// What is wrong, by namespace: thousands of containers may be in one that is forbidden.
+    /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
     problems: Arc<Problems>,
 }
 
-/// How the logs are that are read here.
+/// The status of each log that this node reads.
 #[derive(Default)]
 struct Statuses(Mutex<BTreeMap<Container, Status>>);
 
-/// How a log is.
+/// The status of one log.
 #[derive(Clone, Debug, Default)]
 struct Status {
-    /// When its last line was written, or when what is wrong was seen.
+    /// The time of the last line or error.
     time: Option<SystemTime>,
     error: Option<String>,
 }
 
 impl Status {
-    /// Something is wrong.
     fn trouble(error: String) -> Self {
         Self {
             time: Some(SystemTime::now()),
@@ -78,7 +77,7 @@ impl Status {
     }
 }
 
-/// What instances of a component leave to the next.
+/// State that is kept across reloads.
 #[derive(Default)]
 pub(super) struct PodsKept {
     server: Mutex<Option<ServerArguments>>,
@@ -87,11 +86,10 @@ pub(super) struct PodsKept {
 }
 
 impl PodsKept {
-    /// The readers of a component, which go on with the connections of those before if they are of the same
-    /// server.
+    /// Creates the readers. They reuse existing connections if the API server is unchanged.
     ///
     /// # Errors
-    /// If the way to the API server, or a position, cannot be had.
+    /// Fails if the client cannot be created or the positions cannot be loaded.
     pub(super) async fn readers(
         &self,
         ctx: &ComponentContext,
@@ -115,7 +113,7 @@ impl PodsKept {
         Readers::new(ctx, Arc::new(pods), self.readers.clone(), way.clustering).await
     }
 
-    /// A `target` block for each of these containers that is read here.
+    /// Returns a `target` debug block for each container that this node reads.
     pub(super) fn show(&self, containers: &[Named]) -> Vec<(&'static str, Object)> {
         let statuses = lock(&self.statuses.0);
         let shown = containers.iter().filter_map(|named| {
@@ -137,17 +135,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Labels as a value of the language.
+/// Converts labels to a configuration value.
 pub(super) fn object<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
     Value::object(labels.map(|(name, value)| (name.to_owned(), Value::from(value))))
 }
 
 impl Pods {
-    /// Where a log begins that was not read here before, in nanoseconds since 1970.
+    /// Returns the Unix time in nanoseconds at which to start a log that has no saved position.
     fn start(&self, container: &Container) -> u64 {
         let left = self.left.get(&container.identity());
         match left.and_then(|left| left.parse::<u64>().ok()) {
-            // Lines have nanoseconds, which are not in it.
+            // Round up, because lines have nanosecond timestamps.
             Some(microseconds) => microseconds.saturating_add(1).saturating_mul(1000),
             None if self.from_end => clock::nanoseconds(),
             None => 0,
@@ -162,9 +160,9 @@ impl Pods {
         }
     }
 
-    /// The logs of a namespace may not be read.
+    /// Reports that access to a namespace's logs is forbidden.
     fn refused(&self, namespace: &str, why: &str) {
-        let why = format!("cannot read the logs of {namespace}: {why}");
+        let why = format!("failed to read logs in namespace {namespace}: {why}");
         if !self.problems.has(namespace) && self.problems.add(namespace, &why) {
             tracing::warn!("{why}");
         }
@@ -198,7 +196,7 @@ impl Source<3> for Pods {
     }
 }
 
-/// A container to read, with the target that it is and a name that stays the same when labels change.
+/// A container to read, with its target and a name that is stable across label changes.
 #[derive(Clone, Debug)]
 pub(super) struct Named {
     pub(super) name: String,
@@ -206,7 +204,8 @@ pub(super) struct Named {
     target: Target,
 }
 
-/// Gives containers their names. One that is there with several sets of labels is read for each.
+/// Assigns names to containers. A container that appears with several label sets is read once per
+/// set.
 pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -> Vec<Named> {
     let mut all: BTreeMap<String, BTreeMap<Container, Target>> = BTreeMap::new();
     for (container, target) in containers {
@@ -224,7 +223,7 @@ pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -
     named.collect()
 }
 
-/// What there is to read.
+/// Converts containers to the input of [`Readers::set`].
 pub(super) fn things(containers: &[Named]) -> Vec<(String, Container)> {
     let things = containers.iter();
     let things = things.map(|named| (named.name.clone(), named.container.clone()));
@@ -236,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_is_read_once_for_each_set_of_labels() {
+    fn container_is_read_once_per_label_set() {
         let found = |sets: &[(&str, &str)]| {
             let containers = sets.iter().map(|label| {
                 let known = [
@@ -253,7 +252,7 @@ mod tests {
         };
         let ports = [("__address__", "h:1"), ("__address__", "h:2")];
         assert_eq!(found(&ports), ["shop/web-1:nginx:u#0"]);
-        // With another label it has the name that it had.
+        // The name does not depend on the labels.
         assert_eq!(found(&[("ready", "true")]), found(&ports));
         let two = found(&[("team", "b"), ("team", "a"), ("team", "b")]);
         assert_eq!(two, ["shop/web-1:nginx:u#0", "shop/web-1:nginx:u#1"]);

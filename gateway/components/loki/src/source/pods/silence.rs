@@ -1,32 +1,32 @@
-//! How long a log may be silent before it is asked for anew.
+//! An adaptive idle timeout for log streams.
 //!
-//! A connection can die without a word, and kubelets before Kubernetes 1.29 stop to send when they rotate a
-//! log. Neither can be told apart from a program that has nothing to say, and what a kubelet has rotated away
-//! cannot be asked for any more. So a log is asked for again when it has been silent for longer than it
-//! usually is. That costs two requests and no line.
+//! Connections can die silently, and kubelets before Kubernetes 1.29 stop sending after a log
+//! rotation. Both look like a quiet container, and rotated logs cannot be fetched later. A stream
+//! is therefore reopened when it has been idle for longer than usual, which costs two requests and
+//! loses no lines.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The shortest and the longest time after which a silent log is asked for again.
+/// Minimum and maximum idle timeout.
 const LIMITS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 
-/// How long pauses are remembered, at least.
+/// Minimum time for which gaps between lines are remembered.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// The pauses of a log.
+/// Tracks the gaps between the lines of a log.
 #[derive(Debug)]
 pub(super) struct Silence {
     last: Instant,
-    /// When the present window began.
+    /// Start of the current window.
     since: Instant,
-    /// The longest pauses of the present window and of the one before.
+    /// The longest gap in the current and the previous window.
     longest: [Duration; 2],
 }
 
 impl Silence {
-    /// Of a log of which nothing is known: until then it is taken for a quiet one.
+    /// Starts with the maximum timeout, assuming a quiet log.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             last: now,
@@ -35,7 +35,7 @@ impl Silence {
         }
     }
 
-    /// A line has come.
+    /// Records the arrival of a line.
     pub(super) fn ends(&mut self, now: Instant) {
         if now - self.since > WINDOW {
             self.longest = [Duration::ZERO, self.longest[0]];
@@ -45,8 +45,8 @@ impl Silence {
         self.last = now;
     }
 
-    /// When a log is asked for again that was asked for last at `opened`: after twice as long as it was ever
-    /// silent of late.
+    /// Returns when to reopen a stream that was opened at `opened`: after twice the longest recent
+    /// gap.
     pub(super) fn deadline(&self, opened: Instant) -> Instant {
         let silent = opened.saturating_duration_since(self.last);
         let longest = self.longest[0].max(self.longest[1]).max(silent);
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busy_logs_are_asked_again_soon_and_quiet_ones_seldom() {
+    fn timeout_adapts_to_gaps_between_lines() {
         let second = Duration::from_secs(1);
         let start = Instant::now();
         let mut silence = Silence::new(start);
@@ -74,7 +74,7 @@ mod tests {
         };
         speak(&mut silence, &mut now, 1300, second);
         assert_eq!(silence.deadline(start) - now, 10 * second, "busy");
-        // Each time that it is asked in vain it gets more time.
+        // The timeout grows with each reconnect that yields no lines.
         let mut opened = now + 10 * second;
         for expected in [20, 60, 180, 300, 300] {
             let deadline = silence.deadline(opened);
@@ -83,8 +83,8 @@ mod tests {
         }
         speak(&mut silence, &mut now, 1, 100 * second);
         speak(&mut silence, &mut now, 500, second);
-        assert_eq!(silence.deadline(start) - now, 200 * second, "it has pauses");
+        assert_eq!(silence.deadline(start) - now, 200 * second, "recent gap");
         speak(&mut silence, &mut now, 1300, second);
-        assert_eq!(silence.deadline(start) - now, 10 * second, "it had pauses");
+        assert_eq!(silence.deadline(start) - now, 10 * second, "expired gap");
     }
 }

@@ -1,4 +1,4 @@
-//! The names of senders, of which the last ones are remembered.
+//! Reverse DNS lookups of senders, with an LRU cache.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -8,17 +8,17 @@ use tokio::time::timeout;
 
 use super::reader::Peer;
 
-/// How long the name of a sender may be looked for: its messages wait meanwhile.
+/// Timeout for a lookup, during which the sender's messages wait.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Senders, of which the one that was asked for last stands at the end.
+/// An LRU cache. The most recently used sender is last.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     known: IndexMap<IpAddr, Arc<Peer>>,
 }
 
 impl Hosts {
-    /// Who has this address. At most so many others are remembered.
+    /// Looks up a sender, keeping at most `hosts_max` in the cache.
     pub(super) async fn of(&mut self, address: IpAddr, hosts_max: usize) -> Arc<Peer> {
         if let Some(at) = self.known.get_index_of(&address) {
             self.known.move_index(at, self.known.len() - 1);
@@ -33,9 +33,9 @@ impl Hosts {
     }
 }
 
-/// Who has this address.
+/// Resolves an address to its host names.
 pub(super) async fn peer(address: IpAddr) -> Peer {
-    // An IPv4 address that came through a socket of IPv6 is one of IPv4.
+    // Unmap IPv4 addresses that arrived on an IPv6 socket.
     let address = address.to_canonical();
     let names = timeout(LOOKUP_TIMEOUT, names_of(address)).await;
     Peer {
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_senders_are_remembered() {
+    async fn cache_evicts_least_recently_used_sender() {
         let mut hosts = Hosts::default();
         let address = |last| IpAddr::from([127, 0, 0, last]);
         let first = hosts.of(address(1), 2).await;

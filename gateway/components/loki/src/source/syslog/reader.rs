@@ -1,4 +1,4 @@
-//! From messages to lines under labels.
+//! Converts syslog messages to labeled entries.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use super::{
     Format, ListenerBlock, Work,
 };
 
-/// Who sent messages.
+/// The sender of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) address: String,
-    /// Its names, with commas between them.
+    /// Comma-separated host names.
     pub(super) hostname: String,
 }
 
-/// Lines of one connection, or of all datagrams of a listener, that are not handed on yet.
+/// Buffers the entries of one connection or UDP socket.
 pub(super) struct Reader {
     work: Arc<Work>,
     labeller: Labeller,
@@ -39,22 +39,22 @@ impl Reader {
         }
     }
 
-    /// Whether rules look at who sent messages.
+    /// Whether there are rules that could use the sender's labels.
     pub(super) fn needs_peer(&self) -> bool {
         self.labeller.has_rules()
     }
 
-    /// Lines that wait.
+    /// Number of buffered entries.
     pub(super) fn len(&self) -> usize {
         self.lines.len()
     }
 
-    /// What is said of the listener.
+    /// The listener's arguments.
     pub(super) fn block(&self) -> &ListenerBlock {
         &self.work.block
     }
 
-    /// Reads all messages that are there; what is left is one if nothing more comes.
+    /// Parses all complete messages, and the remainder too if the input has ended.
     pub(super) fn read_all(
         &mut self,
         frames: &mut Frames,
@@ -74,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// Says that a message had more bytes than this.
+    /// Logs that a message was truncated at `bytes_max`.
     pub(super) fn cut_off(&self, bytes_max: usize) {
         let (work, argument) = (&self.work, "max_message_length");
         work.failures.cut_off(&work.component, bytes_max, argument);
@@ -94,10 +94,10 @@ impl Reader {
         };
         if !is_raw && !message.is_known {
             self.work.counts.errors.inc();
-            // One line for each would be a way to fill the disk.
+            // Log at debug level only, so that senders cannot flood the log.
             tracing::debug!(
                 peer = peer.address,
-                "a syslog message is in no known form, and taken as text"
+                "syslog message has an unknown format; ingesting it as plain text"
             );
         }
         if message.text.is_empty() {
@@ -105,7 +105,7 @@ impl Reader {
             match (block.rfc5424_allow_empty_msg, message.data) {
                 (true, _) => {}
                 (_, "" | "-") => return self.dropped("empty"),
-                // Some firewalls say all that they have to say there.
+                // Some firewalls put all their content in the structured data.
                 (_, data) => message.text = data,
             }
         }
@@ -166,7 +166,7 @@ impl Reader {
         self.labeller.finish()
     }
 
-    /// Takes the lines out, and how many were dropped for which reason.
+    /// Removes and returns the buffered entries and the drop counts.
     pub(super) fn take(&mut self) -> (Payload, Drops) {
         let lines = std::mem::take(&mut self.lines);
         (Loki::gather(lines).into(), std::mem::take(&mut self.drops))
