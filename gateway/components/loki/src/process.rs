@@ -44,6 +44,7 @@ mod metadata;
 mod metrics;
 mod multiline;
 mod pattern;
+mod pending_blocks;
 mod regex;
 mod rewrite;
 mod sets;
@@ -53,7 +54,6 @@ mod stored;
 mod tests;
 mod text;
 mod timestamp;
-mod unfinished;
 mod windows;
 mod worker;
 
@@ -66,14 +66,14 @@ use engine::{
     delivery::Backlog,
     graph::{self, ComponentContext, Fanout},
 };
-use limit::Gate;
+use limit::BlockingLimit;
 use line::Line;
 use tokio_util::sync::CancellationToken;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
-use metrics::Custom;
-use stage::{Builder, Pass, Stage};
-use unfinished::Unfinished;
+use metrics::CustomMetrics;
+use pending_blocks::PendingBlocks;
+use stage::{PipelinePass, Stage, StageBuilder};
 use worker::Worker;
 
 /// Arguments of `loki.process`.
@@ -186,7 +186,7 @@ pub enum StageBlock {
 }
 
 impl StageBlock {
-    fn build(&self, builder: &mut Builder) -> Result<Box<dyn Stage>, String> {
+    fn build(&self, builder: &mut StageBuilder) -> Result<Box<dyn Stage>, String> {
         Ok(match self {
             Self::Cri(stage) => Box::new(stage.build(builder)),
             Self::Decolorize(stage) => Box::new(stage.clone()),
@@ -225,7 +225,7 @@ impl StageBlock {
 
 /// Which lines a pipeline may join with lines that arrive later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Joining {
+enum JoinScope {
     /// No lines.
     Nothing,
     /// Lines that a container runtime marked as partial.
@@ -234,7 +234,7 @@ enum Joining {
     Everything,
 }
 
-impl Joining {
+impl JoinScope {
     /// Determines which lines `stages` may join. `is_raw` tracks whether earlier stages left lines
     /// unmodified.
     fn of(stages: &[StageBlock], is_raw: &mut bool) -> Self {
@@ -263,12 +263,12 @@ impl Joining {
 struct Pipeline(Vec<Box<dyn Stage>>);
 
 impl Pipeline {
-    fn new(blocks: &[StageBlock], builder: &mut Builder) -> Result<Self, String> {
+    fn new(blocks: &[StageBlock], builder: &mut StageBuilder) -> Result<Self, String> {
         let stages = blocks.iter().map(|block| block.build(builder));
         stages.collect::<Result<_, _>>().map(Self)
     }
 
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let stages = self.0.iter();
         stages.fold(lines, |lines, stage| stage.run(lines, pass))
     }
@@ -278,12 +278,12 @@ impl Pipeline {
 pub struct Component {
     ctx: ComponentContext,
     pipeline: Pipeline,
-    joining: Joining,
+    joining: JoinScope,
     /// Queued lines that may be joined with later ones.
     backlog: Backlog,
     /// Rate limits that apply backpressure.
-    gates: Vec<Arc<Gate>>,
-    custom: Arc<Custom>,
+    blocking_limits: Vec<Arc<BlockingLimit>>,
+    custom: Arc<CustomMetrics>,
     /// Names of the metrics that the stages generate.
     metrics: BTreeSet<String>,
     outputs: Fanout,
@@ -294,12 +294,12 @@ impl graph::Component for Component {
     type Exports = ReceiverExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let mut builder = Builder::new(&ctx);
+        let mut builder = StageBuilder::new(&ctx);
         Ok(Self {
             pipeline: Pipeline::new(&arguments.stages, &mut builder)?,
-            joining: Joining::of(&arguments.stages, &mut true),
+            joining: JoinScope::of(&arguments.stages, &mut true),
             backlog: Backlog::new(ctx.clone()),
-            gates: builder.gates,
+            blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,
             outputs: fanout(&arguments.forward_to).of(&ctx),
@@ -328,7 +328,7 @@ impl Component {
     /// Whether a batch must be queued, because its lines may be joined with queued or future lines.
     fn waits(&self, batch: &Batch, loki: &Loki) -> bool {
         // Corten's own logs are never queued: they may report a WAL failure.
-        if self.joining == Joining::Nothing || batch.context.own || loki.entries() == 0 {
+        if self.joining == JoinScope::Nothing || batch.context.own || loki.entries() == 0 {
             return false;
         }
         let has_part = || {
@@ -336,7 +336,7 @@ impl Component {
             let mut entries = streams.flat_map(|stream| &stream.entries);
             entries.any(|entry| containers::is_part(&entry.line))
         };
-        self.joining == Joining::Everything
+        self.joining == JoinScope::Everything
             || has_part()
             || self.backlog.has_some(Signal::Logs, &batch.context.tenant)
     }
@@ -345,15 +345,15 @@ impl Component {
     ///
     /// # Errors
     /// Fails if the wait would be too long.
-    async fn open_gates(&self) -> Result<(), Refusal> {
-        for gate in &self.gates {
+    async fn wait_for_limits(&self) -> Result<(), Refusal> {
+        for gate in &self.blocking_limits {
             gate.open().await?;
         }
         Ok(())
     }
 
     /// Collects the counter updates of a pass.
-    fn effects(&self, tenant: &Tenant, pass: Pass<'_>) -> Effects {
+    fn effects(&self, tenant: &Tenant, pass: PipelinePass<'_>) -> Effects {
         let mut effects = pass.effects;
         for (reason, items) in pass.drops {
             effects.dropped(self.ctx.id(), Signal::Logs, tenant, reason, items);
@@ -372,14 +372,14 @@ impl Consumer for Component {
                 let backlog = &self.backlog;
                 return backlog.stage_as(Signal::Logs, context, body, entries).await;
             }
-            self.open_gates().await?;
+            self.wait_for_limits().await?;
             let (changed, effects) = {
-                let (sets, mut unfinished) = (Rc::default(), Unfinished::default());
+                let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
                 let mut lines = Vec::new();
                 for stream in loki.streams() {
                     lines.extend(Line::of(stream, &sets, lines.len()));
                 }
-                let mut pass = Pass::new(&mut unfinished, sets);
+                let mut pass = PipelinePass::new(&mut pending_blocks, sets);
                 let changed = run(&self.pipeline, lines, &mut pass);
                 (changed, self.effects(&batch.context.tenant, pass))
             };
@@ -397,7 +397,7 @@ impl Consumer for Component {
 }
 
 /// Runs `lines` through the pipeline and groups the result by stream.
-fn run(pipeline: &Pipeline, lines: Vec<Line>, pass: &mut Pass<'_>) -> Loki {
+fn run(pipeline: &Pipeline, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Loki {
     let lines = pipeline.run(lines, pass).into_iter();
     Loki::gather(lines.map(|line| (line.labels, line.entry)))
 }

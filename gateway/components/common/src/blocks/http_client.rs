@@ -30,6 +30,8 @@ use engine::net::{
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use syntax::Secret;
 
+use crate::ArgumentError;
+
 /// HTTP client settings: authentication, proxy and TLS.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -87,8 +89,6 @@ struct ProxyArguments<'a> {
     from_environment: bool,
     headers: &'a BTreeMap<String, Vec<Secret>>,
 }
-
-type Wrong = (&'static str, String);
 
 impl Default for HttpClientArguments {
     /// The same values as an empty block.
@@ -178,7 +178,7 @@ impl HttpClientArguments {
 
     /// # Errors
     /// Fails if arguments conflict or a header is invalid.
-    pub fn check(&self) -> Result<(), Wrong> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         let mut given = self.credentials();
         if let (Some(first), Some(second)) = (given.next(), given.next()) {
             return Err((
@@ -201,7 +201,7 @@ impl HttpClientArguments {
 }
 
 impl ProxyArguments<'_> {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let without =
             |argument, needs: &str| Err((argument, format!("has no effect without {needs}")));
         if self.from_environment && !self.url.is_empty() {
@@ -304,7 +304,7 @@ const RESERVED: [HeaderName; 5] = [
 fn headers(
     argument: &'static str,
     given: &BTreeMap<String, Vec<Secret>>,
-) -> Result<HeaderMap, Wrong> {
+) -> Result<HeaderMap, ArgumentError> {
     let mut headers = HeaderMap::new();
     for (name, values) in given {
         let wrong = |why: &str| (argument, format!("contains {name:?}, {why}"));

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::http_client::{HttpClient, HttpClientArguments, url};
+use crate::ArgumentError;
 
 /// The URL to poll and the request to send.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -37,7 +38,7 @@ pub struct PolledUrl {
 }
 
 impl PolledUrl {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (name, value) in [
             ("poll_frequency", self.poll_frequency),
             ("poll_timeout", self.poll_timeout),
@@ -53,7 +54,7 @@ impl PolledUrl {
         self.request().map(drop)
     }
 
-    fn request(&self) -> Result<Request<Bytes>, (&'static str, String)> {
+    fn request(&self) -> Result<Request<Bytes>, ArgumentError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let wrong = |why: &str| ("headers", format!("contains {name:?}, {why}"));

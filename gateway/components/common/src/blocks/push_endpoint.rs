@@ -16,6 +16,7 @@ use super::{
     http_client::{HttpClient, HttpClientArguments},
     user,
 };
+use crate::ArgumentError;
 
 /// A backend to push data to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -52,16 +53,16 @@ pub struct PushEndpoint {
 }
 
 /// Maximum response size. Responses contain only a short error message.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Backoff multiplier. Matches Alloy.
-const BACKOFF_GROWTH: f64 = 2.0;
+const BACKOFF_MULTIPLIER: f64 = 2.0;
 
 /// Backoff jitter as a fraction, so that nodes do not retry in lockstep.
-const BACKOFF_SPREAD: f64 = 0.2;
+const BACKOFF_JITTER: f64 = 0.2;
 
 impl PushEndpoint {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.header_map().map_err(|message| ("headers", message))?;
         for (argument, time) in [
             ("min_backoff_period", self.min_backoff_period),
@@ -122,7 +123,7 @@ impl PushEndpoint {
     }
 
     /// Identifies the endpoint by its URL and username, without the password.
-    fn place(&self) -> String {
+    fn identity(&self) -> String {
         match user::split(&self.url) {
             (url, Some(account)) => format!("{}@{url}", account.username),
             (url, None) => url,
@@ -152,23 +153,23 @@ impl PushEndpoint {
             enabled: true,
             initial: self.min_backoff_period,
             max: self.max_backoff_period.max(self.min_backoff_period),
-            multiplier: BACKOFF_GROWTH,
-            randomization: BACKOFF_SPREAD,
-            max_elapsed: self.patience(),
+            multiplier: BACKOFF_MULTIPLIER,
+            randomization: BACKOFF_JITTER,
+            max_elapsed: self.retry_deadline(),
         }
     }
 
     /// Converts `max_backoff_retries` to a time limit: the sum of the backoffs.
-    fn patience(&self) -> Option<Duration> {
+    fn retry_deadline(&self) -> Option<Duration> {
         if self.max_backoff_retries == 0 {
             return None;
         }
         let longest = self.max_backoff_period.max(self.min_backoff_period);
-        let mut pause = self.min_backoff_period;
+        let mut backoff = self.min_backoff_period;
         let mut all = Duration::ZERO;
         for _ in 0..self.max_backoff_retries {
-            all = all.saturating_add(pause);
-            pause = pause.saturating_mul(2).min(longest);
+            all = all.saturating_add(backoff);
+            backoff = backoff.saturating_mul(2).min(longest);
         }
         Some(all)
     }
@@ -228,7 +229,7 @@ impl Pusher {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = url;
         *request.headers_mut() = content;
-        let (timeout, bytes_max) = (self.timeout, ANSWER_BYTES_MAX);
+        let (timeout, bytes_max) = (self.timeout, RESPONSE_BYTES_MAX);
         let answer = self.client.deliver(request, &private, timeout, bytes_max);
         match answer.await {
             Ok(answer) => Ok(answer),
@@ -265,18 +266,18 @@ pub fn endpoints<'e>(
     endpoints: impl Iterator<Item = (&'e PushEndpoint, &'e str)>,
 ) -> Result<Arc<Endpoints>, String> {
     let endpoints: Vec<_> = endpoints.collect();
-    let places = endpoints
+    let identities = endpoints
         .iter()
         .map(|(endpoint, tenant)| match endpoint.name.as_str() {
             "" => {
                 let account = endpoint.client().basic_auth;
                 let account = account.map(|account| account.username);
                 let rest = format!("{tenant} {account:?} {:?}", endpoint.headers);
-                (short_hash(&endpoint.place()), rest)
+                (short_hash(&endpoint.identity()), rest)
             }
             name => (name.to_owned(), String::new()),
         });
-    let keys = keys(&places.collect::<Vec<_>>());
+    let keys = keys(&identities.collect::<Vec<_>>());
     let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
     if let Some(host) = twice.map(|at| endpoints[at].0.host()) {
         return Err(format!(
@@ -294,11 +295,11 @@ pub fn endpoints<'e>(
 /// Computes a queue key for each endpoint. Endpoints that share a URL, such as tenants of one
 /// backend, get a hash of their other settings as a suffix.
 pub fn keys(endpoints: &[(String, String)]) -> Vec<String> {
-    let key = |(place, rest): &(String, String)| {
-        let there = endpoints.iter().filter(|(other, _)| other == place);
+    let key = |(identity, rest): &(String, String)| {
+        let there = endpoints.iter().filter(|(other, _)| other == identity);
         match there.count() {
-            1 => place.clone(),
-            _ => format!("{place}~{}", short_hash(rest)),
+            1 => identity.clone(),
+            _ => format!("{identity}~{}", short_hash(rest)),
         }
     };
     endpoints.iter().map(key).collect()
@@ -335,7 +336,7 @@ mod tests {
         let endpoint = endpoint(r#"url = "http://me:key@loki:3100/push""#).unwrap();
         assert_eq!(endpoint.url().unwrap(), "http://loki:3100/push");
         assert_eq!(endpoint.shown_url(), "http://loki:3100/push");
-        assert_eq!(endpoint.place(), "me@http://loki:3100/push");
+        assert_eq!(endpoint.identity(), "me@http://loki:3100/push");
         let account = endpoint.client().basic_auth.unwrap();
         assert_eq!(account.username, "me");
         assert_eq!(account.password.unwrap().expose(), "key");
@@ -344,9 +345,9 @@ mod tests {
     #[test]
     fn max_retries_becomes_sum_of_backoffs() {
         let text = "url = \"http://a\"\nmax_backoff_retries = 4\nmax_backoff_period = \"2s\"";
-        let patience = endpoint(text).unwrap().retry().max_elapsed;
+        let retry_deadline = endpoint(text).unwrap().retry().max_elapsed;
         let pauses = Duration::from_millis(500 + 1000 + 2000 + 2000);
-        assert_eq!(patience, Some(pauses));
+        assert_eq!(retry_deadline, Some(pauses));
     }
 
     #[test]
@@ -369,8 +370,8 @@ mod tests {
     fn invalid_url_is_only_a_warning() {
         for url in ["", "loki:3100/push", "<URL>"] {
             let text = format!("url = {url:?}");
-            let said = crate::testing::warnings::<PushEndpoint>(&text);
-            assert!(said[0].contains("data is queued"), "{said:?}");
+            let warnings = crate::testing::warnings::<PushEndpoint>(&text);
+            assert!(warnings[0].contains("data is queued"), "{warnings:?}");
             let pusher = Pusher::new(&endpoint(&text).unwrap()).unwrap();
             assert!(pusher.url().unwrap_err().contains("expected http://"));
         }

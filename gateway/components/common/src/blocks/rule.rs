@@ -2,6 +2,8 @@
 
 use engine::relabel::{Action, Rule, RuleError, Rules, Settings};
 
+use crate::ArgumentError;
+
 /// A relabeling rule.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -31,7 +33,7 @@ pub struct RuleBlock {
 }
 
 impl RuleBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.compile() {
             Ok(_) => Ok(()),
             Err(RuleError { argument, message }) => Err((argument, message)),

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     go_text::{self, cut},
     time,
 };
@@ -13,7 +14,7 @@ use serde::Deserialize;
 
 use super::{
     line::Line,
-    stage::{Builder, Pass, Stage},
+    stage::{PipelinePass, Stage, StageBuilder},
 };
 
 /// How long to wait for the next part of a split line. The container may have died mid-line.
@@ -56,13 +57,13 @@ fn docker(line: &str) -> Option<DockerLine> {
 }
 
 impl DockerStage {
-    pub(super) fn build(&self, builder: &mut Builder) -> Docker {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Docker {
         Docker(builder.joins())
     }
 }
 
 impl Stage for Docker {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.0);
         for mut line in lines {
@@ -131,14 +132,14 @@ pub(super) struct Cri {
 }
 
 impl CriStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_partial_lines {
             0 => Err(("max_partial_lines", "must be greater than 0".to_owned())),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn build(&self, builder: &mut Builder) -> Cri {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Cri {
         let bytes_max = usize::try_from(self.max_partial_line_size).unwrap_or(usize::MAX);
         Cri {
             number: builder.joins(),
@@ -174,7 +175,7 @@ fn cri(line: &str) -> Option<(&str, &str, bool, &str)> {
 }
 
 impl Stage for Cri {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut out = Vec::with_capacity(lines.len());
         let (mut flushed, mut truncated) = (0, 0);
         let mut blocks = pass.blocks(self.number);
@@ -195,13 +196,13 @@ impl Stage for Cri {
             }
             line.set_label("stream", stream);
             let labels: &Arc<Labels> = &line.labels;
-            let goes_on = blocks.has(labels);
-            if !is_part && !goes_on {
+            let is_streaming = blocks.has(labels);
+            if !is_part && !is_streaming {
                 line.entry.line = content.to_owned();
                 out.push(line);
                 continue;
             }
-            if !goes_on && blocks.len() >= self.lines_max {
+            if !is_streaming && blocks.len() >= self.lines_max {
                 let ended = blocks.end_all();
                 flushed += ended.len() as u64;
                 out.extend(ended);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use common::time::now;
+use common::{ArgumentError, time::now};
 use regex::Regex;
 use syntax::ByteSize;
 
 use super::{
     line::Line,
-    stage::{Builder, Each, Reason, pattern},
+    stage::{DropReason, LineStage, StageBuilder, pattern},
 };
 
 /// Drops entries that meet all of the configured conditions.
@@ -51,10 +51,8 @@ pub struct SamplingStage {
     rate: f64,
 }
 
-type Wrong = (&'static str, String);
-
 impl DropStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let has_text = !self.source.is_empty() || !self.expression.is_empty();
         if !has_text && self.older_than.is_zero() && self.longer_than.is_none() {
             let reason = "or expression, older_than or longer_than must be set";
@@ -89,7 +87,7 @@ impl DropStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &Builder) -> Result<Drop, String> {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, String> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
         Ok(Drop {
             regex: self.regex()?,
@@ -115,7 +113,7 @@ pub(super) struct Drop {
     separator: String,
     longer_than: Option<u64>,
     older_than: Option<Duration>,
-    reason: Reason,
+    reason: DropReason,
 }
 
 impl Drop {
@@ -157,25 +155,25 @@ impl Drop {
     }
 }
 
-impl Each for Drop {
+impl LineStage for Drop {
     fn apply(&self, line: &mut Line) -> bool {
         !self.drops(line)
     }
 
-    fn reason(&self) -> Option<&Reason> {
+    fn reason(&self) -> Option<&DropReason> {
         Some(&self.reason)
     }
 }
 
 impl SamplingStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (0.0..=1.0).contains(&self.rate) {
             true => Ok(()),
             false => Err(("rate", "must be between 0 and 1".to_owned())),
         }
     }
 
-    pub(super) fn build(&self, builder: &Builder) -> Sampling {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Sampling {
         Sampling {
             rate: self.rate,
             reason: builder.drops.of(&self.drop_counter_reason),
@@ -186,15 +184,15 @@ impl SamplingStage {
 /// `stage.sampling`.
 pub(super) struct Sampling {
     rate: f64,
-    reason: Reason,
+    reason: DropReason,
 }
 
-impl Each for Sampling {
+impl LineStage for Sampling {
     fn apply(&self, _: &mut Line) -> bool {
         self.rate >= 1.0 || rand::random::<f64>() < self.rate
     }
 
-    fn reason(&self) -> Option<&Reason> {
+    fn reason(&self) -> Option<&DropReason> {
         Some(&self.reason)
     }
 }

@@ -2,12 +2,13 @@
 
 use std::sync::LazyLock;
 
+use common::ArgumentError;
 use regex::Regex;
 use serde::de::IgnoredAny;
 
 use super::{
     line::Line,
-    stage::{Each, Pass, Stage},
+    stage::{LineStage, PipelinePass, Stage},
 };
 
 /// Strips ANSI color codes and other escape sequences from lines.
@@ -23,7 +24,7 @@ static COLOURS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-impl Each for DecolorizeStage {
+impl LineStage for DecolorizeStage {
     fn apply(&self, line: &mut Line) -> bool {
         if let Some(colours) = &*COLOURS
             && line.entry.line.contains(['\u{1b}', '\u{9b}'])
@@ -44,7 +45,7 @@ pub struct SplitJsonStage {
 }
 
 impl SplitJsonStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.source.as_deref() {
             Some("") => Err(("source", "must not be empty".to_owned())),
             _ => Ok(()),
@@ -74,7 +75,7 @@ fn items(text: &str) -> Option<Vec<String>> {
 }
 
 impl Stage for SplitJsonStage {
-    fn run(&self, lines: Vec<Line>, _: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut out = Vec::with_capacity(lines.len());
         for line in lines {
             let items: Option<Vec<String>> = line

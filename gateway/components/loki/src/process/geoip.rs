@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use common::ArgumentError;
 use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader};
 use serde_json::Value as Json;
 
@@ -9,7 +10,7 @@ use super::{
     jmespath::Path,
     json::simple,
     line::{Extracted, Line, Value},
-    stage::Each,
+    stage::LineStage,
 };
 
 /// Looks up the location of an IP address. Results become extracted values whose names start with
@@ -31,7 +32,7 @@ pub struct GeoIpStage {
     /// country and continent values. `asn` sets `geoip_autonomous_system_number` and
     /// `geoip_autonomous_system_organization`.
     #[attr]
-    db_type: Option<Kind>,
+    db_type: Option<DatabaseType>,
     /// Name of the extracted value that contains the IP address.
     #[attr]
     source: String,
@@ -39,7 +40,7 @@ pub struct GeoIpStage {
 
 /// The type of a database.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DatabaseType {
     /// Autonomous systems and their operators.
     #[keyword("asn")]
     Asn,
@@ -72,7 +73,7 @@ const COUNTRY: &[Field] = &[
 ];
 
 /// The most specific subdivision comes last.
-const PART: PathElement<'static> = PathElement::IndexFromEnd(0);
+const SUBDIVISION: PathElement<'static> = PathElement::IndexFromEnd(0);
 
 const CITY: &[Field] = &[
     ("geoip_city_name", &[at("city"), at("names"), at("en")]),
@@ -80,15 +81,15 @@ const CITY: &[Field] = &[
     ("geoip_timezone", &[at("location"), at("time_zone")]),
     (
         "geoip_subdivision_name",
-        &[at("subdivisions"), PART, at("names"), at("en")],
+        &[at("subdivisions"), SUBDIVISION, at("names"), at("en")],
     ),
     (
         "geoip_subdivision_code",
-        &[at("subdivisions"), PART, at("iso_code")],
+        &[at("subdivisions"), SUBDIVISION, at("iso_code")],
     ),
 ];
 
-const PLACE: [Field; 2] = [
+const COORDINATES: [Field; 2] = [
     ("geoip_location_latitude", &[at("location"), at("latitude")]),
     (
         "geoip_location_longitude",
@@ -109,13 +110,13 @@ const ORGANIZATION: &[Field] = &[(
 /// `stage.geoip`, with its database loaded.
 pub(super) struct Stage {
     database: Reader<Vec<u8>>,
-    kind: Option<Kind>,
+    kind: Option<DatabaseType>,
     custom: Vec<(String, Path)>,
     source: String,
 }
 
 impl GeoIpStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (argument, value) in [("db", &self.db), ("source", &self.source)] {
             if value.is_empty() {
                 return Err((argument, "must not be empty".to_owned()));
@@ -143,12 +144,12 @@ impl GeoIpStage {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         let address = line.extracted.text(&self.source);
         let address = address.and_then(|text| text.parse::<IpAddr>().ok());
         if let Some(address) = address
-            && let Err(error) = self.look(address, &mut line.extracted)
+            && let Err(error) = self.lookup(address, &mut line.extracted)
         {
             tracing::debug!(%address, "GeoIP lookup failed: {error}");
         }
@@ -157,23 +158,23 @@ impl Each for Stage {
 }
 
 impl Stage {
-    fn look(&self, address: IpAddr, values: &mut Extracted) -> Result<(), MaxMindDbError> {
+    fn lookup(&self, address: IpAddr, values: &mut Extracted) -> Result<(), MaxMindDbError> {
         let found = self.database.lookup(address)?;
         match self.kind {
             None => {}
-            Some(Kind::Country) => texts(&found, COUNTRY, values)?,
-            Some(Kind::City) => {
+            Some(DatabaseType::Country) => texts(&found, COUNTRY, values)?,
+            Some(DatabaseType::City) => {
                 texts(&found, COUNTRY, values)?;
                 texts(&found, CITY, values)?;
-                let [latitude, longitude] = PLACE.map(|(_, path)| number(&found, path));
+                let [latitude, longitude] = COORDINATES.map(|(_, path)| number(&found, path));
                 let place = [latitude?, longitude?];
                 if place.iter().any(|degrees| *degrees != 0.0) {
-                    for ((name, _), degrees) in PLACE.iter().zip(place) {
+                    for ((name, _), degrees) in COORDINATES.iter().zip(place) {
                         values.set(name, Value::Number(degrees));
                     }
                 }
             }
-            Some(Kind::Asn) => {
+            Some(DatabaseType::Asn) => {
                 texts(&found, ORGANIZATION, values)?;
                 let (name, path) = NUMBER;
                 let system = found
@@ -312,7 +313,7 @@ mod tests {
     }
 
     /// Returns the values that the stage extracts for an address.
-    fn look(record: &Json, arguments: &str, address: &str) -> String {
+    fn lookup(record: &Json, arguments: &str, address: &str) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), database(record)).unwrap();
         let path = file.path().display();
@@ -357,9 +358,9 @@ mod tests {
                 "f=[1,2] team=shop",
             ),
         ] {
-            assert_eq!(look(&record, arguments, "1.2.3.4"), expected);
+            assert_eq!(lookup(&record, arguments, "1.2.3.4"), expected);
             for other in ["1.2.4.4", "::1", "nonsense"] {
-                assert_eq!(look(&record, arguments, other), "", "{other}");
+                assert_eq!(lookup(&record, arguments, other), "", "{other}");
             }
         }
     }

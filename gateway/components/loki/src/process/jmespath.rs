@@ -54,13 +54,13 @@ enum Token {
     Sign(&'static str),
 }
 
-const SIGNS: [&str; 32] = [
+const OPERATORS: [&str; 32] = [
     "||", "&&", "==", "!=", "<=", ">=", "[?", "[]", "//", ".", "[", "]", "*", "|", "!", "<", ">",
     "(", ")", "{", "}", ":", ",", "@", "&", "+", "-", "/", "%", "\u{2212}", "\u{d7}", "\u{f7}",
 ];
 
 /// Hint for field names that need quoting.
-const QUOTES: &str = "field names with characters other than letters, digits and _ must be quoted, as in \
+const QUOTING_HINT: &str = "field names with characters other than letters, digits and _ must be quoted, as in \
      \"\\\"user-agent\\\"\"";
 
 impl Path {
@@ -80,7 +80,7 @@ impl Path {
         match parser.at == parser.tokens.len() {
             true => Ok(Self(node)),
             false => Err(format!(
-                "{text:?}: unexpected input after the expression; {QUOTES}"
+                "{text:?}: unexpected input after the expression; {QUOTING_HINT}"
             )),
         }
     }
@@ -106,8 +106,9 @@ impl Path {
 
     /// Returns a warning if an expression looks like an unquoted field name with a dash. It parses
     /// as a subtraction and never matches.
-    pub(super) fn doubts(expressions: &BTreeMap<String, String>) -> Option<String> {
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+    pub(super) fn dash_warning(expressions: &BTreeMap<String, String>) -> Option<String> {
+        let is_part =
+            |character: char| character.is_ascii_alphanumeric() || "_.-".contains(character);
         let texts = expressions
             .iter()
             .map(|(name, expression)| match &**expression {
@@ -117,7 +118,7 @@ impl Path {
         let mut dashed = texts.filter(|text| text.contains('-') && text.chars().all(is_part));
         let text = dashed.next()?;
         Some(format!(
-            "contains {text:?}, which is parsed as a subtraction and never matches: {QUOTES}"
+            "contains {text:?}, which is parsed as a subtraction and never matches: {QUOTING_HINT}"
         ))
     }
 
@@ -134,7 +135,8 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
     while let Some(first) = rest.chars().next() {
         let length = match first {
             'a'..='z' | 'A'..='Z' | '_' => {
-                let is_part = |letter: &char| letter.is_ascii_alphanumeric() || *letter == '_';
+                let is_part =
+                    |character: &char| character.is_ascii_alphanumeric() || *character == '_';
                 let length = rest.chars().take_while(is_part).count();
                 tokens.push(Token::Name(rest[..length].to_owned()));
                 length
@@ -163,9 +165,9 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
                 end + 1
             }
             _ => {
-                let sign = SIGNS.iter().find(|sign| rest.starts_with(*sign));
+                let sign = OPERATORS.iter().find(|sign| rest.starts_with(*sign));
                 let sign =
-                    sign.ok_or_else(|| format!("unexpected character {first:?}; {QUOTES}"))?;
+                    sign.ok_or_else(|| format!("unexpected character {first:?}; {QUOTING_HINT}"))?;
                 tokens.push(Token::Sign(sign));
                 sign.len()
             }
@@ -176,15 +178,15 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
 }
 
 fn is_number(text: &str) -> bool {
-    text.starts_with(|letter: char| letter.is_ascii_digit())
+    text.starts_with(|character: char| character.is_ascii_digit())
 }
 
 /// Finds the quote that closes the one at the start of `text`.
 fn closing(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
-    text.char_indices().skip(1).find_map(|(at, letter)| {
-        let ends = letter == quote && !escaped;
-        escaped = letter == '\\' && !escaped;
+    text.char_indices().skip(1).find_map(|(at, character)| {
+        let ends = character == quote && !escaped;
+        escaped = character == '\\' && !escaped;
         ends.then_some(at)
     })
 }
@@ -196,7 +198,7 @@ struct Parser {
 }
 
 /// Left binding power of a token.
-fn strength(token: &Token) -> u8 {
+fn binding_power(token: &Token) -> u8 {
     match token {
         Token::Sign("|") => 1,
         Token::Sign("||") => 2,
@@ -206,13 +208,13 @@ fn strength(token: &Token) -> u8 {
         Token::Sign("[?") => 21,
         Token::Sign(".") => 40,
         Token::Sign("[") => 55,
-        Token::Sign(sign) => computed(sign).unwrap_or_default(),
+        Token::Sign(sign) => arithmetic_power(sign).unwrap_or_default(),
         _ => 0,
     }
 }
 
 /// Binding power of an arithmetic operator.
-fn computed(sign: &str) -> Option<u8> {
+fn arithmetic_power(sign: &str) -> Option<u8> {
     match sign {
         "+" | "-" | "\u{2212}" => Some(6),
         "/" | "//" | "%" | "\u{d7}" | "\u{f7}" => Some(7),
@@ -257,10 +259,10 @@ impl Parser {
         }
         let mut left = self.first()?;
         while let Some(token) = self.peek().cloned()
-            && strength(&token) > least
+            && binding_power(&token) > least
         {
             self.at += 1;
-            left = self.further(left, &token)?;
+            left = self.parse_infix(left, &token)?;
         }
         self.depth -= 1;
         Ok(left)
@@ -297,12 +299,12 @@ impl Parser {
         }
     }
 
-    fn further(&mut self, left: Node, token: &Token) -> Result<Node, String> {
+    fn parse_infix(&mut self, left: Node, token: &Token) -> Result<Node, String> {
         let left = Box::new(left);
         if let Token::Sign(sign) = token
-            && let Some(strength) = computed(sign)
+            && let Some(binding_power) = arithmetic_power(sign)
         {
-            let right = Box::new(self.expression(strength)?);
+            let right = Box::new(self.expression(binding_power)?);
             return Ok(Node::Compute(sign, left, right));
         }
         match token {
@@ -371,10 +373,10 @@ impl Parser {
     fn projection(&mut self, make: impl FnOnce(Box<Node>) -> Node) -> Result<Node, String> {
         let mut right = Node::Current;
         while let Some(token) = self.peek().cloned()
-            && strength(&token) >= PROJECTION
+            && binding_power(&token) >= PROJECTION
         {
             self.at += 1;
-            right = self.further(right, &token)?;
+            right = self.parse_infix(right, &token)?;
         }
         Ok(make(Box::new(right)))
     }
@@ -530,8 +532,8 @@ fn slice(data: &Json, start: Option<i64>, end: Option<i64>, step: i64) -> Json {
     match data {
         Json::Array(items) => Json::Array(part(items, start, end, step)),
         Json::String(text) => {
-            let letters: Vec<char> = text.chars().collect();
-            Json::String(part(&letters, start, end, step).into_iter().collect())
+            let characters: Vec<char> = text.chars().collect();
+            Json::String(part(&characters, start, end, step).into_iter().collect())
         }
         _ => Json::Null,
     }

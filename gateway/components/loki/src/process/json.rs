@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use common::{go_json, go_text};
+use common::{ArgumentError, go_json, go_text};
 use regex::Regex;
 use serde_json::{Map, Value as Json};
 
 use super::{
     jmespath::Path,
     line::{Line, Value},
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
 
 /// Extracts values from JSON.
@@ -40,7 +40,7 @@ pub(super) struct Stage {
 }
 
 impl JsonStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.expressions.is_empty() && self.regex.is_empty() {
             return Err(("expressions", "or regex must be set".to_owned()));
         }
@@ -53,7 +53,7 @@ impl JsonStage {
     }
 
     fn warnings(&self) -> Option<(&'static str, String)> {
-        Path::doubts(&self.expressions).map(|why| ("expressions", why))
+        Path::dash_warning(&self.expressions).map(|why| ("expressions", why))
     }
 
     /// # Errors
@@ -71,7 +71,7 @@ impl JsonStage {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;

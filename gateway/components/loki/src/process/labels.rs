@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::labels::TENANT, line::Line, stage::Each};
+use super::{super::labels::TENANT, line::Line, stage::LineStage};
+use common::ArgumentError;
 
 /// Sets labels from extracted values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -74,14 +75,14 @@ pub struct TenantStage {
 /// As in OpenTelemetry, any non-empty string is a valid name.
 pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
-) -> Result<(), (&'static str, String)> {
+) -> Result<(), ArgumentError> {
     match names.any(String::is_empty) {
         true => Err(("values", "contains an empty label name".to_owned())),
         false => Ok(()),
     }
 }
 
-fn check_some(is_empty: bool) -> Result<(), (&'static str, String)> {
+fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
     match is_empty {
         true => Err(("values", "must not be empty".to_owned())),
         false => Ok(()),
@@ -98,12 +99,12 @@ pub(super) fn renamed(values: &BTreeMap<String, Option<String>>) -> Vec<(String,
 }
 
 impl LabelsStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())
     }
 }
 
-impl Each for LabelsStage {
+impl LineStage for LabelsStage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, source) in &self.values {
             let source = source.as_deref().filter(|source| !source.is_empty());
@@ -125,12 +126,12 @@ impl Each for LabelsStage {
 }
 
 impl StaticLabelsStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())
     }
 }
 
-impl Each for StaticLabelsStage {
+impl LineStage for StaticLabelsStage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, value) in &self.values {
             if let Some(value) = value.as_deref().filter(|value| !value.is_empty()) {
@@ -142,12 +143,12 @@ impl Each for StaticLabelsStage {
 }
 
 impl LabelDropStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_some(self.values.is_empty())
     }
 }
 
-impl Each for LabelDropStage {
+impl LineStage for LabelDropStage {
     fn apply(&self, line: &mut Line) -> bool {
         line.retain_labels(|name| !self.values.iter().any(|dropped| dropped == name));
         true
@@ -155,12 +156,12 @@ impl Each for LabelDropStage {
 }
 
 impl LabelKeepStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_some(self.values.is_empty())
     }
 }
 
-impl Each for LabelKeepStage {
+impl LineStage for LabelKeepStage {
     fn apply(&self, line: &mut Line) -> bool {
         line.retain_labels(|name| self.values.iter().any(|kept| kept == name));
         true
@@ -168,7 +169,7 @@ impl Each for LabelKeepStage {
 }
 
 impl TenantStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let given = [&self.label, &self.source, &self.value];
         match given.iter().filter(|text| !text.is_empty()).count() {
             1 => Ok(()),
@@ -181,7 +182,7 @@ impl TenantStage {
     }
 }
 
-impl Each for TenantStage {
+impl LineStage for TenantStage {
     fn apply(&self, line: &mut Line) -> bool {
         let tenant = if !self.source.is_empty() {
             line.extracted

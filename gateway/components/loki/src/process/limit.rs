@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::batch::{Refusal, RefusalKind};
 use tokio::time::{Instant, sleep};
 
 use super::{
     line::Line,
-    stage::{Builder, DropsByLabel, Pass, Reason, Stage},
+    stage::{DropReason, DropsByLabel, PipelinePass, Stage, StageBuilder},
 };
 
 /// Lower bound of `max_distinct_labels`. Matches Alloy.
@@ -46,7 +47,7 @@ pub struct LimitStage {
 }
 
 impl LimitStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.rate <= 0.0 || !self.rate.is_finite() {
             return Err(("rate", "must be greater than 0".to_owned()));
         }
@@ -59,23 +60,23 @@ impl LimitStage {
         Ok(())
     }
 
-    pub(super) fn build(&self, builder: &mut Builder) -> Box<dyn Stage> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Box<dyn Stage> {
         let rate = Rate {
             lines_per_second: self.rate,
             #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
             burst: self.burst as f64,
         };
         if !self.drop {
-            let gate = Arc::new(Gate {
+            let limit = Arc::new(BlockingLimit {
                 rate,
                 bucket: Mutex::new(rate.full()),
             });
-            builder.gates.push(gate.clone());
-            return Box::new(gate);
+            builder.blocking_limits.push(limit.clone());
+            return Box::new(limit);
         }
         let labels = usize::try_from(self.max_distinct_labels).unwrap_or(usize::MAX);
         let label = Some(&self.by_label_name).filter(|name| !name.is_empty());
-        Box::new(Limit {
+        Box::new(DroppingLimit {
             rate,
             label: label.map(|name| (name.clone(), Arc::new(builder.drops.by_label(name)))),
             labels_max: labels.max(LABELS_MIN),
@@ -93,21 +94,21 @@ struct Rate {
 
 /// A token bucket. A negative balance counts lines that passed ahead of the rate.
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
 impl Rate {
-    fn full(self) -> Bucket {
-        Bucket {
+    fn full(self) -> TokenBucket {
+        TokenBucket {
             left: self.burst,
             at: Instant::now(),
         }
     }
 
     /// Adds the tokens accrued since the last refill.
-    fn fill(self, bucket: &mut Bucket) {
+    fn fill(self, bucket: &mut TokenBucket) {
         let now = Instant::now();
         let more = now.duration_since(bucket.at).as_secs_f64() * self.lines_per_second;
         bucket.left = (bucket.left + more).min(self.burst);
@@ -118,16 +119,16 @@ impl Rate {
 // === Dropping ===
 
 /// A rate limit that drops lines.
-struct Limit {
+struct DroppingLimit {
     rate: Rate,
     /// The label to limit by, and its drop counters.
     label: Option<(String, Arc<DropsByLabel>)>,
     labels_max: usize,
-    buckets: Mutex<HashMap<String, Bucket>>,
-    reason: Reason,
+    buckets: Mutex<HashMap<String, TokenBucket>>,
+    reason: DropReason,
 }
 
-impl Limit {
+impl DroppingLimit {
     fn allows(&self, value: &str) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= self.labels_max && !buckets.contains_key(value) {
@@ -146,8 +147,8 @@ impl Limit {
     }
 }
 
-impl Stage for Limit {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+impl Stage for DroppingLimit {
+    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let before = lines.len();
         let mut values: BTreeMap<String, u64> = BTreeMap::new();
         lines.retain(|line| match &self.label {
@@ -176,13 +177,13 @@ impl Stage for Limit {
 
 /// A rate limit that delays senders.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct BlockingLimit {
     rate: Rate,
-    bucket: Mutex<Bucket>,
+    bucket: Mutex<TokenBucket>,
 }
 
-impl Gate {
-    fn with<T>(&self, action: impl FnOnce(&mut Bucket) -> T) -> T {
+impl BlockingLimit {
+    fn with<T>(&self, action: impl FnOnce(&mut TokenBucket) -> T) -> T {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         self.rate.fill(&mut bucket);
         action(&mut bucket)
@@ -219,10 +220,10 @@ impl Gate {
     }
 }
 
-impl Stage for Arc<Gate> {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
-        let (gate, passed) = (self.clone(), lines.len());
-        pass.effects.then(move || gate.pass(passed));
+impl Stage for Arc<BlockingLimit> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+        let (limit, passed) = (self.clone(), lines.len());
+        pass.effects.then(move || limit.pass(passed));
         lines
     }
 }
@@ -237,20 +238,20 @@ mod tests {
             lines_per_second: 10.0,
             burst: 5.0,
         };
-        let gate = Gate {
+        let limit = BlockingLimit {
             rate,
             bucket: Mutex::new(rate.full()),
         };
         let began = Instant::now();
         let mut passed = 0;
         while began.elapsed() < Duration::from_secs(60) {
-            gate.open().await.unwrap();
-            gate.pass(20);
+            limit.open().await.unwrap();
+            limit.pass(20);
             passed += 20;
         }
         assert!((600..=640).contains(&passed), "{passed}");
-        gate.pass(1000);
-        let refusal = gate.open().await.unwrap_err();
+        limit.pass(1000);
+        let refusal = limit.open().await.unwrap_err();
         let RefusalKind::Throttled { retry_after } = refusal.kind else {
             panic!("{refusal:?}");
         };
@@ -259,17 +260,17 @@ mod tests {
             "{retry_after:?}"
         );
         sleep(retry_after).await;
-        gate.open().await.unwrap();
+        limit.open().await.unwrap();
         let rate = Rate {
             lines_per_second: 1e-18,
             burst: 1.0,
         };
-        let gate = Gate {
+        let limit = BlockingLimit {
             rate,
             bucket: Mutex::new(rate.full()),
         };
-        gate.pass(1);
-        let refusal = gate.open().await.unwrap_err();
+        limit.pass(1);
+        let refusal = limit.open().await.unwrap_err();
         let retry_after = RETRY_MAX;
         assert_eq!(refusal.kind, RefusalKind::Throttled { retry_after });
     }

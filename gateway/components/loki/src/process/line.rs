@@ -22,7 +22,7 @@ pub(super) struct Line {
 
 /// Everything about a line except its text. It can outlive a batch.
 #[derive(Clone, Debug)]
-pub(super) struct Head {
+pub(super) struct LineHeader {
     labels: Arc<Labels>,
     timestamp_nanoseconds: i64,
     metadata: Vec<(String, String)>,
@@ -77,8 +77,8 @@ impl Line {
     }
 
     /// Copies everything except the text.
-    pub(super) fn head(&self) -> Head {
-        Head {
+    pub(super) fn head(&self) -> LineHeader {
+        LineHeader {
             labels: self.labels.clone(),
             timestamp_nanoseconds: self.entry.timestamp_nanoseconds,
             metadata: self.entry.metadata.clone(),
@@ -133,7 +133,7 @@ impl Line {
     }
 }
 
-impl Head {
+impl LineHeader {
     /// Builds the line that results from joining the lines `joined`.
     pub(super) fn line(&self, text: String, joined: Vec<usize>, sets: &Rc<LabelSets>) -> Line {
         let entry = Entry {
@@ -199,7 +199,7 @@ impl Extracted {
     pub(super) fn set(&mut self, name: &str, value: Value) {
         match self.shared.iter().find(|(found, _)| found == name) {
             Some((_, present)) if *present == value => return,
-            Some(_) => self.part(),
+            Some(_) => self.unshare(),
             None => {}
         }
         match self.own.iter_mut().find(|(found, _)| found == name) {
@@ -214,7 +214,7 @@ impl Extracted {
 
     pub(super) fn remove(&mut self, name: &str) {
         if self.shared.iter().any(|(found, _)| found == name) {
-            self.part();
+            self.unshare();
         }
         self.own.retain(|(found, _)| found != name);
     }
@@ -226,14 +226,14 @@ impl Extracted {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Value)> {
-        self.part();
+        self.unshare();
         self.own
             .iter_mut()
             .map(|(name, value)| (name.as_str(), value))
     }
 
     /// Copies the shared values so that they can be modified.
-    fn part(&mut self) {
+    fn unshare(&mut self) {
         let shared = std::mem::take(&mut self.shared);
         self.own.splice(..0, shared.iter().cloned());
     }

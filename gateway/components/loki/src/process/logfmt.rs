@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use common::logfmt::Pairs;
+use common::{ArgumentError, logfmt::Pairs};
 
 use super::{
     line::Line,
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
 
 /// Extracts values from logfmt `key=value` pairs.
@@ -34,7 +34,7 @@ pub(super) struct Stage {
 }
 
 impl LogfmtStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.mapping.is_empty() && self.regex.is_empty() {
             return Err(("mapping", "or regex must be set".to_owned()));
         }
@@ -59,7 +59,7 @@ impl LogfmtStage {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         line.read(self.source.as_deref(), |line, text| {
             for (key, value) in Pairs::new(text) {

@@ -1,5 +1,6 @@
 //! `stage.match`: applies stages to entries that match a LogQL selector.
 
+use common::ArgumentError;
 use engine::{batch::Labels, relabel::Pattern};
 use regex::Regex;
 
@@ -7,7 +8,7 @@ use super::{
     super::labels::Reader,
     Pipeline, StageBlock,
     line::Line,
-    stage::{Builder, Pass, Reason, Stage, pattern},
+    stage::{DropReason, PipelinePass, Stage, StageBuilder, pattern},
 };
 
 /// Applies nested stages to, or drops, entries that match a selector.
@@ -46,11 +47,11 @@ pub(super) struct Match {
     selector: Selector,
     /// `None` if matching entries are dropped.
     pipeline: Option<Pipeline>,
-    reason: Reason,
+    reason: DropReason,
 }
 
 impl MatchStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (self.action, self.stages.is_empty()) {
             (Action::Keep, true) => {
                 return Err((
@@ -70,7 +71,7 @@ impl MatchStage {
 
     /// # Errors
     /// Fails if the selector or a nested stage is invalid.
-    pub(super) fn build(&self, builder: &mut Builder) -> Result<Match, String> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Match, String> {
         let reason = match self.drop_counter_reason.as_str() {
             "" => "match_stage",
             reason => reason,
@@ -87,7 +88,7 @@ impl MatchStage {
 }
 
 impl Stage for Match {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let (mut picked, mut others) = (Vec::new(), Vec::new());
         for line in lines {
             match self.selector.matches(&line.labels, &line.entry.line) {
@@ -119,18 +120,18 @@ impl Stage for Match {
 /// Label matchers and line filters.
 #[derive(Clone, Debug)]
 struct Selector {
-    labels: Vec<(String, Test)>,
-    lines: Vec<Filter>,
+    labels: Vec<(String, LabelMatcher)>,
+    lines: Vec<LineFilter>,
 }
 
 #[derive(Clone, Debug)]
-enum Test {
+enum LabelMatcher {
     Is(String, bool),
     Matches(Pattern, bool),
 }
 
 #[derive(Clone, Debug)]
-enum Filter {
+enum LineFilter {
     Contains(String, bool),
     Matches(Regex, bool),
 }
@@ -155,9 +156,9 @@ impl Selector {
             let test = match sign.ends_with('~') {
                 true => {
                     let pattern = Pattern::new(&value).map_err(|error| error.to_string())?;
-                    Test::Matches(pattern, wanted)
+                    LabelMatcher::Matches(pattern, wanted)
                 }
-                false => Test::Is(value, wanted),
+                false => LabelMatcher::Is(value, wanted),
             };
             labels.push((name, test));
             if !reader.take(",") {
@@ -174,8 +175,8 @@ impl Selector {
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
             lines.push(match sign.ends_with('~') {
-                true => Filter::Matches(pattern("filter", &value)?, wanted),
-                false => Filter::Contains(value, wanted),
+                true => LineFilter::Matches(pattern("filter", &value)?, wanted),
+                false => LineFilter::Contains(value, wanted),
             });
         }
         Ok(Self { labels, lines })
@@ -186,14 +187,14 @@ impl Selector {
         let labels_match = tests.all(|(name, test)| {
             let value = labels.get(name).unwrap_or_default();
             match test {
-                Test::Is(expected, wanted) => (expected == value) == *wanted,
-                Test::Matches(pattern, wanted) => pattern.is_match(value) == *wanted,
+                LabelMatcher::Is(expected, wanted) => (expected == value) == *wanted,
+                LabelMatcher::Matches(pattern, wanted) => pattern.is_match(value) == *wanted,
             }
         });
         labels_match
             && self.lines.iter().all(|filter| match filter {
-                Filter::Contains(text, wanted) => line.contains(text.as_str()) == *wanted,
-                Filter::Matches(regex, wanted) => regex.is_match(line) == *wanted,
+                LineFilter::Contains(text, wanted) => line.contains(text.as_str()) == *wanted,
+                LineFilter::Matches(regex, wanted) => regex.is_match(line) == *wanted,
             })
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use common::ArgumentError;
 use regex::Regex;
 
 use super::{
     labels::{check_names, renamed},
     line::Line,
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
 
 /// Sets structured metadata from extracted values and labels. Labels that are used are removed.
@@ -39,7 +40,7 @@ pub(super) struct Stage {
 }
 
 impl StructuredMetadataStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())?;
         self.build().map(drop).map_err(|error| ("regex", error))
     }
@@ -66,7 +67,7 @@ fn set(line: &mut Line, name: &str, value: String) {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, source) in &self.values {
             if let Some(text) = line.extracted.text(source) {
@@ -112,7 +113,7 @@ impl Each for Stage {
 }
 
 impl StructuredMetadataDropStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.values.is_empty() {
             true => Err(("values", "must not be empty".to_owned())),
             false => Ok(()),
@@ -120,7 +121,7 @@ impl StructuredMetadataDropStage {
     }
 }
 
-impl Each for StructuredMetadataDropStage {
+impl LineStage for StructuredMetadataDropStage {
     fn apply(&self, line: &mut Line) -> bool {
         let pairs = &mut line.entry.metadata;
         pairs.retain(|(name, _)| !self.values.contains(name));

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::{batch::Labels, graph::ComponentContext};
 use prometheus_client::{
     collector::Collector,
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 use super::{
     super::labels::{INTERNAL, is_name, sanitize},
     line::{Line, Value},
-    stage::{Builder, Pass},
+    stage::{PipelinePass, StageBuilder},
 };
 
 /// Default prefix of metric names.
@@ -168,9 +169,7 @@ pub(super) struct HistogramMetric {
     value: String,
 }
 
-type Wrong = (&'static str, String);
-
-fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), Wrong> {
+fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), ArgumentError> {
     if idle < Duration::from_secs(1) {
         return Err(("max_idle_duration", "must be at least 1s".to_owned()));
     }
@@ -189,7 +188,7 @@ fn or<'t>(text: &'t str, fallback: &'t str) -> &'t str {
 }
 
 impl CounterMetric {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_common(&self.name, &self.prefix, self.max_idle_duration)?;
         if self.match_all && !self.value.is_empty() {
             return Err((
@@ -206,13 +205,13 @@ impl CounterMetric {
 }
 
 impl GaugeMetric {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_common(&self.name, &self.prefix, self.max_idle_duration)
     }
 }
 
 impl HistogramMetric {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_common(&self.name, &self.prefix, self.max_idle_duration)?;
         match self.buckets.is_sorted_by(|one, two| one < two) {
             true => Ok(()),
@@ -223,7 +222,7 @@ impl HistogramMetric {
 
 /// The user-defined metrics of a component. They keep their values across reloads.
 #[derive(Default)]
-pub(super) struct Custom {
+pub(super) struct CustomMetrics {
     is_shown: OnceLock<()>,
     metrics: Arc<Mutex<Metrics>>,
 }
@@ -256,15 +255,17 @@ struct Series {
     at: Instant,
 }
 
-impl Custom {
+impl CustomMetrics {
     /// Returns the component's metrics, registering them on first use.
     pub(super) fn of(ctx: &ComponentContext) -> Arc<Self> {
         let custom: Arc<Self> = ctx.reload_state();
         custom.is_shown.get_or_init(|| {
-            ctx.services().metrics().collect(Box::new(Shown {
-                component_id: ctx.id().to_string(),
-                metrics: Arc::downgrade(&custom.metrics),
-            }));
+            ctx.services()
+                .metrics()
+                .collect(Box::new(CustomMetricsCollector {
+                    component_id: ctx.id().to_string(),
+                    metrics: Arc::downgrade(&custom.metrics),
+                }));
         });
         custom
     }
@@ -339,7 +340,7 @@ impl Custom {
 
 /// Exposes the metrics while their component exists.
 #[derive(Debug)]
-struct Shown {
+struct CustomMetricsCollector {
     component_id: String,
     metrics: Weak<Mutex<Metrics>>,
 }
@@ -350,7 +351,7 @@ impl fmt::Debug for Metrics {
     }
 }
 
-impl Collector for Shown {
+impl Collector for CustomMetricsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Some(metrics) = self.metrics.upgrade() else {
             return Ok(());
@@ -402,13 +403,13 @@ impl Collector for Shown {
 }
 
 pub(super) struct Stage {
-    custom: Arc<Custom>,
+    custom: Arc<CustomMetrics>,
     metrics: Vec<(Arc<str>, MetricBlock)>,
 }
 
 impl MetricsStage {
     /// Registers the metrics and builds the stage.
-    pub(super) fn build(&self, builder: &mut Builder) -> Stage {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Stage {
         let named = self.metrics.iter().map(|block| {
             let (name, description, kind, idle) = match block {
                 MetricBlock::Counter(metric) => (
@@ -507,7 +508,7 @@ impl Change {
 }
 
 impl super::stage::Stage for Stage {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut changes: Vec<(Arc<str>, Arc<Labels>, Change)> = Vec::new();
         for line in &lines {
             let found = self.metrics.iter().filter_map(|(name, block)| {

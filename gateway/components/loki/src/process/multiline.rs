@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use regex::Regex;
 
 use super::{
     line::Line,
-    stage::{Builder, Pass, Stage, pattern},
+    stage::{PipelinePass, Stage, StageBuilder, pattern},
 };
 
 /// Joins multiple lines, such as a stack trace, into one entry.
@@ -36,7 +37,7 @@ pub(super) struct Multiline {
 }
 
 impl MultilineStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.firstline.is_empty() {
             return Err(("firstline", "must not be empty".to_owned()));
         }
@@ -49,7 +50,7 @@ impl MultilineStage {
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self, builder: &mut Builder) -> Result<Multiline, String> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Result<Multiline, String> {
         Ok(Multiline {
             number: builder.joins(),
             first: pattern("firstline", &self.firstline)?,
@@ -61,7 +62,7 @@ impl MultilineStage {
 }
 
 impl Stage for Multiline {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut out = Vec::with_capacity(lines.len());
         let mut blocks = pass.blocks(self.number);
         for line in lines {

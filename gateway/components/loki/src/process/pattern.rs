@@ -1,6 +1,7 @@
 //! `stage.pattern`: extracts values with a LogQL pattern.
 
-use super::{super::labels::is_name, line::Line, stage::Each};
+use super::{super::labels::is_name, line::Line, stage::LineStage};
+use common::ArgumentError;
 
 /// Extracts values with a LogQL pattern.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -31,7 +32,7 @@ enum Part {
 }
 
 impl PatternStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.source.as_deref() == Some("") {
             return Err(("source", "must not be empty".to_owned()));
         }
@@ -123,7 +124,7 @@ impl Stage {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         line.read(self.source.as_deref(), |line, text| {
             for (name, value) in self.values(text) {

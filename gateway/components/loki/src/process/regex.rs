@@ -1,10 +1,11 @@
 //! `stage.regex`: extracts values with the named groups of a regular expression.
 
+use common::ArgumentError;
 use regex::{CaptureLocations, Regex};
 
 use super::{
     line::Line,
-    stage::{Pass, pattern},
+    stage::{PipelinePass, pattern},
 };
 
 /// Extracts values with the named groups of a regular expression.
@@ -31,7 +32,7 @@ pub(super) struct Stage {
 }
 
 impl RegexStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
             return Err(("expression", "must not be empty".to_owned()));
         }
@@ -59,7 +60,7 @@ impl RegexStage {
 }
 
 impl super::stage::Stage for Stage {
-    fn run(&self, mut lines: Vec<Line>, _: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, mut lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut places = self.expression.capture_locations();
         for line in &mut lines {
             line.read(self.source.as_deref(), |line, text| {

@@ -2,15 +2,13 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use common::template::Template;
+use common::{ArgumentError, template::Template};
 use regex::Regex;
 
 use super::{
     line::{Extracted, Line},
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
-
-type Wrong = (&'static str, String);
 
 /// Sets an extracted value from a Go template.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -32,7 +30,7 @@ pub(super) struct Templated {
 }
 
 impl TemplateStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.source.is_empty() {
             return Err(("source", "must not be empty".to_owned()));
         }
@@ -57,7 +55,7 @@ fn data(extracted: &Extracted) -> Vec<(&str, Cow<'_, str>)> {
     data
 }
 
-impl Each for Templated {
+impl LineStage for Templated {
     fn apply(&self, line: &mut Line) -> bool {
         let mut data = data(&line.extracted);
         if let Some(value) = line.extracted.text(&self.source) {
@@ -97,7 +95,7 @@ pub(super) struct Replace {
 }
 
 impl ReplaceStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.expression.is_empty() {
             return Err(("expression", "must not be empty".to_owned()));
         }
@@ -150,7 +148,7 @@ impl Replace {
     }
 }
 
-impl Each for Replace {
+impl LineStage for Replace {
     fn apply(&self, line: &mut Line) -> bool {
         let Some(text) = line.text(self.source.as_deref()) else {
             return true;

@@ -13,18 +13,18 @@ use hashbrown::HashTable;
 
 /// Interned label sets. Equal sets share one allocation.
 #[derive(Debug, Default)]
-pub(super) struct LabelSets(RefCell<Known>);
+pub(super) struct LabelSets(RefCell<Interner>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Interner {
     sets: HashSet<Arc<Labels>>,
-    changes: HashTable<Change>,
+    changes: HashTable<LabelChange>,
     hasher: RandomState,
 }
 
 /// A memoized label change.
 #[derive(Debug)]
-struct Change {
+struct LabelChange {
     before: Arc<Labels>,
     name: String,
     /// `None` if the label was removed.
@@ -45,14 +45,14 @@ impl LabelSets {
         name: &str,
         value: Option<&str>,
     ) -> Arc<Labels> {
-        let known = &mut *self.0.borrow_mut();
-        let hash = known.hasher.hash_one((Arc::as_ptr(before), name, value));
-        let is_it = |change: &Change| {
+        let interner = &mut *self.0.borrow_mut();
+        let hash = interner.hasher.hash_one((Arc::as_ptr(before), name, value));
+        let is_it = |change: &LabelChange| {
             Arc::ptr_eq(&change.before, before)
                 && change.name == name
                 && change.value.as_deref() == value
         };
-        if let Some(change) = known.changes.find(hash, is_it) {
+        if let Some(change) = interner.changes.find(hash, is_it) {
             return change.after.clone();
         }
         let mut labels = Labels::clone(before);
@@ -60,15 +60,15 @@ impl LabelSets {
             Some(value) => labels.set(name, value),
             None => labels.remove(name),
         }
-        let after = known.share(labels);
-        let change = Change {
+        let after = interner.share(labels);
+        let change = LabelChange {
             before: before.clone(),
             name: name.to_owned(),
             value: value.map(str::to_owned),
             after: after.clone(),
         };
-        let hasher = &known.hasher;
-        known.changes.insert_unique(hash, change, |change| {
+        let hasher = &interner.hasher;
+        interner.changes.insert_unique(hash, change, |change| {
             let before = Arc::as_ptr(&change.before);
             hasher.hash_one((before, change.name.as_str(), change.value.as_deref()))
         });
@@ -76,7 +76,7 @@ impl LabelSets {
     }
 }
 
-impl Known {
+impl Interner {
     fn share(&mut self, labels: Labels) -> Arc<Labels> {
         if let Some(present) = self.sets.get(&labels) {
             return present.clone();

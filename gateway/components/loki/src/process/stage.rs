@@ -14,32 +14,32 @@ use prometheus_client::{
 };
 
 use super::{
-    limit::Gate,
+    limit::BlockingLimit,
     line::Line,
-    metrics::Custom,
+    metrics::CustomMetrics,
+    pending_blocks::{Blocks, PendingBlocks},
     sets::LabelSets,
-    unfinished::{Blocks, Unfinished},
 };
 
 /// One step of a pipeline. It receives all lines of a batch at once, in order.
 pub(super) trait Stage: Send + Sync + 'static {
     /// Returns the lines to pass to the next stage.
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line>;
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line>;
 }
 
 /// A stage that processes each line independently.
-pub(super) trait Each: Send + Sync + 'static {
+pub(super) trait LineStage: Send + Sync + 'static {
     /// Modifies a line. Returns false to drop it.
     fn apply(&self, line: &mut Line) -> bool;
 
     /// The reason under which dropped lines are counted.
-    fn reason(&self) -> Option<&Reason> {
+    fn reason(&self) -> Option<&DropReason> {
         None
     }
 }
 
-impl<S: Each> Stage for S {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+impl<S: LineStage> Stage for S {
+    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let before = lines.len();
         lines.retain_mut(|line| self.apply(line));
         pass.dropped(self.reason(), before - lines.len());
@@ -48,8 +48,8 @@ impl<S: Each> Stage for S {
 }
 
 /// The state of one run of a batch through the pipeline.
-pub(super) struct Pass<'u> {
-    unfinished: &'u mut Unfinished,
+pub(super) struct PipelinePass<'u> {
+    pending_blocks: &'u mut PendingBlocks,
     sets: Rc<LabelSets>,
     /// Number of dropped lines by reason.
     pub(super) drops: BTreeMap<&'static str, u64>,
@@ -57,10 +57,10 @@ pub(super) struct Pass<'u> {
     pub(super) effects: Effects,
 }
 
-impl<'u> Pass<'u> {
-    pub(super) fn new(unfinished: &'u mut Unfinished, sets: Rc<LabelSets>) -> Self {
+impl<'u> PipelinePass<'u> {
+    pub(super) fn new(pending_blocks: &'u mut PendingBlocks, sets: Rc<LabelSets>) -> Self {
         Self {
-            unfinished,
+            pending_blocks,
             sets,
             drops: BTreeMap::new(),
             effects: Effects::default(),
@@ -69,11 +69,11 @@ impl<'u> Pass<'u> {
 
     /// Returns the pending blocks of a joining stage.
     pub(super) fn blocks(&mut self, stage: usize) -> Blocks<'_> {
-        self.unfinished.of(stage, self.sets.clone())
+        self.pending_blocks.of(stage, self.sets.clone())
     }
 
     /// Records dropped lines.
-    pub(super) fn dropped(&mut self, reason: Option<&Reason>, lines: usize) {
+    pub(super) fn dropped(&mut self, reason: Option<&DropReason>, lines: usize) {
         if lines > 0 {
             let name = reason.map_or(MALFORMED, |reason| reason.name);
             *self.drops.entry(name).or_default() += lines as u64;
@@ -89,7 +89,7 @@ const MALFORMED: &str = "malformed";
 
 /// A drop reason and its counter.
 #[derive(Clone, Debug)]
-pub(super) struct Reason {
+pub(super) struct DropReason {
     name: &'static str,
     counter: Counter,
 }
@@ -143,13 +143,13 @@ impl DropsByLabel {
 
 /// The dropped lines metrics of a component.
 #[derive(Clone, Debug)]
-pub(super) struct DropCount {
+pub(super) struct DropCounters {
     component_id: String,
     family: Family<DropLabels, Counter>,
     by_label: Family<ByLabel, Counter>,
 }
 
-impl DropCount {
+impl DropCounters {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             component_id: ctx.id().to_string(),
@@ -174,13 +174,13 @@ impl DropCount {
     }
 
     /// Returns the counter for a drop reason.
-    pub(super) fn of(&self, reason: &str) -> Reason {
+    pub(super) fn of(&self, reason: &str) -> DropReason {
         let labels = DropLabels {
             component_id: self.component_id.clone(),
             reason: reason.to_owned(),
         };
-        Reason {
-            name: lasting(reason),
+        DropReason {
+            name: intern_reason(reason),
             counter: self.family.get_or_create(&labels).clone(),
         }
     }
@@ -188,7 +188,7 @@ impl DropCount {
 
 /// Interns a reason, because the ledger needs `&'static str`. The leak is bounded by the reasons in
 /// all loaded configurations.
-fn lasting(name: &str) -> &'static str {
+fn intern_reason(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     // The ledger uses slashes as separators in its keys.
     let name = name.replace('/', "_");
@@ -202,25 +202,25 @@ fn lasting(name: &str) -> &'static str {
 }
 
 /// Shared state for building a component's stages.
-pub(super) struct Builder {
-    pub(super) drops: DropCount,
-    pub(super) custom: Arc<Custom>,
+pub(super) struct StageBuilder {
+    pub(super) drops: DropCounters,
+    pub(super) custom: Arc<CustomMetrics>,
     /// Names of the metrics that the stages built so far generate.
     pub(super) metrics: BTreeSet<String>,
     /// The blocking rate limits built so far.
-    pub(super) gates: Vec<Arc<Gate>>,
+    pub(super) blocking_limits: Vec<Arc<BlockingLimit>>,
     /// Number of joining stages built so far.
     joining: usize,
     ctx: ComponentContext,
 }
 
-impl Builder {
+impl StageBuilder {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
-            drops: DropCount::new(ctx),
-            custom: Custom::of(ctx),
+            drops: DropCounters::new(ctx),
+            custom: CustomMetrics::of(ctx),
             metrics: BTreeSet::new(),
-            gates: Vec::new(),
+            blocking_limits: Vec::new(),
             joining: 0,
             ctx: ctx.clone(),
         }

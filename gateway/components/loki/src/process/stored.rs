@@ -7,7 +7,7 @@ use prost::Message;
 
 /// The lines in a WAL record. Fields may be added but never changed.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Lines {
+pub(super) struct StoredLines {
     #[prost(message, repeated, tag = "1")]
     streams: Vec<StoredStream>,
     /// ID by which a worker recognizes a record that it wrote and whose lines it still holds. 0
@@ -58,7 +58,7 @@ pub(super) fn write(loki: &Loki, known_as: u64) -> Bytes {
         entries: stream.entries.iter().map(stored).collect(),
     });
     let streams = streams.collect();
-    Lines { streams, known_as }.encode_to_vec().into()
+    StoredLines { streams, known_as }.encode_to_vec().into()
 }
 
 fn stored(entry: &Entry) -> StoredEntry {
@@ -70,7 +70,7 @@ fn stored(entry: &Entry) -> StoredEntry {
     }
 }
 
-impl Lines {
+impl StoredLines {
     /// Decodes a record body.
     ///
     /// # Errors
@@ -119,7 +119,7 @@ mod tests {
             entries: vec![entry.clone(), entry],
         };
         let loki = Loki::new(vec![stream]);
-        let lines = Lines::read(&write(&loki, 7)).unwrap();
+        let lines = StoredLines::read(&write(&loki, 7)).unwrap();
         assert_eq!((lines.known_as, lines.loki()), (7, loki));
     }
 }

@@ -16,17 +16,17 @@ fn pipeline(stages: &str) -> Result<Pipeline, String> {
     let arguments: Arguments = decode(&format!("forward_to = []\n{stages}"))?;
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("loki.process.test", services);
-    Pipeline::new(&arguments.stages, &mut Builder::new(&ctx))
+    Pipeline::new(&arguments.stages, &mut StageBuilder::new(&ctx))
 }
 
 /// Processes a batch and flushes all pending blocks.
 fn process(pipeline: &Pipeline, loki: &Loki) -> Loki {
-    let (sets, mut unfinished) = (Rc::default(), Unfinished::default());
+    let (sets, mut pending_blocks) = (Rc::default(), PendingBlocks::default());
     let mut lines = Vec::new();
     for stream in loki.streams() {
         lines.extend(Line::of(stream, &sets, lines.len()));
     }
-    let mut pass = Pass::new(&mut unfinished, sets);
+    let mut pass = PipelinePass::new(&mut pending_blocks, sets);
     let out = super::run(pipeline, lines, &mut pass);
     pass.effects.happen();
     out
@@ -360,7 +360,7 @@ fn multiline_joins_blocks() {
 /// Feeds a pipeline in rounds, keeping pending blocks between them.
 struct Rounds {
     pipeline: Pipeline,
-    unfinished: Unfinished,
+    pending_blocks: PendingBlocks,
     next: usize,
     start: Instant,
 }
@@ -369,7 +369,7 @@ impl Rounds {
     fn new(stages: &str) -> Self {
         Self {
             pipeline: pipeline(stages).unwrap(),
-            unfinished: Unfinished::going_on(),
+            pending_blocks: PendingBlocks::streaming(),
             next: 0,
             start: Instant::now(),
         }
@@ -383,13 +383,13 @@ impl Rounds {
         let lines: Vec<Line> = Line::of(&loki.streams()[0], &sets, first).collect();
         self.next += lines.len();
         let now = self.start + Duration::from_secs(seconds);
-        self.unfinished.begin(&[first], self.next, [now; 2]);
-        let mut pass = Pass::new(&mut self.unfinished, sets);
+        self.pending_blocks.begin(&[first], self.next, [now; 2]);
+        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
         let out = super::run(&self.pipeline, lines, &mut pass);
         let entries = out.streams().iter().flat_map(|stream| &stream.entries);
         let out = entries.map(|entry| entry.line.clone()).collect();
-        let kept = (first..self.next).filter(|line| self.unfinished.has(*line));
-        (out, kept.count(), self.unfinished.finished())
+        let kept = (first..self.next).filter(|line| self.pending_blocks.has(*line));
+        (out, kept.count(), self.pending_blocks.finished())
     }
 }
 
@@ -475,7 +475,7 @@ fn partial_lines_are_joined_across_rounds() {
 fn only_joining_stages_queue_lines() {
     let joining = |stages: &str| {
         let arguments: Arguments = decode(&format!("forward_to = []\n{stages}")).unwrap();
-        Joining::of(&arguments.stages, &mut true)
+        JoinScope::of(&arguments.stages, &mut true)
     };
     let cri = r#"stage.static_labels { values = { a = "b" } }
         stage.match {
@@ -483,13 +483,13 @@ fn only_joining_stages_queue_lines() {
             stage.cri { }
         }"#;
     for (stages, expected) in [
-        ("stage.decolorize { }", Joining::Nothing),
-        (cri, Joining::Parts),
-        ("stage.docker { }\nstage.decolorize { }", Joining::Parts),
-        ("stage.decolorize { }\nstage.cri { }", Joining::Everything),
+        ("stage.decolorize { }", JoinScope::Nothing),
+        (cri, JoinScope::Parts),
+        ("stage.docker { }\nstage.decolorize { }", JoinScope::Parts),
+        ("stage.decolorize { }\nstage.cri { }", JoinScope::Everything),
         (
             &format!("{cri}\nstage.multiline {{ firstline = \"a\" }}"),
-            Joining::Everything,
+            JoinScope::Everything,
         ),
     ] {
         assert_eq!(joining(stages), expected, "{stages}");
@@ -613,7 +613,7 @@ fn windows_event_messages_are_parsed() {
 fn metrics_stage_exposes_metrics() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("loki.process.metrics", services.clone());
-    let mut builder = Builder::new(&ctx);
+    let mut builder = StageBuilder::new(&ctx);
     let stages = r#"forward_to = []
         stage.logfmt { mapping = { took = "", level = "" } }
         stage.metrics {
@@ -719,7 +719,7 @@ fn forgetting_a_label_value_keeps_other_components_counters() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let [one, other] = ["one", "other"].map(|name| {
         let ctx = ComponentContext::alone(&format!("loki.process.{name}"), services.clone());
-        stage::DropCount::new(&ctx).by_label("app")
+        stage::DropCounters::new(&ctx).by_label("app")
     });
     for drops in [&one, &other] {
         drops.count("shop", 1);

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use common::{go_json, go_text::cut};
+use common::{ArgumentError, go_json, go_text::cut};
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
 use syntax::ByteSize;
@@ -13,10 +13,8 @@ use syntax::ByteSize;
 use super::{
     super::now,
     line::{Line, Value},
-    stage::{Builder, Each, Pass, Stage, pattern},
+    stage::{LineStage, PipelinePass, Stage, StageBuilder, pattern},
 };
-
-type Wrong = (&'static str, String);
 
 /// Replaces the line with an extracted value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -28,19 +26,19 @@ pub struct OutputStage {
 }
 
 impl OutputStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         not_empty("source", &self.source)
     }
 }
 
-fn not_empty(argument: &'static str, text: &str) -> Result<(), Wrong> {
+fn not_empty(argument: &'static str, text: &str) -> Result<(), ArgumentError> {
     match text.is_empty() {
         true => Err((argument, "must not be empty".to_owned())),
         false => Ok(()),
     }
 }
 
-impl Each for OutputStage {
+impl LineStage for OutputStage {
     fn apply(&self, line: &mut Line) -> bool {
         if let Some(text) = line.extracted.text(&self.source) {
             line.entry.line = text.into_owned();
@@ -60,7 +58,7 @@ pub struct PackStage {
     labels: Vec<String>,
 }
 
-impl Each for PackStage {
+impl LineStage for PackStage {
     fn apply(&self, line: &mut Line) -> bool {
         let packed: BTreeMap<&str, String> = self
             .labels
@@ -108,8 +106,8 @@ pub(super) struct TruncateRule {
     #[attr]
     limit: ByteSize,
     /// What to truncate: `line`, `label`, `structured_metadata` or `extracted`.
-    #[attr(default = Where::Line)]
-    source_type: Where,
+    #[attr(default = TruncateTarget::Line)]
+    source_type: TruncateTarget,
     /// Names of the labels or values to truncate. If empty, the rule applies to all.
     #[attr(default)]
     sources: Vec<String>,
@@ -120,7 +118,7 @@ pub(super) struct TruncateRule {
 
 /// What a rule truncates.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Where {
+pub(super) enum TruncateTarget {
     /// The line.
     #[keyword("line")]
     Line,
@@ -136,11 +134,11 @@ pub(super) enum Where {
 }
 
 impl TruncateRule {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.limit.0 == 0 {
             return Err(("limit", "must be greater than 0".to_owned()));
         }
-        if self.source_type == Where::Line && !self.sources.is_empty() {
+        if self.source_type == TruncateTarget::Line && !self.sources.is_empty() {
             return Err((
                 "sources",
                 "must not be set when source_type is \"line\"".to_owned(),
@@ -171,8 +169,8 @@ impl TruncateRule {
     fn apply(&self, line: &mut Line) -> Option<&'static str> {
         let mut is_cut = false;
         match self.source_type {
-            Where::Line => is_cut = self.shorten(&mut line.entry.line),
-            Where::Label => {
+            TruncateTarget::Line => is_cut = self.shorten(&mut line.entry.line),
+            TruncateTarget::Label => {
                 let labels = line.labels.clone();
                 for (name, value) in labels.iter().filter(|(name, _)| self.names(name)) {
                     let mut value = value.to_owned();
@@ -182,12 +180,12 @@ impl TruncateRule {
                     }
                 }
             }
-            Where::StructuredMetadata => {
+            TruncateTarget::StructuredMetadata => {
                 for (name, value) in &mut line.entry.metadata {
                     is_cut |= self.names(name) && self.shorten(value);
                 }
             }
-            Where::Extracted => {
+            TruncateTarget::Extracted => {
                 for (name, value) in line.extracted.iter_mut() {
                     if let Value::Text(text) = value {
                         is_cut |= self.names(name) && self.shorten(text);
@@ -205,7 +203,7 @@ pub(super) struct Truncate {
 }
 
 impl TruncateStage {
-    pub(super) fn build(&self, builder: &Builder) -> Truncate {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Truncate {
         let rules = self.rules.iter().map(|rule| {
             let counter = builder.truncated(rule.source_type.as_str());
             (rule.clone(), counter)
@@ -217,7 +215,7 @@ impl TruncateStage {
 }
 
 impl Stage for Truncate {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         for line in &mut lines {
             self.apply(line, pass);
         }
@@ -226,7 +224,7 @@ impl Stage for Truncate {
 }
 
 impl Truncate {
-    fn apply(&self, line: &mut Line, pass: &mut Pass<'_>) {
+    fn apply(&self, line: &mut Line, pass: &mut PipelinePass<'_>) {
         let mut cut: BTreeSet<String> = BTreeSet::new();
         for (rule, counter) in &self.rules {
             if let Some(what) = rule.apply(line) {
@@ -275,7 +273,7 @@ pub(super) struct Luhn {
 }
 
 impl LuhnStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.source.as_deref() == Some("") {
             return Err(("source", "must not be empty".to_owned()));
         }
@@ -364,7 +362,7 @@ fn is_luhn(digits: &str) -> bool {
     fits && sum.is_multiple_of(10)
 }
 
-impl Each for Luhn {
+impl LineStage for Luhn {
     fn apply(&self, line: &mut Line) -> bool {
         let text = match &self.source {
             None => Some(line.entry.line.as_str()),

@@ -7,13 +7,13 @@ use std::{
 };
 
 use common::{
-    clock,
+    ArgumentError, clock,
     time::{Layout, named},
 };
 use engine::batch::Labels;
 use jiff::{Timestamp, tz::TimeZone};
 
-use super::{line::Line, stage::Pass};
+use super::{line::Line, stage::PipelinePass};
 
 /// Maximum number of streams whose last timestamp is tracked. Matches Alloy.
 const STREAMS_MAX: usize = 10_000;
@@ -24,12 +24,12 @@ const STREAMS_MAX: usize = 10_000;
 pub struct TimestampStage {
     /// What to do if a timestamp repeats in a stream: `fudge` adds a nanosecond, `keep` leaves it
     /// unchanged.
-    #[attr(default = Duplicate::Fudge)]
-    action_on_duplicate_timestamp: Duplicate,
+    #[attr(default = DuplicateAction::Fudge)]
+    action_on_duplicate_timestamp: DuplicateAction,
     /// What to do if the timestamp is missing or invalid: `fudge` uses the stream's last timestamp
     /// plus a nanosecond, `skip` keeps the time at which the line was read.
-    #[attr(default = Failure::Fudge)]
-    action_on_failure: Failure,
+    #[attr(default = FailureAction::Fudge)]
+    action_on_failure: FailureAction,
     /// Formats to try if `format` does not match.
     #[attr(default)]
     fallback_formats: Vec<String>,
@@ -47,7 +47,7 @@ pub struct TimestampStage {
 
 /// What to do if a timestamp repeats.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Duplicate {
+pub(super) enum DuplicateAction {
     /// Leave it unchanged.
     #[keyword("keep")]
     Keep,
@@ -58,7 +58,7 @@ pub(super) enum Duplicate {
 
 /// What to do if the timestamp is missing or invalid.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum FailureAction {
     /// Keep the entry's timestamp.
     #[keyword("skip")]
     Skip,
@@ -69,29 +69,29 @@ pub(super) enum Failure {
 
 pub(super) struct Stage {
     source: String,
-    formats: Vec<Format>,
+    formats: Vec<TimestampFormat>,
     zone: TimeZone,
-    duplicate: Duplicate,
-    failure: Failure,
-    seen: Mutex<Seen>,
+    duplicate: DuplicateAction,
+    failure: FailureAction,
+    seen: Mutex<LastTimestamps>,
 }
 
 /// The last timestamp of each stream.
 #[derive(Default)]
-struct Seen {
+struct LastTimestamps {
     /// Each stream's index in `last`.
     places: HashMap<Arc<Labels>, usize>,
-    last: Vec<Option<Last>>,
+    last: Vec<Option<LastTimestamp>>,
 }
 
 /// A stream's last timestamp, as parsed and after fudging.
 #[derive(Clone, Copy)]
-struct Last {
+struct LastTimestamp {
     parsed: i64,
     adjusted: i64,
 }
 
-enum Format {
+enum TimestampFormat {
     /// Seconds with an optional fraction.
     Seconds,
     /// An integer in units of this many nanoseconds.
@@ -102,7 +102,7 @@ enum Format {
     },
 }
 
-impl Format {
+impl TimestampFormat {
     fn new(format: &str) -> Self {
         match format {
             "Unix" => Self::Seconds,
@@ -157,7 +157,7 @@ fn seconds(text: &str) -> Option<i64> {
 }
 
 impl TimestampStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (argument, text) in [("source", &self.source), ("format", &self.format)] {
             if text.is_empty() {
                 return Err((argument, "must not be empty".to_owned()));
@@ -179,7 +179,7 @@ impl TimestampStage {
         let formats = std::iter::once(&self.format).chain(&self.fallback_formats);
         Ok(Stage {
             source: self.source.clone(),
-            formats: formats.map(|format| Format::new(format)).collect(),
+            formats: formats.map(|format| TimestampFormat::new(format)).collect(),
             zone,
             duplicate: self.action_on_duplicate_timestamp,
             failure: self.action_on_failure,
@@ -197,19 +197,19 @@ impl Stage {
     }
 
     /// Computes a stream's next timestamp. Returns `None` if the line keeps its own.
-    fn next(&self, parsed: Option<i64>, before: Option<Last>) -> Option<Last> {
+    fn next(&self, parsed: Option<i64>, before: Option<LastTimestamp>) -> Option<LastTimestamp> {
         match (parsed, before) {
             (Some(parsed), Some(before))
-                if self.duplicate == Duplicate::Fudge && parsed == before.parsed =>
+                if self.duplicate == DuplicateAction::Fudge && parsed == before.parsed =>
             {
                 let adjusted = before.adjusted.saturating_add(1);
-                Some(Last { parsed, adjusted })
+                Some(LastTimestamp { parsed, adjusted })
             }
-            (Some(parsed), _) => Some(Last {
+            (Some(parsed), _) => Some(LastTimestamp {
                 parsed,
                 adjusted: parsed,
             }),
-            (None, Some(before)) if self.failure == Failure::Fudge => Some(Last {
+            (None, Some(before)) if self.failure == FailureAction::Fudge => Some(LastTimestamp {
                 adjusted: before.adjusted.saturating_add(1),
                 ..before
             }),
@@ -219,12 +219,12 @@ impl Stage {
 }
 
 impl super::stage::Stage for Stage {
-    fn run(&self, mut lines: Vec<Line>, _: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, mut lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
         let now = clock::timestamp();
         let parsed: Vec<_> = lines.iter().map(|line| self.parse(line, now)).collect();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.places.len() > STREAMS_MAX {
-            *seen = Seen::default();
+            *seen = LastTimestamps::default();
         }
         // Label sets are interned, so each stream needs only one lookup.
         let mut places: HashMap<*const Labels, usize> = HashMap::new();
@@ -240,7 +240,7 @@ impl super::stage::Stage for Stage {
     }
 }
 
-impl Seen {
+impl LastTimestamps {
     /// Returns a stream's index in `last`, adding it if needed.
     fn place(&mut self, labels: &Arc<Labels>) -> usize {
         let next = self.last.len();

@@ -3,10 +3,9 @@
 use super::{
     super::labels::{is_name, sanitize},
     line::{Extracted, Line},
-    stage::Each,
+    stage::LineStage,
 };
-
-type Wrong = (&'static str, String);
+use common::ArgumentError;
 
 /// Extracts `key: value` lines from a Windows event message.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -59,7 +58,7 @@ fn name(
 }
 
 impl EventLogMessageStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match is_name(&self.source) {
             true => Ok(()),
             false => {
@@ -70,7 +69,7 @@ impl EventLogMessageStage {
     }
 }
 
-impl Each for EventLogMessageStage {
+impl LineStage for EventLogMessageStage {
     fn apply(&self, line: &mut Line) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {
@@ -93,7 +92,7 @@ impl Each for EventLogMessageStage {
 }
 
 impl WindowsEventStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.source.is_empty() {
             true => Err(("source", "must not be empty".to_owned())),
             false => Ok(()),
@@ -143,7 +142,7 @@ impl WindowsEventStage {
     }
 }
 
-impl Each for WindowsEventStage {
+impl LineStage for WindowsEventStage {
     fn apply(&self, line: &mut Line) -> bool {
         let values = &mut line.extracted;
         let Some(message) = values.get(&self.source) else {

@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Component,
     line::Line,
+    pending_blocks::PendingBlocks,
     run,
-    stage::Pass,
-    stored::{self, Lines},
-    unfinished::Unfinished,
+    stage::PipelinePass,
+    stored::{self, StoredLines},
 };
 
 /// Maximum bytes of records per round. Each round is one commit.
@@ -34,7 +34,7 @@ const ROUND_BYTES: usize = 1 << 20;
 
 /// Minimum wait for more records before a due block is flushed, because its continuation may still
 /// be loading from disk.
-const LOOK: Duration = Duration::from_millis(50);
+const READ_GRACE: Duration = Duration::from_millis(50);
 
 /// Processes the queued lines of one tenant.
 pub(super) struct Worker {
@@ -42,7 +42,7 @@ pub(super) struct Worker {
     intake: Intake,
     key: QueueKey,
     queue: wal::Queue,
-    unfinished: Unfinished,
+    pending_blocks: PendingBlocks,
     /// Sequence number of the next line.
     next: usize,
     /// Records with held lines, keyed by their first line number. The position is `None` until the
@@ -65,7 +65,7 @@ struct Round {
 
 /// The result of a round.
 #[derive(Default)]
-struct Outcome {
+struct RoundOutput {
     loki: Option<Loki>,
     /// New records for held lines.
     appends: Vec<(wal::Queue, wal::Record)>,
@@ -81,7 +81,7 @@ impl Worker {
             component,
             key,
             queue,
-            unfinished: Unfinished::going_on(),
+            pending_blocks: PendingBlocks::streaming(),
             next: 0,
             waiting: HashMap::new(),
             written: HashMap::new(),
@@ -113,7 +113,7 @@ impl Worker {
             }
             for round in rounds {
                 // The WAL returns records in arrival order.
-                let known = match is_idle || self.has_all() {
+                let known = match is_idle || self.is_caught_up() {
                     true => Instant::now(),
                     false => round.arrived,
                 };
@@ -134,7 +134,7 @@ impl Worker {
     }
 
     /// Whether every queued record has been read.
-    fn has_all(&self) -> bool {
+    fn is_caught_up(&self) -> bool {
         self.queue.owed_records() <= self.open
     }
 
@@ -146,10 +146,10 @@ impl Worker {
             let entry = match reader.try_next()? {
                 Some(entry) => entry,
                 None if !entries.is_empty() => break,
-                None => match self.unfinished.soonest() {
+                None => match self.pending_blocks.soonest() {
                     None => reader.next().await?,
                     Some(due) => {
-                        let until = due.max(Instant::now() + LOOK);
+                        let until = due.max(Instant::now() + READ_GRACE);
                         match timeout_at(until, reader.next()).await {
                             Ok(entry) => entry?,
                             Err(_) => break,
@@ -169,7 +169,7 @@ impl Worker {
         let mut rounds: Vec<Round> = Vec::new();
         for entry in entries {
             let (context, body) = body_of(&self.key, &entry.record)?;
-            let lines = Lines::read(&body)?;
+            let lines = StoredLines::read(&body)?;
             if let Some(first) = self.written.remove(&lines.known_as) {
                 match self.waiting.get_mut(&first) {
                     Some(position) => *position = Some(entry.position),
@@ -203,7 +203,7 @@ impl Worker {
     }
 
     /// Runs a round through the stages, flushing the blocks that were due by `known`.
-    fn process(&mut self, round: Round, known: Instant) -> Outcome {
+    fn process(&mut self, round: Round, known: Instant) -> RoundOutput {
         let (sets, mut lines) = (Rc::default(), Vec::new());
         let mut records: Vec<(Range<usize>, wal::Position, Loki)> = Vec::new();
         for (position, loki) in round.records {
@@ -216,13 +216,13 @@ impl Worker {
         }
         let firsts: Vec<usize> = records.iter().map(|(lines, ..)| lines.start).collect();
         let times = [round.arrived, known];
-        self.unfinished.begin(&firsts, self.next, times);
-        let mut pass = Pass::new(&mut self.unfinished, sets);
+        self.pending_blocks.begin(&firsts, self.next, times);
+        let mut pass = PipelinePass::new(&mut self.pending_blocks, sets);
         let loki = run(&self.component.pipeline, lines, &mut pass);
-        let mut outcome = Outcome {
+        let mut outcome = RoundOutput {
             effects: self.component.effects(&self.key.tenant, pass),
             loki: Some(loki).filter(|loki| loki.entries() > 0),
-            ..Outcome::default()
+            ..RoundOutput::default()
         };
         for (lines, position, loki) in records {
             let rest = self.rest(&loki, lines.start);
@@ -243,7 +243,7 @@ impl Worker {
                 outcome.appends.push((self.queue.unlimited(), record));
             }
         }
-        let finished = self.unfinished.finished().into_iter();
+        let finished = self.pending_blocks.finished().into_iter();
         let finished = finished.filter_map(|first| self.waiting.remove(&first).flatten());
         outcome.done.extend(finished);
         outcome
@@ -254,7 +254,7 @@ impl Worker {
         let mut line = first..;
         let streams = loki.streams().iter().map(|stream| {
             let entries = stream.entries.iter().zip(line.by_ref());
-            let entries = entries.filter(|(_, line)| self.unfinished.has(*line));
+            let entries = entries.filter(|(_, line)| self.pending_blocks.has(*line));
             Stream {
                 labels: stream.labels.clone(),
                 entries: entries.map(|(entry, _)| entry.clone()).collect(),
@@ -272,10 +272,10 @@ impl Worker {
     async fn forward(
         &mut self,
         context: Context,
-        outcome: Outcome,
+        outcome: RoundOutput,
         stop: &CancellationToken,
     ) -> bool {
-        let Outcome {
+        let RoundOutput {
             loki,
             appends,
             effects,
@@ -294,7 +294,7 @@ impl Worker {
                 payload: Payload::Loki(payload.clone()),
             };
             let submitted = async {
-                self.component.open_gates().await?;
+                self.component.wait_for_limits().await?;
                 self.intake.submit(&with, batch).await
             };
             let refusal = match submitted.await {

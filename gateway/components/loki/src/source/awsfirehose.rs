@@ -53,7 +53,7 @@ use serde::Deserialize;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, Times, labeller::Labeller};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
 use crate::{fanout, now};
 
 /// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
@@ -123,7 +123,7 @@ impl graph::Component for Component {
         let service = Service {
             access_key: self.arguments.access_key.clone(),
             keeps_time: self.arguments.use_incoming_timestamp,
-            labeller: Mutex::new(Labeller::new(BTreeMap::new(), rules)),
+            labeler: Mutex::new(Labeler::new(BTreeMap::new(), rules)),
             entrance,
         };
         http.serve(&self.ctx, service, stop).await
@@ -136,7 +136,7 @@ type Line = (Arc<Labels>, Entry);
 struct Service {
     access_key: Secret,
     keeps_time: bool,
-    labeller: Mutex<Labeller>,
+    labeler: Mutex<Labeler>,
     entrance: PushIngest,
 }
 
@@ -200,7 +200,7 @@ impl Receiver for Service {
         }
         // Firehose retries the request unless the response echoes its ID.
         let id = header(&head.headers, "x-amz-firehose-request-id");
-        match self.take(&head.headers, body).await {
+        match self.ingest(&head.headers, body).await {
             Ok(in_body) => respond(if in_body.is_empty() { id } else { &in_body }, None),
             Err(refusal) => respond(id, Some(&refusal)),
         }
@@ -227,7 +227,7 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
 
 impl Service {
     /// Ingests a request and returns its ID.
-    async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
+    async fn ingest(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
         let tenant = self.entrance.tenant(headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read_gzip(headers, body, BODY_BYTES_MAX);
@@ -257,13 +257,13 @@ impl Service {
         request: &Request<'_>,
         share: &mut Share,
     ) -> Result<(Vec<Line>, u64), Refusal> {
-        let mut times = Times::default();
+        let mut times = UniqueTimestamps::default();
         match self.keeps_time {
             true => times.last = nanoseconds(request.timestamp),
             false => times.catch_up(),
         }
         let common = common_labels(headers);
-        let mut labeller = self.labeller.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut lines, mut undecoded) = (Vec::new(), 0);
         for record in &request.records {
             let Ok(data) = STANDARD.decode(&*record.data) else {
@@ -281,7 +281,7 @@ impl Service {
                     }
                 },
             };
-            let set = labeller.begin();
+            let set = labeler.begin();
             common
                 .iter()
                 .for_each(|(name, value)| set.push(name, value));
@@ -293,7 +293,7 @@ impl Service {
                 set.push("__aws_cw_matched_filters", &filters);
                 set.push("__aws_cw_msg_type", &subscription.message_type);
             }
-            let Some(labels) = labeller.finish() else {
+            let Some(labels) = labeler.finish() else {
                 continue;
             };
             let entries = match subscription {
@@ -308,7 +308,11 @@ impl Service {
 
 /// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
 /// missing or unused.
-fn events(subscription: Subscription, keeps_time: bool, times: &mut Times) -> Vec<Entry> {
+fn events(
+    subscription: Subscription,
+    keeps_time: bool,
+    times: &mut UniqueTimestamps,
+) -> Vec<Entry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
         let time = match has_time {
@@ -388,7 +392,7 @@ mod tests {
         ]}"#;
         let found = |keeps_time| {
             let subscription = serde_json::from_str(text).unwrap();
-            let mut times = Times { last: 7_000_000 };
+            let mut times = UniqueTimestamps { last: 7_000_000 };
             let entries = events(subscription, keeps_time, &mut times).into_iter();
             entries
                 .map(|entry| entry.timestamp_nanoseconds)

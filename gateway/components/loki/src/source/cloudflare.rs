@@ -27,6 +27,7 @@ use std::{
 };
 
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     meters::{counter, gauge},
 };
@@ -46,7 +47,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    labeller::Labeller,
+    labeler::Labeler,
     outlet::{Attached, Outlet},
     positions::Positions,
     positions_file,
@@ -64,10 +65,10 @@ const RANGE_MAX: Duration = Duration::from_secs(3600);
 
 /// Response timeout and size limit, enough for one minute of a busy zone.
 const TIMEOUT: Duration = Duration::from_secs(120);
-const ANSWER_BYTES_MAX: usize = 512 << 20;
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// Delay before a retry.
-const PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Part of Cloudflare's error message for logs that have expired.
 const TOO_EARLY: &str = "too early";
@@ -134,10 +135,8 @@ pub struct Arguments {
     workers: u32,
 }
 
-type Wrong = (&'static str, String);
-
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.pull_range < Duration::from_secs(1) || self.pull_range > RANGE_MAX {
             return Err(("pull_range", "must be between 1s and 1h".to_owned()));
         }
@@ -218,12 +217,12 @@ impl graph::Component for Component {
         let log = self.ctx.services().log();
         let positions = Positions::open(log, self.ctx.id(), ["nanoseconds"]).await?;
         let position = positions.of(xxh3_64(zone_id.as_bytes()).max(1))?;
-        let mut labeller = Labeller::with_job(&self.ctx, labels, Rules::default());
-        labeller.begin();
+        let mut labeler = Labeler::with_job(&self.ctx, labels, Rules::default());
+        labeler.begin();
         let zone = Zone {
             api: env::var("ALLOY_CLOUDFLARE_API_URL").unwrap_or_else(|_| API.to_owned()),
             fields: self.arguments.fields()?,
-            labels: labeller.finish().unwrap_or_default(),
+            labels: labeler.finish().unwrap_or_default(),
             outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
             entries: counter(
                 &self.ctx,
@@ -239,7 +238,7 @@ impl graph::Component for Component {
         };
         let range = self.arguments.pull_range;
         // Without a saved position, start with the latest available range.
-        let latest = || since_1970().saturating_sub(DELAY);
+        let latest = || unix_time().saturating_sub(DELAY);
         let left = positions_file::cursors_of_alloy(&self.ctx).await?;
         let left = left.get(zone_id).and_then(|left| left.parse().ok());
         let known = position.get().map(|[at]| at).or(left);
@@ -261,7 +260,7 @@ impl graph::Component for Component {
                     Err(why) => {
                         tracing::warn!("failed to fetch logs from Cloudflare; will retry: {why}");
                         self.ctx.report(Health::unhealthy(why));
-                        PAUSE
+                        RETRY_DELAY
                     }
                 },
             };
@@ -271,7 +270,7 @@ impl graph::Component for Component {
     }
 }
 
-fn since_1970() -> Duration {
+fn unix_time() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
@@ -292,13 +291,15 @@ impl Zone<'_> {
     /// Fetches a time range, sorted by timestamp.
     async fn fetch(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
         let parts = parts(from, until, self.component.arguments.workers);
-        let parts = parts.into_iter().map(|(from, until)| self.ask(from, until));
+        let parts = parts
+            .into_iter()
+            .map(|(from, until)| self.fetch_range(from, until));
         let mut lines = try_join_all(parts).await?.concat();
         lines.sort_by_key(|entry| entry.timestamp_nanoseconds);
         Ok(lines)
     }
 
-    async fn ask(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
+    async fn fetch_range(&self, from: Duration, until: Duration) -> Result<Vec<Entry>, String> {
         let Component {
             arguments, client, ..
         } = self.component;
@@ -319,14 +320,14 @@ impl Zone<'_> {
             .map_err(|_| "api_token is not a valid HTTP header value".to_owned())?;
         token.set_sensitive(true);
         let headers = HeaderMap::from_iter([(AUTHORIZATION, token)]);
-        let answer = client.get_whole(&url, &headers, TIMEOUT, ANSWER_BYTES_MAX);
+        let answer = client.get_whole(&url, &headers, TIMEOUT, RESPONSE_BYTES_MAX);
         let answer = answer.await?;
         let body = answer.body();
         match answer.status() {
             StatusCode::OK => Ok(lines(body)),
             status => {
-                let said = String::from_utf8_lossy(&body[..body.len().min(500)]);
-                if said.contains(TOO_EARLY) {
+                let message = String::from_utf8_lossy(&body[..body.len().min(500)]);
+                if message.contains(TOO_EARLY) {
                     tracing::warn!(
                         "logs from {} to {} are lost: they are past Cloudflare's retention \
                          period",
@@ -335,7 +336,7 @@ impl Zone<'_> {
                     );
                     return Ok(Vec::new());
                 }
-                Err(format!("Cloudflare returned {status}: {said}"))
+                Err(format!("Cloudflare returned {status}: {message}"))
             }
         }
     }
@@ -381,7 +382,7 @@ fn parts(from: Duration, until: Duration, count: u32) -> Vec<(Duration, Duration
 }
 
 #[derive(Deserialize)]
-struct Times {
+struct LogTimestamp {
     #[serde(rename = "EdgeStartTimestamp")]
     start: i64,
 }
@@ -389,7 +390,7 @@ struct Times {
 fn lines(body: &[u8]) -> Vec<Entry> {
     let lines = body.split(|byte| *byte == b'\n');
     let lines = lines.filter(|line| !line.is_empty()).map(|line| {
-        let time = serde_json::from_slice::<Times>(line);
+        let time = serde_json::from_slice::<LogTimestamp>(line);
         Entry {
             timestamp_nanoseconds: time.map_or_else(|_| now(), |time| time.start),
             line: text(line),

@@ -31,6 +31,7 @@ use std::{
 };
 
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     docker::{Host, unused},
     meters::counter,
@@ -52,7 +53,7 @@ use super::{super::LogsReceiver, outlet::Outlet, positions::Positions, positions
 const CONTAINER_ID: &str = "__meta_docker_container_id";
 
 /// Number of removed containers whose positions are retained in case they return.
-const GONE_MAX: usize = 1000;
+const REMOVED_MAX: usize = 1000;
 
 /// Arguments of `loki.source.docker`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -88,7 +89,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
@@ -134,11 +135,11 @@ pub struct Component {
 }
 
 /// State shared by all container readers.
-struct Work {
+struct SharedState {
     component: Arc<Component>,
     positions: Positions<2>,
     /// Positions imported from Alloy or Promtail, as Unix seconds by container ID.
-    left: HashMap<String, String>,
+    imported: HashMap<String, String>,
     outlet: Outlet,
     entries: Counter,
     errors: Counter,
@@ -174,9 +175,9 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let log = self.ctx.services().log().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
-        let work = Work {
+        let shared = SharedState {
             positions: Positions::open(&log, self.ctx.id(), ["time", "lines"]).await?,
-            left: self.left().await?,
+            imported: self.imported().await?,
             outlet: Outlet::new(&self.ctx, &self.arguments.forward_to),
             entries: metric(
                 "loki_source_docker_target_entries",
@@ -190,9 +191,9 @@ impl graph::Component for Component {
         };
         let containers = self.arguments.containers();
         let containers = containers.into_iter();
-        let containers = containers.map(|(id, target)| Container::new(&work, id, target));
+        let containers = containers.map(|(id, target)| Container::new(&shared, id, target));
         let mut containers = containers.collect::<Result<Vec<_>, _>>()?;
-        work.forget(&containers);
+        shared.forget(&containers);
         let follow = join_all(containers.iter_mut().map(Container::follow));
         tokio::select! {
             () = stop.cancelled() => {}
@@ -205,10 +206,10 @@ impl graph::Component for Component {
 
 impl Component {
     /// Imports positions from Alloy's storage directory, or else from `legacy_positions_file`.
-    async fn left(&self) -> Result<HashMap<String, String>, String> {
-        let left = positions_file::cursors_of_alloy(&self.ctx).await?;
-        if !left.is_empty() {
-            return Ok(left);
+    async fn imported(&self) -> Result<HashMap<String, String>, String> {
+        let imported = positions_file::cursors_of_alloy(&self.ctx).await?;
+        if !imported.is_empty() {
+            return Ok(imported);
         }
         let path = &self.arguments.legacy_positions_file;
         let named = positions_file::named(&self.ctx, path).await?;
@@ -216,13 +217,13 @@ impl Component {
     }
 }
 
-impl Work {
-    /// Evicts the oldest positions of removed containers beyond [`GONE_MAX`].
+impl SharedState {
+    /// Evicts the oldest positions of removed containers beyond [`REMOVED_MAX`].
     fn forget(&self, containers: &[Container<'_>]) {
         let keys: BTreeSet<u64> = containers.iter().flat_map(Container::keys).collect();
         // Each container has one position per stream.
         self.positions
-            .retain_latest(2 * GONE_MAX, |key| keys.contains(&key));
+            .retain_latest(2 * REMOVED_MAX, |key| keys.contains(&key));
     }
 }
 
@@ -245,9 +246,9 @@ mod tests {
         );
         let arguments = common::testing::decode(&text).unwrap();
         let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
-        let left = component.left().await.unwrap();
+        let imported = component.imported().await.unwrap();
         assert_eq!(
-            left,
+            imported,
             HashMap::from([("0b1c".to_owned(), "1767312000".to_owned())])
         );
     }

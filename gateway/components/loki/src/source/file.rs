@@ -22,6 +22,7 @@ mod metrics;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     charset::Charset,
     clock,
     files::{First, Logs, Places, Search, Source, Work},
@@ -146,7 +147,7 @@ pub struct FileMatch {
 }
 
 impl FileMatch {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.sync_period.is_zero() {
             true => Err(("sync_period", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -167,7 +168,7 @@ pub struct FileWatch {
 }
 
 impl FileWatch {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.min_poll_frequency.is_zero() {
             return Err(("min_poll_frequency", "must be greater than 0".to_owned()));
         }
@@ -176,7 +177,7 @@ impl FileWatch {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.charset().map_err(|error| ("encoding", error))?;
         if self.file_match.as_ref().is_some_and(|block| block.enabled) {
             Pattern::all(&self.targets).map_err(|error| ("targets", error))?;
@@ -275,7 +276,7 @@ struct Files {
     metrics: Metrics,
     charset: Charset,
     options: tail::Options,
-    legacy: Legacy,
+    legacy: LegacyOffsets,
     on_legacy_error: OnError,
     /// Unread files created before this time are read from the end.
     from_end_before: Option<u64>,
@@ -304,7 +305,7 @@ impl Files {
                 line_bytes_max: tail::LINE_BYTES_MAX,
             },
             charset,
-            legacy: Legacy::find(&arguments.legacy_positions_file, ctx, first_run).await?,
+            legacy: LegacyOffsets::find(&arguments.legacy_positions_file, ctx, first_run).await?,
             on_legacy_error: arguments.on_positions_file_error,
             from_end_before: arguments.tail_from_end.then_some(first_run),
         })
@@ -355,14 +356,14 @@ impl Source for Files {
 
 /// Offsets imported from Promtail or Alloy.
 #[derive(Debug, Default)]
-struct Legacy {
+struct LegacyOffsets {
     /// The target labels and offset per path. The offset is `None` if it is invalid.
     offsets: HashMap<String, Vec<(String, Option<u64>)>>,
     /// The offsets apply only to files created before this time.
     before: u64,
 }
 
-impl Legacy {
+impl LegacyOffsets {
     /// Imports offsets from Alloy's storage directory, or else from `legacy_positions_file`.
     async fn find(path: &str, ctx: &ComponentContext, first_run: u64) -> Result<Self, String> {
         let left = positions_file::of_alloy(ctx).await?;
@@ -426,7 +427,7 @@ mod tests {
         let text = "positions:\n  /a: \"123\"\n  /bad: \"x\"\n  \
                     ? path: /b\n    labels: '{job=\"x\"}'\n  : \"7\"\n  \
                     ? path: /b\n    labels: '{job=\"y\"}'\n  : \"9\"\n";
-        let legacy = Legacy::new(positions_file::read(text), 0);
+        let legacy = LegacyOffsets::new(positions_file::read(text), 0);
         let of = |path, job| {
             let labels = [("filename", path), ("job", job)].into_iter().collect();
             legacy.of(path, &labels)

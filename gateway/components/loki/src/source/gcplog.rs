@@ -30,7 +30,10 @@ mod token;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::blocks::http_server::{GrpcServer, HttpServer};
+use common::{
+    ArgumentError,
+    blocks::http_server::{GrpcServer, HttpServer},
+};
 use engine::{
     graph::{self, ComponentContext},
     relabel::Rules,
@@ -127,7 +130,7 @@ pub struct Push {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (&self.pull, &self.push) {
             (Some(_), Some(_)) => Err((
                 "pull",

@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use chunks::Chunks;
-use common::meters::counter;
+use common::{ArgumentError, meters::counter};
 use engine::{
     batch::{Codec, Entry, Labels, Loki},
     graph::{self, ComponentContext},
@@ -35,8 +35,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    Times,
-    labeller::Labeller,
+    UniqueTimestamps,
+    labeler::Labeler,
     outlet::{Attached, Drops, Outlet},
 };
 
@@ -82,7 +82,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match has_port(&self.listen_address) {
             true => Ok(()),
             false => {
@@ -152,9 +152,9 @@ impl graph::Component for Component {
 
 /// Converts messages to entries.
 struct Reader {
-    labeller: Labeller,
+    labeler: Labeler,
     keeps_time: bool,
-    times: Times,
+    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
     entries: Counter,
@@ -166,9 +166,9 @@ impl Reader {
         let Component { arguments, ctx } = component;
         let job = BTreeMap::from([("job".to_owned(), ctx.id().to_string())]);
         Self {
-            labeller: Labeller::new(job, arguments.relabel_rules.clone()),
+            labeler: Labeler::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
-            times: Times::default(),
+            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             drops: Drops::new(),
             entries: counter(
@@ -207,7 +207,7 @@ impl Reader {
             .as_u64()
             .and_then(|level| usize::try_from(level).ok());
         let level = level.and_then(|level| LEVELS.get(level)).copied();
-        let set = self.labeller.begin();
+        let set = self.labeler.begin();
         for (name, value) in [
             ("__gelf_message_level", level.unwrap_or_default()),
             ("__gelf_message_host", text("host")),
@@ -216,7 +216,7 @@ impl Reader {
         ] {
             set.push(name, value);
         }
-        let Some(labels) = self.labeller.finish() else {
+        let Some(labels) = self.labeler.finish() else {
             *self.drops.entry("relabel").or_default() += 1;
             return;
         };

@@ -45,7 +45,7 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, Times, labeller::Labeller};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
 use crate::{fanout, text};
 
 /// Maximum request size. Heroku sends at most one megabyte.
@@ -116,7 +116,7 @@ impl graph::Component for Component {
         let service = Service {
             entrance: PushIngest::new(&self.ctx, Signal::Logs, http, Some(&tenant), outputs)?,
             keeps_time: self.arguments.use_incoming_timestamp,
-            labeller: Mutex::new(Labeller::with_job(&self.ctx, labels, rules)),
+            labeler: Mutex::new(Labeler::with_job(&self.ctx, labels, rules)),
             entries: counter(
                 &self.ctx,
                 "loki_source_heroku_drain_entries",
@@ -136,7 +136,7 @@ impl graph::Component for Component {
 struct Service {
     entrance: PushIngest,
     keeps_time: bool,
-    labeller: Mutex<Labeller>,
+    labeler: Mutex<Labeler>,
     entries: Counter,
     errors: Counter,
 }
@@ -160,7 +160,7 @@ impl Receiver for Service {
             ("/heroku/api/v1/drain", _) => return only_post(),
             _ => return plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
-        match self.take(head, body).await {
+        match self.ingest(head, body).await {
             Ok(()) => plain(StatusCode::NO_CONTENT, ""),
             Err(refusal) => refuse(&refusal),
         }
@@ -168,7 +168,7 @@ impl Receiver for Service {
 }
 
 impl Service {
-    async fn take(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
+    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(body, BODY_BYTES_MAX).await;
@@ -195,11 +195,11 @@ impl Service {
 
     fn lines(&self, query: &str, body: &Bytes) -> Result<Vec<(Arc<Labels>, Entry)>, String> {
         let parameters = parameters(query);
-        let mut labeller = self.labeller.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut times, mut rest, mut lines) = (Times::default(), &body[..], Vec::new());
+        let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
         times.catch_up();
         while let Some(message) = next(&mut rest)? {
-            let set = labeller.begin();
+            let set = labeler.begin();
             for (name, value) in &parameters {
                 set.push(name, value);
             }
@@ -207,7 +207,7 @@ impl Service {
             set.push("__heroku_drain_app", message.app);
             set.push("__heroku_drain_proc", message.process);
             set.push("__heroku_drain_log_id", message.id);
-            let Some(labels) = labeller.finish() else {
+            let Some(labels) = labeler.finish() else {
                 continue;
             };
             let time = message.time.filter(|_| self.keeps_time);

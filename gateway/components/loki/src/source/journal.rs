@@ -30,7 +30,7 @@ use std::{
 };
 
 use common::{
-    go_json,
+    ArgumentError, go_json,
     meters::counter,
     senders::available::{self, read_more},
 };
@@ -53,7 +53,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    labeller::Labeller,
+    labeler::Labeler,
     outlet::{Attached, Drops, Outlet},
     positions::{Position, Positions},
     positions_file,
@@ -121,7 +121,7 @@ pub struct LegacyPosition {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let is_name = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
         let is_match = |text: &&str| {
             let name = text.split_once('=').map(|(name, _)| name);
@@ -176,18 +176,18 @@ impl graph::Component for Component {
             }
         };
         let mut process = self.start(start).await?;
-        let (Some(entries), Some(words)) = (process.stdout.take(), process.stderr.take()) else {
+        let (Some(entries), Some(stderr)) = (process.stdout.take(), process.stderr.take()) else {
             return Err("failed to capture the output of journalctl".to_owned());
         };
         let reader = Reader::new(&self.arguments, &self.ctx, position, start);
-        let reads = async { tokio::join!(reader.read(entries), said(words)) };
-        let (ended, said) = tokio::select! {
+        let reads = async { tokio::join!(reader.read(entries), last_error(stderr)) };
+        let (ended, last_error) = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             ended = reads => ended,
         };
         let status = process.wait().await.map_err(|error| error.to_string())?;
         ended.map_err(|error| format!("failed to read the output of journalctl: {error}"))?;
-        Err(format!("journalctl exited with {status}: {said}"))
+        Err(format!("journalctl exited with {status}: {last_error}"))
     }
 }
 
@@ -254,8 +254,8 @@ impl LegacyPosition {
 }
 
 /// Logs the stderr of `journalctl` and returns its last line.
-async fn said(words: ChildStderr) -> String {
-    let mut lines = BufReader::new(words).lines();
+async fn last_error(stderr: ChildStderr) -> String {
+    let mut lines = BufReader::new(stderr).lines();
     let mut last = String::new();
     while let Ok(Some(line)) = lines.next_line().await {
         tracing::warn!("journalctl: {line}");
@@ -273,7 +273,7 @@ struct ErrorLabels {
 /// Converts journal entries to log entries.
 struct Reader {
     format_as_json: bool,
-    labeller: Labeller,
+    labeler: Labeler,
     outlet: Outlet,
     position: Position<8>,
     /// The last ingested entry, which `journalctl` outputs again.
@@ -310,7 +310,7 @@ impl Reader {
         };
         Self {
             format_as_json: arguments.format_as_json,
-            labeller: Labeller::new(labels, arguments.relabel_rules.clone()),
+            labeler: Labeler::new(labels, arguments.relabel_rules.clone()),
             outlet: Outlet::new(ctx, &arguments.forward_to),
             position,
             taken,
@@ -377,8 +377,8 @@ impl Reader {
             self.without_message.inc();
             return self.dropped("no_message");
         }
-        let has_rules = self.labeller.has_rules();
-        let set = self.labeller.begin();
+        let has_rules = self.labeler.has_rules();
+        let set = self.labeler.begin();
         if has_rules {
             for (name, value) in fields.iter() {
                 self.name.clear();
@@ -393,7 +393,7 @@ impl Reader {
                 }
             }
         }
-        let Some(labels) = self.labeller.finish() else {
+        let Some(labels) = self.labeler.finish() else {
             self.without_labels.inc();
             return self.dropped("relabel");
         };

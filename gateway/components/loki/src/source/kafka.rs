@@ -27,7 +27,7 @@ use std::{
 };
 
 use common::{
-    azure,
+    ArgumentError, azure,
     blocks::http_client::TlsConfig,
     kafka::{Access, check_brokers, keep_reading, wanted, with_password},
     meters::counter,
@@ -51,8 +51,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    Times,
-    labeller::Labeller,
+    UniqueTimestamps,
+    labeler::Labeler,
     outlet::{Attached, Drops, Outlet},
     positions::{Position, Positions},
 };
@@ -154,10 +154,8 @@ pub struct OAuthConfig {
     token_provider: String,
 }
 
-type Wrong = (&'static str, String);
-
 impl Authentication {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.r#type.as_str() {
             "" | "none" | "ssl" => Ok(()),
             "sasl" => {
@@ -206,7 +204,7 @@ impl SaslConfig {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         if self.topics.is_empty() {
             return Err(("topics", "must not be empty".to_owned()));
@@ -328,8 +326,8 @@ struct Lines {
 }
 
 struct State {
-    labeller: Labeller,
-    times: Times,
+    labeler: Labeler,
+    times: UniqueTimestamps,
     /// This consumer's member ID.
     member: String,
     positions: BTreeMap<Partition, Position<2>>,
@@ -348,8 +346,8 @@ impl Lines {
             keeps_time: arguments.use_incoming_timestamp,
             positions,
             state: Mutex::new(State {
-                labeller: Labeller::with_job(ctx, labels, rules),
-                times: Times::default(),
+                labeler: Labeler::with_job(ctx, labels, rules),
+                times: UniqueTimestamps::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
             }),
@@ -412,8 +410,8 @@ fn labels(
     partition: &Partition,
     record: &Record,
 ) -> Option<Arc<Labels>> {
-    let has_rules = state.labeller.has_rules();
-    let set = state.labeller.begin();
+    let has_rules = state.labeler.has_rules();
+    let set = state.labeler.begin();
     if has_rules {
         let key = record.key.as_deref().unwrap_or_default();
         let key = match String::from_utf8_lossy(key) {
@@ -427,7 +425,7 @@ fn labels(
         set.push("__meta_kafka_message_key", &key);
         set.push("__meta_kafka_message_offset", &record.offset.to_string());
     }
-    state.labeller.finish()
+    state.labeler.finish()
 }
 
 impl Reader for Lines {

@@ -31,8 +31,8 @@ use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    pods::{Container, Named, PodsKept, Way, named, things},
-    problems::Problems,
+    health::HealthErrors,
+    pods::{Container, NamedContainer, TailerOptions, TailerState, named, targets},
 };
 use crate::LogsReceiver;
 
@@ -64,7 +64,7 @@ pub struct Exports {}
 /// The `loki.source.kubernetes` component.
 pub struct Component {
     arguments: Arguments,
-    containers: Vec<Named>,
+    containers: Vec<NamedContainer>,
     /// Error messages for the skipped targets.
     faults: Vec<String>,
     ctx: ComponentContext,
@@ -97,27 +97,29 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        self.ctx.reload_state::<PodsKept>().show(&self.containers)
+        self.ctx
+            .reload_state::<TailerState>()
+            .show(&self.containers)
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }
-        let problems = Arc::new(Problems::new(&self.ctx, "tailing container logs"));
+        let health = Arc::new(HealthErrors::new(&self.ctx, "tailing container logs"));
         if let Some(fault) = self.faults.first() {
-            problems.add("", fault);
+            health.add("", fault);
         }
-        let way = Way {
+        let options = TailerOptions {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
             from_end: false,
             clustering: self.arguments.clustering.as_ref(),
-            problems: &problems,
+            health: &health,
         };
-        let kept = self.ctx.reload_state::<PodsKept>();
-        let mut readers = kept.readers(&self.ctx, way).await?;
-        readers.set(things(&self.containers)).await;
+        let kept = self.ctx.reload_state::<TailerState>();
+        let mut readers = kept.readers(&self.ctx, options).await?;
+        readers.set(targets(&self.containers)).await;
         readers.run(&stop).await
     }
 }

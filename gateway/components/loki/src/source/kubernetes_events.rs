@@ -25,7 +25,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::{kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
+use common::{
+    ArgumentError, kubernetes::ServerArguments, scrape::status::moment, share::Clustering,
+};
 use engine::{
     cluster::LoadMeter,
     graph::{self, ComponentContext},
@@ -37,11 +39,11 @@ use tokio_util::sync::CancellationToken;
 use watch::Watch;
 
 use super::{
+    health::HealthErrors,
     outlet::Outlet,
     positions::Position,
     positions_file,
-    problems::Problems,
-    readers::{Kept, Readers, Source},
+    readers::{ReaderState, Readers, Source},
 };
 use crate::LogsReceiver;
 
@@ -75,7 +77,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.job_name.is_empty() {
             return Err(("job_name", "must not be empty".to_owned()));
         }
@@ -99,12 +101,12 @@ pub struct Exports {}
 /// The `loki.source.kubernetes_events` component.
 pub struct Component {
     arguments: Arguments,
-    times: Times,
+    times: LastEventTimes,
     ctx: ComponentContext,
 }
 
 /// Unix time in nanoseconds of the last event in each namespace that this node watches.
-type Times = Arc<Mutex<BTreeMap<String, u64>>>;
+type LastEventTimes = Arc<Mutex<BTreeMap<String, u64>>>;
 
 /// State shared by all namespace watchers.
 struct Events {
@@ -114,9 +116,9 @@ struct Events {
     wal: wal::Log,
     /// Value of the `instance` label.
     instance: Arc<str>,
-    times: Times,
+    times: LastEventTimes,
     /// Current errors by namespace.
-    problems: Problems,
+    health: HealthErrors,
     /// Positions imported from Alloy, as Unix microseconds by namespace.
     left: HashMap<String, String>,
 }
@@ -131,17 +133,17 @@ impl Source<2> for Events {
     const NAMES: [&'static str; 2] = ["time", "version"];
 
     /// A namespace name. Empty means all namespaces.
-    type Thing = String;
+    type Target = String;
     type Reader = Watch;
 
     fn reader(
         self: &Arc<Self>,
         namespace: &String,
         position: Position<2>,
-        _: Option<watch::Rest>,
-        toll: LoadMeter,
+        _: Option<watch::ReusableState>,
+        load: LoadMeter,
     ) -> Watch {
-        Watch::new(self.clone(), namespace.clone(), position, toll)
+        Watch::new(self.clone(), namespace.clone(), position, load)
     }
 }
 
@@ -154,7 +156,7 @@ impl graph::Component for Component {
         arguments.client.access()?;
         Ok(Self {
             arguments,
-            times: Times::default(),
+            times: LastEventTimes::default(),
             ctx,
         })
     }
@@ -183,11 +185,11 @@ impl graph::Component for Component {
             wal: self.ctx.services().log().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
-            problems: Problems::new(&self.ctx, "watching events"),
+            health: HealthErrors::new(&self.ctx, "watching events"),
             left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };
-        let kept = self.ctx.reload_state::<KeptEvents>().0.clone();
+        let kept = self.ctx.reload_state::<EventReaderState>().0.clone();
         let clustering = arguments.clustering.as_ref();
         let readers = Readers::new(&self.ctx, Arc::new(events), kept, clustering);
         let mut readers = readers.await?;
@@ -195,15 +197,15 @@ impl graph::Component for Component {
         if namespaces.is_empty() {
             namespaces.push(String::new());
         }
-        let things = namespaces.into_iter().map(|name| (name.clone(), name));
-        readers.set(things.collect()).await;
+        let targets = namespaces.into_iter().map(|name| (name.clone(), name));
+        readers.set(targets.collect()).await;
         readers.run(&stop).await
     }
 }
 
 /// State that is kept across reloads.
 #[derive(Default)]
-struct KeptEvents(Arc<Kept<Events, 2>>);
+struct EventReaderState(Arc<ReaderState<Events, 2>>);
 
 #[cfg(test)]
 mod tests {

@@ -7,19 +7,19 @@ pub mod docker;
 pub mod file;
 pub mod gcplog;
 pub mod gelf;
+mod health;
 pub mod heroku;
 pub mod journal;
 pub mod kafka;
 pub mod kubernetes;
 pub mod kubernetes_events;
-mod labeller;
+mod labeler;
 mod pending;
 pub mod podlogs;
 mod pods;
 mod positions_file;
-mod problems;
 mod readers;
-mod seen;
+mod resume;
 pub mod syslog;
 
 use common::{outlet, positions};
@@ -28,11 +28,11 @@ use crate::now;
 
 /// Generates strictly increasing timestamps, so that Loki does not deduplicate identical lines.
 #[derive(Clone, Copy, Debug, Default)]
-struct Times {
+struct UniqueTimestamps {
     last: i64,
 }
 
-impl Times {
+impl UniqueTimestamps {
     /// Advances to the current time, without going backwards.
     fn catch_up(&mut self) {
         self.last = self.last.max(now());

@@ -64,14 +64,14 @@ impl<const N: usize> Pending<N> {
     /// Forwards the batch if it is full. Returns the number of entries forwarded.
     pub(super) async fn forward_full(&mut self) -> usize {
         match self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
-            true => self.offer().await,
+            true => self.flush().await,
             false => 0,
         }
     }
 
     /// Forwards the buffered entries and commits their position atomically with them. Returns their
     /// number. If cancelled, the entries stay buffered.
-    pub(super) async fn offer(&mut self) -> usize {
+    pub(super) async fn flush(&mut self) -> usize {
         let Some(last) = self.lines.last() else {
             return 0;
         };

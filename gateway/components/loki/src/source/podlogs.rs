@@ -32,7 +32,7 @@ use common::{
     share::Clustering,
 };
 use engine::graph::{self, ComponentContext};
-use find::{Report, World};
+use find::{ReconcileReport, Snapshot};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
 use resource::PodLogs;
@@ -41,8 +41,8 @@ use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    pods::{Named, Pods, PodsKept, Way, named, things},
-    problems::Problems,
+    health::HealthErrors,
+    pods::{NamedContainer, PodLogSource, TailerOptions, TailerState, named, targets},
     readers::Readers,
 };
 use crate::LogsReceiver;
@@ -123,7 +123,7 @@ pub struct Component {
     arguments: Arguments,
     /// Selects the namespaces of `PodLogs` resources.
     namespaces: Selector,
-    found: Mutex<(Vec<Named>, Vec<Report>)>,
+    found: Mutex<(Vec<NamedContainer>, Vec<ReconcileReport>)>,
     ctx: ComponentContext,
 }
 
@@ -136,8 +136,8 @@ struct Cluster {
 
 impl Cluster {
     /// Waits for the initial lists and returns a snapshot.
-    async fn world(&self) -> World {
-        World {
+    async fn snapshot(&self) -> Snapshot {
+        Snapshot {
             pod_logs: self.pod_logs.objects().await,
             namespaces: self.namespaces.objects().await,
             pods: self.pods.objects().await,
@@ -168,30 +168,30 @@ impl graph::Component for Component {
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         let (containers, reports) = &*found;
         let resources = reports.iter().map(|report| ("pod_logs", report.show()));
-        let targets = self.ctx.reload_state::<PodsKept>().show(containers);
+        let targets = self.ctx.reload_state::<TailerState>().show(containers);
         resources.chain(targets).collect()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let problems = Arc::new(Problems::new(
+        let health = Arc::new(HealthErrors::new(
             &self.ctx,
             "tailing the logs selected by PodLogs resources",
         ));
-        let way = Way {
+        let options = TailerOptions {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
             from_end: self.arguments.tail_from_end,
             clustering: self.arguments.clustering.as_ref(),
-            problems: &problems,
+            health: &health,
         };
-        let kept = self.ctx.reload_state::<PodsKept>();
-        let mut readers = kept.readers(&self.ctx, way).await?;
+        let kept = self.ctx.reload_state::<TailerState>();
+        let mut readers = kept.readers(&self.ctx, options).await?;
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let cluster = self.watch(&board, &mut tasks).await?;
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.follow(&cluster, (&board, &problems), &mut readers) => return Err(failed),
+            failed = self.follow(&cluster, (&board, &health), &mut readers) => return Err(failed),
             _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
         }
         readers.end().await;
@@ -232,26 +232,26 @@ impl Component {
     async fn follow(
         &self,
         cluster: &Cluster,
-        (board, problems): (&WatchStatus, &Problems),
-        readers: &mut Readers<Pods, 3>,
+        (board, health): (&WatchStatus, &HealthErrors),
+        readers: &mut Readers<PodLogSource, 3>,
     ) -> String {
         loop {
-            let world = tokio::select! {
+            let snapshot = tokio::select! {
                 biased;
-                world = cluster.world() => world,
+                snapshot = cluster.snapshot() => snapshot,
                 () = board.changed() => {
                     // A watch failed before the initial lists completed.
-                    report(problems, board.problem());
+                    report(health, board.problem());
                     continue;
                 }
             };
             let keeps_meta = self.arguments.preserve_discovered_labels;
-            let (containers, reports) = world.find(&self.namespaces, keeps_meta);
-            drop(world);
-            let mut errors = reports.iter().filter_map(Report::problem);
-            report(problems, board.problem().or_else(|| errors.next_back()));
+            let (containers, reports) = snapshot.find(&self.namespaces, keeps_meta);
+            drop(snapshot);
+            let mut errors = reports.iter().filter_map(ReconcileReport::problem);
+            report(health, board.problem().or_else(|| errors.next_back()));
             let containers = named(containers);
-            readers.set(things(&containers)).await;
+            readers.set(targets(&containers)).await;
             *self.found.lock().unwrap_or_else(PoisonError::into_inner) = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;
@@ -266,10 +266,10 @@ impl Component {
 }
 
 /// Reports an error of the resources or the watches in the component's health.
-fn report(problems: &Problems, problem: Option<String>) {
+fn report(health: &HealthErrors, problem: Option<String>) {
     match problem {
-        Some(problem) => drop(problems.add("", &problem)),
-        None => problems.remove(""),
+        Some(problem) => drop(health.add("", &problem)),
+        None => health.remove(""),
     }
 }
 

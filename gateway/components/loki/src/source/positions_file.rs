@@ -90,7 +90,7 @@ async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
         Ok(text) => {
             let text = String::from_utf8_lossy(&text);
             let entries = read(&text);
-            if is_damaged(&text) {
+            if is_corrupt(&text) {
                 let (count, path) = (entries.len(), path.display());
                 tracing::warn!(
                     "{path} is corrupt after its first {count} positions; the remaining \
@@ -105,7 +105,7 @@ async fn read_file(path: &Path) -> Result<Vec<Entry>, String> {
 }
 
 /// Whether the file is invalid YAML, for example truncated or zeroed by a crash.
-fn is_damaged(text: &str) -> bool {
+fn is_corrupt(text: &str) -> bool {
     let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
     loop {
         match parser.next_event() {
@@ -190,10 +190,10 @@ mod tests {
                 ("cursor-journal", "", "s=1;i=2"),
             ]
         );
-        assert!(is_damaged(&text));
-        assert!(is_damaged("\0\0\0"));
+        assert!(is_corrupt(&text));
+        assert!(is_corrupt("\0\0\0"));
         for text in ["", "positions: {}\n", "positions:\n  /a: \"1\"\n"] {
-            assert!(!is_damaged(text), "{text}");
+            assert!(!is_corrupt(text), "{text}");
         }
         assert_eq!(read(""), []);
         assert_eq!(read("positions: {}"), []);

@@ -29,18 +29,18 @@ use xxhash_rust::xxh64::xxh64;
 use super::positions::{Position, Positions};
 
 /// Maximum number of targets per component. Each has a task and usually a connection.
-const THINGS_MAX: usize = 100_000;
+const TARGETS_MAX: usize = 100_000;
 
 /// How long to wait for a position handoff after a cluster change. The previous owner notices the
 /// change within two seconds and retries the handoff for five.
-const LETTER_WAIT: Duration = Duration::from_secs(10);
+const HANDOFF_WAIT: Duration = Duration::from_secs(10);
 
 /// The assumed lag of a node that died without a handoff. The new owner starts this long before the
 /// change.
-const BEHIND: Duration = Duration::from_secs(60);
+const ASSUMED_LAG: Duration = Duration::from_secs(60);
 
 /// Number of removed targets whose positions are retained, in case discovery lost them temporarily.
-const GONE_MAX: usize = 10_000;
+const REMOVED_MAX: usize = 10_000;
 
 /// A kind of target. A position consists of `N` numbers, the first of which is a Unix time in
 /// nanoseconds.
@@ -49,7 +49,7 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
     const NAMES: [&'static str; N];
 
     /// One target.
-    type Thing: Clone + PartialEq + Send + Sync + 'static;
+    type Target: Clone + PartialEq + Send + Sync + 'static;
 
     /// The reader of one target.
     type Reader: Reader;
@@ -58,17 +58,17 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
     /// its load.
     fn reader(
         self: &Arc<Self>,
-        thing: &Self::Thing,
+        target: &Self::Thing,
         position: Position<N>,
-        rest: Option<<Self::Reader as Reader>::Rest>,
-        toll: LoadMeter,
+        rest: Option<<Self::Reader as Reader>::ReusableState>,
+        load: LoadMeter,
     ) -> Self::Reader;
 }
 
 /// Reads one target.
 pub(super) trait Reader: Send + 'static {
     /// State that the target's next reader can reuse, such as a connection.
-    type Rest: Send + 'static;
+    type ReusableState: Send + 'static;
 
     /// Reads until the target is exhausted. The future is dropped to stop it.
     fn follow(&mut self) -> impl Future<Output = ()> + Send;
@@ -78,41 +78,41 @@ pub(super) trait Reader: Send + 'static {
 }
 
 /// State that is kept across reloads.
-pub(super) struct Kept<S: Source<N>, const N: usize> {
+pub(super) struct ReaderState<S: Source<N>, const N: usize> {
     positions: OnceLock<Arc<Positions<N>>>,
     /// The reusable state of stopped readers.
-    rests: Mutex<HashMap<u64, <S::Reader as Reader>::Rest>>,
+    reusable: Mutex<HashMap<u64, <S::Reader as Reader>::ReusableState>>,
     /// The last known owner of each target.
-    seen: Mutex<HashMap<u64, Whose>>,
+    seen: Mutex<HashMap<u64, Ownership>>,
     /// The time of the last ownership change.
     since: Mutex<Instant>,
-    letters: Arc<Handoffs>,
+    handoffs: Arc<Handoffs>,
 }
 
 /// Which node reads a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whose {
+enum Ownership {
     Mine,
     /// Another node.
     Others,
 }
 
-impl<S: Source<N>, const N: usize> Default for Kept<S, N> {
+impl<S: Source<N>, const N: usize> Default for ReaderState<S, N> {
     fn default() -> Self {
         Self {
             positions: OnceLock::new(),
-            rests: Mutex::default(),
+            reusable: Mutex::default(),
             seen: Mutex::default(),
             since: Mutex::new(Instant::now()),
-            letters: Arc::default(),
+            handoffs: Arc::default(),
         }
     }
 }
 
-impl<S: Source<N>, const N: usize> Kept<S, N> {
+impl<S: Source<N>, const N: usize> ReaderState<S, N> {
     /// Discards the readers' reusable state after a configuration change that invalidates it.
-    pub(super) fn forget_rests(&self) {
-        lock(&self.rests).clear();
+    pub(super) fn clear_reusable_state(&self) {
+        lock(&self.reusable).clear();
     }
 }
 
@@ -120,17 +120,17 @@ impl<S: Source<N>, const N: usize> Kept<S, N> {
 pub(super) struct Readers<S: Source<N>, const N: usize> {
     ctx: ComponentContext,
     source: Arc<S>,
-    kept: Arc<Kept<S, N>>,
+    kept: Arc<ReaderState<S, N>>,
     positions: Arc<Positions<N>>,
     share: Share,
-    things: HashMap<u64, (RingKey, S::Thing)>,
+    targets: HashMap<u64, (RingKey, S::Thing)>,
     /// The targets that this node owns.
     mine: HashSet<u64>,
     running: HashMap<u64, (S::Thing, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
     leaving: JoinSet<(u64, Left)>,
-    _letterbox: Option<Open>,
+    _inbox: Option<Open>,
 }
 
 impl<S: Source<N>, const N: usize> Readers<S, N> {
@@ -141,7 +141,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     pub(super) async fn new(
         ctx: &ComponentContext,
         source: Arc<S>,
-        kept: Arc<Kept<S, N>>,
+        kept: Arc<ReaderState<S, N>>,
         clustering: Option<&Clustering>,
     ) -> Result<Self, String> {
         let services = ctx.services();
@@ -153,9 +153,9 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
         };
         let clustering = clustering.filter(|clustering| clustering.enabled);
-        let letterbox = clustering.map(|_| {
-            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
-            services.tier().open_door(ctx.id(), letterbox)
+        let inbox = clustering.map(|_| {
+            let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
+            services.tier().open_door(ctx.id(), inbox)
         });
         Ok(Self {
             ctx: ctx.clone(),
@@ -163,36 +163,36 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             positions,
             share: Share::new(ctx, clustering),
             kept,
-            things: HashMap::new(),
+            targets: HashMap::new(),
             mine: HashSet::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
-            _letterbox: letterbox,
+            _inbox: inbox,
         })
     }
 
     /// Replaces the targets. Each name must be the same on all nodes.
-    pub(super) async fn set(&mut self, things: Vec<(String, S::Thing)>) {
-        if things.len() > THINGS_MAX {
+    pub(super) async fn set(&mut self, targets: Vec<(String, S::Thing)>) {
+        if targets.len() > TARGETS_MAX {
             tracing::error!(
                 component = %self.ctx.id(),
-                limit = THINGS_MAX,
+                limit = TARGETS_MAX,
                 "too many targets; skipping those above the limit"
             );
         }
-        let things = things.into_iter().take(THINGS_MAX);
-        let things = things.map(|(name, thing)| {
+        let targets = targets.into_iter().take(TARGETS_MAX);
+        let targets = targets.map(|(name, target)| {
             let number = xxh64(name.as_bytes(), 0).max(1);
             let key = RingKey::of(format!("{}\n{name}", self.ctx.id()).as_bytes());
-            (number, (key, thing))
+            (number, (key, target))
         });
-        self.things = things.collect();
-        let things = &self.things;
-        lock(&self.kept.seen).retain(|number, _| things.contains_key(number));
-        lock(&self.kept.rests).retain(|number, _| things.contains_key(number));
-        let is_there = |number| things.contains_key(&number);
-        self.positions.retain_latest(GONE_MAX, is_there);
+        self.targets = targets.collect();
+        let targets = &self.targets;
+        lock(&self.kept.seen).retain(|number, _| targets.contains_key(number));
+        lock(&self.kept.reusable).retain(|number, _| targets.contains_key(number));
+        let is_there = |number| targets.contains_key(&number);
+        self.positions.retain_latest(REMOVED_MAX, is_there);
         self.settle().await;
     }
 
@@ -246,17 +246,20 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
 
     /// Stops the readers whose target changed or moved, and starts the missing ones.
     async fn settle(&mut self) {
-        let numbers: Vec<u64> = self.things.keys().copied().collect();
-        let keys: Vec<RingKey> = numbers.iter().map(|number| self.things[number].0).collect();
+        let numbers: Vec<u64> = self.targets.keys().copied().collect();
+        let keys: Vec<RingKey> = numbers
+            .iter()
+            .map(|number| self.targets[number].0)
+            .collect();
         let owned = self.share.take(&keys).await;
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.mine = mine.map(|(number, _)| *number).collect();
-        for (number, (thing, stop)) in &self.running {
+        for (number, (target, stop)) in &self.running {
             let wanted = self
-                .things
+                .targets
                 .get(number)
                 .filter(|_| self.mine.contains(number));
-            if wanted.is_none_or(|(_, wanted)| wanted != thing) {
+            if wanted.is_none_or(|(_, wanted)| wanted != target) {
                 stop.cancel();
             }
         }
@@ -266,14 +269,14 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
             if self.mine.contains(&number) {
                 self.start(number);
-            } else if self.share.is_with_others(self.things[&number].0) {
-                lock(&self.kept.seen).insert(number, Whose::Others);
+            } else if self.share.is_with_others(self.targets[&number].0) {
+                lock(&self.kept.seen).insert(number, Ownership::Others);
             }
         }
     }
 
     fn start(&mut self, number: u64) {
-        let (key, thing) = self.things[&number].clone();
+        let (key, target) = self.targets[&number].clone();
         let seen = lock(&self.kept.seen).get(&number).copied();
         let position = match self.positions.of(number) {
             Ok(position) => position,
@@ -283,31 +286,31 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
                 return;
             }
         };
-        let rest = lock(&self.kept.rests).remove(&number);
-        let toll = self.share.workload().toll(key);
-        let mut reader = self.source.reader(&thing, position.clone(), rest, toll);
+        let rest = lock(&self.kept.reusable).remove(&number);
+        let load = self.share.workload().load(key);
+        let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
-            Some(Whose::Mine) => false,
+            Some(Ownership::Mine) => false,
             // This holds even if no other node is left.
-            Some(Whose::Others) => true,
+            Some(Ownership::Others) => true,
             None => self.share.has_others(),
         };
-        let inheritance = may_be_known.then(|| Inheritance {
+        let handoff = may_be_known.then(|| PositionHandoff {
             number,
             position,
-            letters: self.kept.letters.clone(),
+            handoffs: self.kept.handoffs.clone(),
             since: *lock(&self.kept.since),
-            was_read: seen == Some(Whose::Others),
+            was_read: seen == Some(Ownership::Others),
         });
         let stop = CancellationToken::new();
-        self.running.insert(number, (thing, stop.clone()));
+        self.running.insert(number, (target, stop.clone()));
         let kept = self.kept.clone();
         self.tasks.spawn(async move {
             let read = async {
-                if let Some(inheritance) = inheritance {
-                    inheritance.take().await;
+                if let Some(handoff) = handoff {
+                    handoff.take().await;
                 }
-                lock(&kept.seen).insert(number, Whose::Mine);
+                lock(&kept.seen).insert(number, Ownership::Mine);
                 reader.follow().await;
                 // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
@@ -324,31 +327,34 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     fn ended(&mut self, (number, reader): (u64, S::Reader)) {
         self.running.remove(&number);
         let rest = reader.rest();
-        let Some((key, _)) = self.things.get(&number) else {
+        let Some((key, _)) = self.targets.get(&number) else {
             return;
         };
         if self.share.other(*key).is_none() {
-            lock(&self.kept.rests).extend(rest.map(|rest| (number, rest)));
+            lock(&self.kept.reusable).extend(rest.map(|rest| (number, rest)));
             if self.mine.contains(&number) {
                 self.start(number);
             }
             return;
         }
-        lock(&self.kept.seen).insert(number, Whose::Others);
+        lock(&self.kept.seen).insert(number, Ownership::Others);
         let Ok(position) = self.positions.of(number) else {
             return;
         };
-        let (letters, log) = (self.kept.letters.clone(), self.ctx.services().log().clone());
+        let (handoffs, log) = (
+            self.kept.handoffs.clone(),
+            self.ctx.services().log().clone(),
+        );
         let id = self.ctx.id().clone();
-        let legacy = async move {
+        let position_message = async move {
             // Entries may be in flight. An empty commit waits for them, even if it fails.
             let _ = log.commit(Vec::new()).await;
-            adopt(&position, letters.take(number));
+            adopt(&position, handoffs.take(number));
             let numbers = position.get().unwrap_or([0; N]);
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
             Some(parcel(&id, Signal::Logs, number, &text))
         };
-        let left = self.share.leave(*key, legacy);
+        let left = self.share.leave(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });
     }
 
@@ -361,7 +367,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             Ok((_, Left::Lost)) => {
                 tracing::warn!(
                     component = %self.ctx.id(),
-                    "failed to hand off a position; the new owner starts {BEHIND:?} back or at \
+                    "failed to hand off a position; the new owner starts {ASSUMED_LAG:?} back or at \
                      its own last position"
                 );
             }
@@ -371,30 +377,32 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
 }
 
 /// Waits for the position of a target that another node may have read.
-struct Inheritance<const N: usize> {
+struct PositionHandoff<const N: usize> {
     number: u64,
     position: Position<N>,
-    letters: Arc<Handoffs>,
+    handoffs: Arc<Handoffs>,
     /// The time of the last ownership change.
     since: Instant,
     /// Whether this node saw another node own the target.
     was_read: bool,
 }
 
-impl<const N: usize> Inheritance<N> {
+impl<const N: usize> PositionHandoff<N> {
     /// Chooses the starting position. In order of preference: the previous owner's position, this
     /// node's last position, shortly before the ownership change, or the beginning if no node has
     /// read the target.
     async fn take(self) {
-        let letter = self.letters.wait_for(self.number, self.since + LETTER_WAIT);
-        let letter = letter.await;
-        let is_silent = letter.is_none();
-        adopt(&self.position, letter);
+        let received = self
+            .handoffs
+            .wait_for(self.number, self.since + HANDOFF_WAIT);
+        let received = received.await;
+        let is_silent = received.is_none();
+        adopt(&self.position, received);
         if is_silent && self.was_read && self.position.get().is_none() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             let start = now
                 .unwrap_or_default()
-                .saturating_sub(self.since.elapsed() + BEHIND);
+                .saturating_sub(self.since.elapsed() + ASSUMED_LAG);
             let mut numbers = [0; N];
             numbers[0] = u64::try_from(start.as_nanos()).unwrap_or_default();
             self.position.set(numbers);
@@ -403,8 +411,8 @@ impl<const N: usize> Inheritance<N> {
 }
 
 /// Adopts a handed-off position if it is later than the local one.
-fn adopt<const N: usize>(position: &Position<N>, letter: Option<Letter>) {
-    let Some(mut text) = letter.map(|letter| letter.text) else {
+fn adopt<const N: usize>(position: &Position<N>, received: Option<Letter>) {
+    let Some(mut text) = received.map(|received| received.text) else {
         return;
     };
     let mut numbers = [0; N];

@@ -27,6 +27,7 @@ mod reader;
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     blocks::http_client::TlsConfig,
     failures::Failures,
     meters::counter,
@@ -39,7 +40,7 @@ use engine::{
     relabel::Rules,
 };
 use futures::future::{join_all, try_join_all};
-use hosts::Hosts;
+use hosts::HostCache;
 use prometheus_client::metrics::counter::Counter;
 use reader::{Peer, Reader};
 use stanza::syslog::{Cisco, Frames, Framing};
@@ -184,7 +185,7 @@ pub struct CiscoComponents {
 }
 
 impl CiscoComponents {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.parts() == Cisco::default() && !self.second_fractions {
             true => Err(("enable_all", "or another argument must be true".to_owned())),
             false => Ok(()),
@@ -201,7 +202,7 @@ impl CiscoComponents {
 }
 
 impl ListenerBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if !has_port(&self.address) {
             let reason = format!(
                 "is {:?}, expected host:port, such as \"0.0.0.0:514\"",
@@ -249,9 +250,9 @@ impl ListenerBlock {
             return vec![("tls_config", why.to_owned())];
         }
         let unused = tls.unused_by_servers();
-        let said = |argument| format!("sets {argument}, which has no effect on a server");
+        let warning = |argument| format!("sets {argument}, which has no effect on a server");
         unused
-            .map(|argument| ("tls_config", said(argument)))
+            .map(|argument| ("tls_config", warning(argument)))
             .collect()
     }
 
@@ -304,24 +305,24 @@ pub struct Component {
 }
 
 /// State shared by all connections of a listener.
-struct Work {
+struct ListenerState {
     block: ListenerBlock,
     rules: Rules,
     way: Way,
-    counts: Counts,
+    counts: SyslogMetrics,
     component: Arc<str>,
     failures: Failures,
 }
 
 /// Message counters. The names match Alloy's.
 #[derive(Clone)]
-struct Counts {
+struct SyslogMetrics {
     entries: Counter,
     errors: Counter,
     empty: Counter,
 }
 
-impl Counts {
+impl SyslogMetrics {
     fn new(ctx: &ComponentContext) -> Self {
         let metric = |name, help| counter(ctx, name, help);
         Self {
@@ -375,14 +376,14 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
-        let counts = Counts::new(&self.ctx);
+        let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);
         let places: Vec<Address> = places.collect();
         let open = |place| self.ctx.services().listeners().open(place);
         let sockets = try_join_all(places.iter().map(open)).await?;
         let mut listeners = Vec::new();
         for (block, socket) in self.arguments.listeners.iter().zip(sockets) {
-            let work = Work {
+            let listener = ListenerState {
                 block: block.clone(),
                 rules: self.arguments.relabel_rules.clone(),
                 way: Way {
@@ -394,7 +395,7 @@ impl graph::Component for Component {
                 component: self.ctx.id().clone(),
                 failures: Failures::default(),
             };
-            listeners.push(Arc::new(work).listen(socket, stop.clone()));
+            listeners.push(Arc::new(listener).listen(socket, stop.clone()));
         }
         // Without listeners, idle until cancelled.
         match listeners.is_empty() {
@@ -405,14 +406,14 @@ impl graph::Component for Component {
     }
 }
 
-impl Work {
+impl ListenerState {
     async fn listen(self: Arc<Self>, socket: Listener, stop: CancellationToken) {
         match self.block.protocol {
             Protocol::Tcp => senders::serve(self, socket, stop).await,
             Protocol::Udp => {
                 let datagrams = Datagrams {
                     reader: Reader::new(self.clone()),
-                    hosts: Hosts::default(),
+                    hosts: HostCache::default(),
                 };
                 senders::receive(&*self, datagrams, &socket, &stop).await;
             }
@@ -420,7 +421,7 @@ impl Work {
     }
 }
 
-impl senders::Service for Work {
+impl senders::Service for ListenerState {
     type Reader = Connection;
 
     fn way(&self) -> &Way {
@@ -478,7 +479,7 @@ impl senders::Reader for Connection {
 /// The reader of a UDP socket.
 struct Datagrams {
     reader: Reader,
-    hosts: Hosts,
+    hosts: HostCache,
 }
 
 impl senders::Datagrams for Datagrams {

@@ -5,10 +5,11 @@ use http::HeaderValue;
 use syntax::Secret;
 
 use super::{
-    HttpClientArguments, Wrong,
-    credential::{Credential, once},
-    oauth2::Token,
+    HttpClientArguments,
+    credential::{Credential, check_exclusive},
+    oauth2::OAuth2TokenSource,
 };
+use crate::ArgumentError;
 
 /// The default authorization scheme.
 const BEARER: &str = "Bearer";
@@ -44,7 +45,7 @@ pub struct BasicAuth {
 }
 
 impl Authorization {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let kind = self.kind.trim();
         if kind.eq_ignore_ascii_case("basic") {
             return Err((
@@ -55,7 +56,7 @@ impl Authorization {
         if HeaderValue::from_str(kind).is_err() {
             return Err(("type", "is not a valid HTTP header value".to_owned()));
         }
-        once(
+        check_exclusive(
             "credentials",
             self.credentials.as_ref(),
             &self.credentials_file,
@@ -64,8 +65,8 @@ impl Authorization {
 }
 
 impl BasicAuth {
-    fn check(&self) -> Result<(), Wrong> {
-        once("password", self.password.as_ref(), &self.password_file)
+    fn check(&self) -> Result<(), ArgumentError> {
+        check_exclusive("password", self.password.as_ref(), &self.password_file)
     }
 }
 
@@ -75,7 +76,7 @@ pub(super) enum Scheme {
     /// A scheme name followed by credentials.
     Word(String, Credential),
     Basic(String, Credential),
-    Token(Box<Token>),
+    Token(Box<OAuth2TokenSource>),
 }
 
 impl Scheme {
@@ -97,7 +98,7 @@ impl Scheme {
             return Ok(Self::Basic(block.username.clone(), credential));
         }
         if let Some(block) = &arguments.oauth2 {
-            return Ok(Self::Token(Box::new(Token::new(block)?)));
+            return Ok(Self::Token(Box::new(OAuth2TokenSource::new(block)?)));
         }
         let token = arguments.bearer_token.as_ref();
         let credential = Credential::new(token, &arguments.bearer_token_file);

@@ -31,7 +31,7 @@ struct Shared {
 
 /// Per-request options.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct RequestOptions<'a> {
     headers: &'a HeaderMap,
     /// Headers that are sent only to the original host and its subdomains.
     private: Option<&'a HeaderMap>,
@@ -39,7 +39,7 @@ struct Asked<'a> {
     keeps_body: bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestOptions<'a> {
     fn with(headers: &'a HeaderMap) -> Self {
         Self {
             headers,
@@ -95,8 +95,9 @@ impl HttpClient {
     /// Fails if the request fails or credentials are unavailable.
     #[boxed]
     pub async fn get(&self, url: &Uri, headers: &HeaderMap) -> Result<Response<Body>, String> {
-        let asked = Asked::with(headers);
-        self.ask(Method::GET, url, &asked, Bytes::new()).await
+        let options = RequestOptions::with(headers);
+        self.send_with_redirects(Method::GET, url, &options, Bytes::new())
+            .await
     }
 
     /// Sends a request and returns the response with a streaming body. Only redirects that preserve
@@ -112,12 +113,13 @@ impl HttpClient {
         private: &HeaderMap,
     ) -> Result<Response<Body>, String> {
         let (head, body) = request.into_parts();
-        let asked = Asked {
+        let options = RequestOptions {
             headers: &head.headers,
             private: Some(private),
             keeps_body: true,
         };
-        self.ask(head.method, &head.uri, &asked, body).await
+        self.send_with_redirects(head.method, &head.uri, &options, body)
+            .await
     }
 
     /// Like [`HttpClient::send`], but reads the whole response within `limit` and `bytes_max`.
@@ -133,14 +135,14 @@ impl HttpClient {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
         let url = request.uri().clone();
-        whole(self.send(request, private), &url, limit, bytes_max).await
+        read_whole(self.send(request, private), &url, limit, bytes_max).await
     }
 
-    async fn ask(
+    async fn send_with_redirects(
         &self,
         mut method: Method,
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         mut body: Bytes,
     ) -> Result<Response<Body>, String> {
         let mut url = url.clone();
@@ -148,16 +150,20 @@ impl HttpClient {
         // Once a redirect leaves the original host, no later hop receives credentials.
         let mut is_trusted = true;
         for _ in 0..=REDIRECTS_MAX {
-            is_trusted &= may_know(&first, &url);
-            let mut response = self.once((&method, &body), &url, asked, is_trusted).await?;
+            is_trusted &= may_receive_credentials(&first, &url);
+            let mut response = self
+                .send_once((&method, &body), &url, options, is_trusted)
+                .await?;
             if response.status() == StatusCode::UNAUTHORIZED
                 && is_trusted
                 && self.shared.scheme.refused()
             {
-                response = self.once((&method, &body), &url, asked, is_trusted).await?;
+                response = self
+                    .send_once((&method, &body), &url, options, is_trusted)
+                    .await?;
             }
             let is_same = matches!(response.status().as_u16(), 307 | 308);
-            let may_follow = self.shared.follow_redirects && (is_same || !asked.keeps_body);
+            let may_follow = self.shared.follow_redirects && (is_same || !options.keeps_body);
             match location(&url, &response) {
                 Some(next) if may_follow => {
                     url = next?;
@@ -177,15 +183,15 @@ impl HttpClient {
     }
 
     /// Sends one request without following redirects.
-    async fn once(
+    async fn send_once(
         &self,
         (method, body): (&Method, &Bytes),
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         is_trusted: bool,
     ) -> Result<Response<Body>, String> {
         let parts = (method.clone(), body.clone());
-        let request = self.request(parts, url, asked, is_trusted).await?;
+        let request = self.request(parts, url, options, is_trusted).await?;
         let response = self.shared.client.open(request).await;
         response.map_err(|error| error.to_string())
     }
@@ -202,8 +208,8 @@ impl HttpClient {
         limit: Duration,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
-        let asked = self.get(url, headers);
-        whole(asked, url, limit, bytes_max).await
+        let options = self.get(url, headers);
+        read_whole(options, url, limit, bytes_max).await
     }
 
     /// Sends a POST request and reads the whole response within `limit` and `bytes_max`.
@@ -219,9 +225,9 @@ impl HttpClient {
         limit: Duration,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
-        let asked = Asked::with(headers);
-        let answer = self.ask(Method::POST, url, &asked, body);
-        whole(answer, url, limit, bytes_max).await
+        let options = RequestOptions::with(headers);
+        let answer = self.send_with_redirects(Method::POST, url, &options, body);
+        read_whole(answer, url, limit, bytes_max).await
     }
 
     /// Sends a request with any method and reads the whole response within `limit` and `bytes_max`.
@@ -236,9 +242,9 @@ impl HttpClient {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
         let (head, body) = request.into_parts();
-        let asked = Asked::with(&head.headers);
-        let answer = self.ask(head.method, &head.uri, &asked, body);
-        whole(answer, &head.uri, limit, bytes_max).await
+        let options = RequestOptions::with(&head.headers);
+        let answer = self.send_with_redirects(head.method, &head.uri, &options, body);
+        read_whole(answer, &head.uri, limit, bytes_max).await
     }
 
     /// Returns the current value of the `Authorization` header.
@@ -254,7 +260,7 @@ impl HttpClient {
         &self,
         (method, body): (Method, Bytes),
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         is_trusted: bool,
     ) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::builder()
@@ -264,12 +270,12 @@ impl HttpClient {
             .map_err(|error| error.to_string())?;
         let all = request.headers_mut();
         all.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
-        all.extend(asked.headers.clone());
+        all.extend(options.headers.clone());
         if !is_trusted {
             all.remove(header::AUTHORIZATION);
         }
         if is_trusted {
-            all.extend(asked.private.cloned().unwrap_or_default());
+            all.extend(options.private.cloned().unwrap_or_default());
             for (name, value) in &self.shared.headers {
                 all.append(name.clone(), value.clone());
             }
@@ -282,14 +288,14 @@ impl HttpClient {
 }
 
 /// Awaits a response and reads its body within `limit` and `bytes_max`.
-async fn whole(
-    asked: impl Future<Output = Result<Response<Body>, String>>,
+async fn read_whole(
+    options: impl Future<Output = Result<Response<Body>, String>>,
     url: &Uri,
     limit: Duration,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, String> {
     let work = async {
-        let response = asked.await?;
+        let response = options.await?;
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
@@ -315,7 +321,7 @@ async fn whole(
 
 /// Whether credentials for `first` may be sent to `other`. As in Go, the same host and its
 /// subdomains qualify on any port, but a downgrade from HTTPS to HTTP does not.
-fn may_know(first: &Uri, other: &Uri) -> bool {
+fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
     let host = |uri: &Uri| uri.host().unwrap_or_default().to_ascii_lowercase();
     let is_safe = |uri: &Uri| uri.scheme() == Some(&uri::Scheme::HTTPS);
     let (parent, child) = (host(first), host(other));
@@ -329,30 +335,30 @@ fn may_know(first: &Uri, other: &Uri) -> bool {
 /// Returns the target of a redirect response.
 fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, String>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
-    let place = response
+    let location_value = response
         .headers()
         .get(header::LOCATION)
         .filter(|_| is_redirect)?;
-    let place = place.to_str().unwrap_or_default();
-    Some(resolve(url, place).ok_or_else(|| format!("{url} redirected to an invalid URL")))
+    let location_value = location_value.to_str().unwrap_or_default();
+    Some(resolve(url, location_value).ok_or_else(|| format!("{url} redirected to an invalid URL")))
 }
 
 /// Resolves `place` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
-pub fn resolve(url: &Uri, place: &str) -> Option<Uri> {
+pub fn resolve(url: &Uri, location_value: &str) -> Option<Uri> {
     // Fragments are never sent to the server.
-    let place = place.split('#').next().unwrap_or_default();
+    let location_value = location_value.split('#').next().unwrap_or_default();
     let scheme = url.scheme_str()?;
     let authority = url.authority()?;
-    let absolute = match place {
-        _ if place.contains("://") => place.to_owned(),
-        _ if place.starts_with("//") => format!("{scheme}:{place}"),
-        _ if place.starts_with('/') => format!("{scheme}://{authority}{place}"),
-        _ if place.starts_with('?') || place.is_empty() => {
-            format!("{scheme}://{authority}{}{place}", url.path())
+    let absolute = match location_value {
+        _ if location_value.contains("://") => location_value.to_owned(),
+        _ if location_value.starts_with("//") => format!("{scheme}:{location_value}"),
+        _ if location_value.starts_with('/') => format!("{scheme}://{authority}{location_value}"),
+        _ if location_value.starts_with('?') || location_value.is_empty() => {
+            format!("{scheme}://{authority}{}{location_value}", url.path())
         }
         _ => {
             let folder = url.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-            format!("{scheme}://{authority}{folder}/{place}")
+            format!("{scheme}://{authority}{folder}/{location_value}")
         }
     };
     let next: Uri = absolute.parse().ok()?;
@@ -376,9 +382,9 @@ mod tests {
             ("ftp://x/", None),
             ("http://", None),
         ];
-        for (place, expected) in table {
-            let found = resolve(&url, place).map(|uri| uri.to_string());
-            assert_eq!(found.as_deref(), expected, "{place}");
+        for (location_value, expected) in table {
+            let found = resolve(&url, location_value).map(|uri| uri.to_string());
+            assert_eq!(found.as_deref(), expected, "{location_value}");
         }
     }
 
@@ -395,7 +401,7 @@ mod tests {
             ("https://sub.a", "https://a", false),
             ("http://1.2.3.4", "http://9.1.2.3.4", false),
         ] {
-            let found = may_know(&first.parse().unwrap(), &other.parse().unwrap());
+            let found = may_receive_credentials(&first.parse().unwrap(), &other.parse().unwrap());
             assert_eq!(found, expected, "{first} {other}");
         }
     }

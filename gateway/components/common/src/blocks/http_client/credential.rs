@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use syntax::Secret;
 
+use crate::ArgumentError;
+
 /// Maximum size of a secret file. Tokens are a few kilobytes at most, and every request reads the
 /// file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -61,11 +63,11 @@ pub(super) fn given(text: Option<&Secret>) -> Option<&Secret> {
 }
 
 /// Checks that an argument and its `_file` variant are not both set.
-pub(super) fn once(
+pub(super) fn check_exclusive(
     argument: &'static str,
     text: Option<&Secret>,
     file: &str,
-) -> Result<(), (&'static str, String)> {
+) -> Result<(), ArgumentError> {
     match given(text).is_some() && !file.is_empty() {
         true => {
             let why = format!("and {argument}_file are mutually exclusive; set only one");

@@ -18,26 +18,27 @@ use syntax::Secret;
 use tokio::time::Instant;
 
 use super::{
-    ProxyArguments, TlsConfig, Wrong,
-    credential::{Credential, given, once},
+    ProxyArguments, TlsConfig,
+    credential::{Credential, check_exclusive, given},
     settings, url,
 };
+use crate::ArgumentError;
 
 /// Timeout for token requests.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long before expiry a token is renewed, so that it does not expire in flight. Capped at half
 /// the token's lifetime.
-const MARGIN: Duration = Duration::from_secs(10);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(10);
 
 /// Lifetime of a token without `expires_in`. A rejected token is renewed immediately.
 const LIFETIME: Duration = Duration::from_secs(300);
 
 /// If a token younger than this is rejected, a new one would be rejected too.
-const NEW: Duration = Duration::from_secs(10);
+const MIN_AGE_FOR_RETRY: Duration = Duration::from_secs(10);
 
 /// Maximum length of the server's error description in error messages.
-const WORDS_MAX: usize = 200;
+const ERROR_CHARS_MAX: usize = 200;
 
 /// Maximum token lifetime. Also prevents overflow from huge `expires_in` values.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -91,7 +92,7 @@ pub struct OAuth2 {
 }
 
 impl OAuth2 {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let missing = |argument| Err((argument, "is required".to_owned()));
         if self.client_id.is_empty() {
             return missing("client_id");
@@ -103,7 +104,7 @@ impl OAuth2 {
             return missing("token_url");
         }
         url(&self.token_url).map_err(|why| ("token_url", why))?;
-        once(
+        check_exclusive(
             "client_secret",
             self.client_secret.as_ref(),
             &self.client_secret_file,
@@ -122,7 +123,7 @@ impl OAuth2 {
 }
 
 /// Fetches and caches a client's token.
-pub(super) struct Token {
+pub(super) struct OAuth2TokenSource {
     client: Client,
     url: Uri,
     id: String,
@@ -130,15 +131,15 @@ pub(super) struct Token {
     /// Parameters of the token request.
     form: BTreeMap<String, String>,
     /// The authentication style that the server accepts. `None` until a request succeeds.
-    style: Mutex<Option<Style>>,
-    kept: Mutex<Option<Kept>>,
+    style: Mutex<Option<AuthStyle>>,
+    cached: Mutex<Option<CachedToken>>,
     /// Serializes token requests, so that concurrent callers share one result.
-    asking: tokio::sync::Mutex<()>,
+    refreshing: tokio::sync::Mutex<()>,
 }
 
 /// How the client ID and secret are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Style {
+enum AuthStyle {
     /// Basic authentication, which the RFC requires servers to support.
     Header,
     /// Form parameters, the only style that some servers support.
@@ -146,13 +147,13 @@ enum Style {
 }
 
 /// A cached `Authorization` header value.
-struct Kept {
+struct CachedToken {
     authorization: Secret,
     since: Instant,
     until: Instant,
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for OAuth2TokenSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Token({})", self.url)
     }
@@ -160,7 +161,7 @@ impl fmt::Debug for Token {
 
 /// A response from the token endpoint.
 #[derive(Default)]
-struct Given {
+struct TokenResponse {
     access_token: String,
     token_type: String,
     /// Lifetime in seconds. Some servers send it as a string.
@@ -170,7 +171,7 @@ struct Given {
     error_description: String,
 }
 
-impl Token {
+impl OAuth2TokenSource {
     pub(super) fn new(block: &OAuth2) -> Result<Self, String> {
         let settings = settings(block.proxy(), block.tls_config.as_ref(), true)
             .map_err(|error| format!("oauth2: {error}"))?;
@@ -186,8 +187,8 @@ impl Token {
             secret: Credential::new(block.client_secret.as_ref(), &block.client_secret_file),
             form,
             style: Mutex::default(),
-            kept: Mutex::default(),
-            asking: tokio::sync::Mutex::new(()),
+            cached: Mutex::default(),
+            refreshing: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -196,48 +197,50 @@ impl Token {
     /// # Errors
     /// Fails if the token request fails.
     pub(super) async fn get(&self) -> Result<Secret, String> {
-        if let Some(authorization) = self.kept() {
+        if let Some(authorization) = self.cached() {
             return Ok(authorization);
         }
-        let _turn = self.asking.lock().await;
-        if let Some(authorization) = self.kept() {
+        let _turn = self.refreshing.lock().await;
+        if let Some(authorization) = self.cached() {
             return Ok(authorization);
         }
-        let given = self.ask().await;
+        let given = self.request_token().await;
         let given =
             given.map_err(|why| format!("failed to get a token from {}: {why}", self.url))?;
         let since = Instant::now();
         let lifetime = given.lifetime();
         let authorization = given.authorization();
-        *lock(&self.kept) = Some(Kept {
+        *lock(&self.cached) = Some(CachedToken {
             authorization: authorization.clone(),
             since,
-            until: since + lifetime - MARGIN.min(lifetime / 2),
+            until: since + lifetime - RENEWAL_MARGIN.min(lifetime / 2),
         });
         Ok(authorization)
     }
 
     /// Discards a rejected token. Returns true if it was old enough for a new one to help.
     pub(super) fn forget(&self) -> bool {
-        let kept = lock(&self.kept).take();
-        kept.is_some_and(|kept| kept.since.elapsed() > NEW)
+        let cached = lock(&self.cached).take();
+        cached.is_some_and(|cached| cached.since.elapsed() > MIN_AGE_FOR_RETRY)
     }
 
-    fn kept(&self) -> Option<Secret> {
-        let kept = lock(&self.kept);
-        let kept = kept.as_ref().filter(|kept| Instant::now() < kept.until)?;
-        Some(kept.authorization.clone())
+    fn cached(&self) -> Option<Secret> {
+        let cached = lock(&self.cached);
+        let cached = cached
+            .as_ref()
+            .filter(|cached| Instant::now() < cached.until)?;
+        Some(cached.authorization.clone())
     }
 
     /// Requests a token, detecting which authentication style the server accepts.
-    async fn ask(&self) -> Result<Given, String> {
+    async fn request_token(&self) -> Result<TokenResponse, String> {
         let secret = self.secret.read().await?;
         let known = *lock(&self.style);
-        let first = known.unwrap_or(Style::Header);
+        let first = known.unwrap_or(AuthStyle::Header);
         let mut given = self.post(&secret, first).await?;
         let mut style = first;
         if given.is_err() && known.is_none() {
-            style = Style::Form;
+            style = AuthStyle::Form;
             given = self.post(&secret, style).await?;
         }
         *lock(&self.style) = given.is_ok().then_some(style);
@@ -246,18 +249,22 @@ impl Token {
 
     /// Sends one token request. The outer error is a transport failure; the inner one is a
     /// rejection.
-    async fn post(&self, secret: &Secret, style: Style) -> Result<Result<Given, String>, String> {
+    async fn post(
+        &self,
+        secret: &Secret,
+        style: AuthStyle,
+    ) -> Result<Result<TokenResponse, String>, String> {
         let mut form = self.form.clone();
         let mut request = Request::post(self.url.clone())
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, USER_AGENT);
         match style {
-            Style::Form => {
+            AuthStyle::Form => {
                 form.insert("client_id".to_owned(), self.id.clone());
                 form.insert("client_secret".to_owned(), secret.expose().to_owned());
             }
-            Style::Header => {
+            AuthStyle::Header => {
                 let (name, word) = (encode(&self.id), encode(secret.expose()));
                 let text = format!("Basic {}", STANDARD.encode(format!("{name}:{word}")));
                 let mut value = HeaderValue::from_str(&text)
@@ -273,16 +280,18 @@ impl Token {
             .body(Full::new(Bytes::from(form)))
             .map_err(|error| error.to_string())?;
         let answer = self.client.send(request, TOKEN_TIMEOUT).await;
-        Ok(Given::read(&answer.map_err(|error| error.to_string())?))
+        Ok(TokenResponse::read(
+            &answer.map_err(|error| error.to_string())?,
+        ))
     }
 }
 
-impl Given {
+impl TokenResponse {
     /// Parses a token response.
     fn read(answer: &Answer) -> Result<Self, String> {
         let given = match serde_json::from_slice(&answer.body) {
-            Ok(serde_json::Value::Object(fields)) => Self::of_json(&fields),
-            _ => Self::of_form(&String::from_utf8_lossy(&answer.body)),
+            Ok(serde_json::Value::Object(fields)) => Self::from_json(&fields),
+            _ => Self::from_form(&String::from_utf8_lossy(&answer.body)),
         };
         let status = answer.status;
         if status.is_success() && given.error.is_empty() && !given.access_token.is_empty() {
@@ -291,7 +300,7 @@ impl Given {
         let words: Vec<_> = [&*given.error, &*given.error_description]
             .into_iter()
             .filter(|words| !words.is_empty())
-            .map(|words| words.chars().take(WORDS_MAX).collect::<String>())
+            .map(|words| words.chars().take(ERROR_CHARS_MAX).collect::<String>())
             .collect();
         Err(match (words.is_empty(), status.is_success()) {
             (false, _) => format!("server returned {status}: {}", words.join(": ")),
@@ -300,7 +309,7 @@ impl Given {
         })
     }
 
-    fn of_json(fields: &serde_json::Map<String, serde_json::Value>) -> Self {
+    fn from_json(fields: &serde_json::Map<String, serde_json::Value>) -> Self {
         let text = |name| {
             let value = fields.get(name).and_then(serde_json::Value::as_str);
             value.unwrap_or_default().to_owned()
@@ -315,7 +324,7 @@ impl Given {
     }
 
     /// Some servers respond with a URL-encoded form.
-    fn of_form(text: &str) -> Self {
+    fn from_form(text: &str) -> Self {
         let mut given = Self::default();
         for pair in text.trim().split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -373,7 +382,7 @@ mod tests {
     #[test]
     fn parses_json_and_form_token_responses() {
         let answer = |status, body: &str| {
-            Given::read(&Answer {
+            TokenResponse::read(&Answer {
                 status: StatusCode::from_u16(status).unwrap(),
                 headers: HeaderMap::new(),
                 body: Bytes::copy_from_slice(body.as_bytes()),

@@ -8,8 +8,10 @@ use engine::net::{
 };
 use syntax::Secret;
 
-use super::Wrong;
-use crate::tls::{check, pem};
+use crate::{
+    ArgumentError,
+    tls::{check, pem},
+};
 
 /// How often certificate files are checked for changes. Alloy checks on every request.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -112,7 +114,7 @@ impl TlsConfig {
         self.key_pem.as_ref().map_or("", Secret::expose)
     }
 
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let pairs = [
             ("ca_pem", (self.ca_file.as_str(), self.ca_pem.as_str())),
             (

@@ -3,7 +3,10 @@
 use engine::net::tls::ServerTls;
 use syntax::Secret;
 
-use crate::http::{self, ClientAuthType};
+use crate::{
+    ArgumentError,
+    http::{self, ClientAuthType},
+};
 
 /// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -44,7 +47,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.client_ca.is_some() && self.client_ca_pem.is_some() {
             let reason = "and client_ca_pem are aliases; set only one";
             return Err(("client_ca", reason.to_owned()));

@@ -14,20 +14,20 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::{
-        labeller::Labeller,
+        labeler::Labeler,
         pending::{Line, Pending},
-        seen::{Seen, since},
+        resume::{ResumeFilter, since},
     },
-    Work,
-    output::{Broken, Found, Output, Stream},
+    SharedState,
+    output::{DockerLine, InvalidStreamError, LogDecoder, Stream},
 };
 
 /// How often to check whether a stopped container has restarted.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How far an idle stream's position may lag behind the other's. Logs are requested from the older
 /// position.
-const BEHIND_MAX: u64 = 600_000_000_000;
+const LAG_MAX: u64 = 600_000_000_000;
 
 /// How far the two streams may be out of order in the daemon's log.
 const DISORDER: u64 = NANOSECONDS;
@@ -36,21 +36,21 @@ const NANOSECONDS: u64 = 1_000_000_000;
 
 /// The reader of one container.
 pub(super) struct Container<'w> {
-    work: &'w Work,
+    shared: &'w SharedState,
     id: String,
     /// Stdout and stderr. `None` if relabeling drops the stream.
-    streams: [Option<Side>; 2],
+    streams: [Option<StreamState>; 2],
 }
 
 /// The state of stdout or stderr.
-struct Side {
+struct StreamState {
     key: u64,
     pending: Pending<2>,
-    seen: Seen,
+    seen: ResumeFilter,
 }
 
 /// The result of inspecting a container.
-struct About {
+struct ContainerState {
     has_terminal: bool,
     is_running: bool,
     /// The last start and stop times.
@@ -62,11 +62,11 @@ impl<'w> Container<'w> {
     ///
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
-    pub(super) fn new(work: &'w Work, id: &str, target: &Target) -> Result<Self, String> {
-        let side = |name: &str| {
-            let arguments = &work.component.arguments;
+    pub(super) fn new(shared: &'w SharedState, id: &str, target: &Target) -> Result<Self, String> {
+        let stream_state = |name: &str| {
+            let arguments = &shared.component.arguments;
             let mut labels =
-                Labeller::new(arguments.labels.clone(), arguments.relabel_rules.clone());
+                Labeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
             let set = labels.begin();
             // Configured labels take precedence over target labels.
             for (name, value) in target
@@ -80,66 +80,72 @@ impl<'w> Container<'w> {
                 return Ok(None);
             };
             let key = xxh64(format!("{id}\0{name}").as_bytes(), 0).max(1);
-            let position = work.positions.of(key)?;
-            let left = work.left.get(id).and_then(|left| left.parse::<u64>().ok());
-            if let (None, Some(seconds)) = (position.get(), left) {
+            let position = shared.positions.of(key)?;
+            let imported = shared
+                .imported
+                .get(id)
+                .and_then(|imported| imported.parse::<u64>().ok());
+            if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = Pending::new(work.outlet.clone(), (*labels).clone(), position);
-            Ok::<_, String>(Some(Side {
+            let pending = Pending::new(shared.outlet.clone(), (*labels).clone(), position);
+            Ok::<_, String>(Some(StreamState {
                 key,
                 pending,
-                seen: Seen::default(),
+                seen: ResumeFilter::default(),
             }))
         };
         Ok(Self {
-            work,
+            shared,
             id: id.to_owned(),
-            streams: [side("stdout")?, side("stderr")?],
+            streams: [stream_state("stdout")?, stream_state("stderr")?],
         })
     }
 
     /// The keys of the container's positions.
     pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
-        self.streams.iter().flatten().map(|side| side.key)
+        self.streams
+            .iter()
+            .flatten()
+            .map(|stream_state| stream_state.key)
     }
 
     /// Reads until the container is removed.
     pub(super) async fn follow(&mut self) {
-        let mut complained = String::new();
+        let mut last_error = String::new();
         // A fully read log is not requested again until the container's state changes.
         let mut ended = None;
         loop {
-            let read = match self.about().await {
+            let read = match self.inspect().await {
                 Ok(None) => {
                     tracing::info!(container = self.id, "container was removed");
                     return;
                 }
-                Ok(Some(about)) if !about.is_running && ended.as_ref() == Some(&about.times) => {
+                Ok(Some(state)) if !state.is_running && ended.as_ref() == Some(&state.times) => {
                     Ok(())
                 }
-                Ok(Some(about)) => {
-                    let read = self.read(about.has_terminal).await;
-                    ended = read.is_ok().then_some(about.times);
+                Ok(Some(state)) => {
+                    let read = self.read(state.has_terminal).await;
+                    ended = read.is_ok().then_some(state.times);
                     read
                 }
                 Err(why) => Err(why),
             };
             match read {
-                Ok(()) => complained.clear(),
-                Err(why) if why == complained => {}
+                Ok(()) => last_error.clear(),
+                Err(why) if why == last_error => {}
                 Err(why) => {
                     tracing::warn!(container = self.id, "failed to read container logs: {why}");
-                    complained = why;
+                    last_error = why;
                 }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Inspects the container. Returns `None` if it does not exist.
-    async fn about(&self) -> Result<Option<About>, String> {
-        let component = &self.work.component;
+    async fn inspect(&self) -> Result<Option<ContainerState>, String> {
+        let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
         let engine = component.host.connect(&component.client, limit)?;
         match engine
@@ -152,7 +158,7 @@ impl<'w> Container<'w> {
             Err(error) => Err(sentence(error)),
             Ok(found) => {
                 let state = found.state.unwrap_or_default();
-                Ok(Some(About {
+                Ok(Some(ContainerState {
                     has_terminal: found
                         .config
                         .and_then(|config| config.tty)
@@ -167,63 +173,63 @@ impl<'w> Container<'w> {
     /// Reads from the saved positions to the end of the log. For a running container, that is until
     /// it stops.
     async fn read(&mut self, has_terminal: bool) -> Result<(), String> {
-        for side in self.streams.iter_mut().flatten() {
-            side.begin();
+        for stream_state in self.streams.iter_mut().flatten() {
+            stream_state.begin();
         }
-        let component = &self.work.component;
+        let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
-        let answer = component
+        let response = component
             .host
             .open(&component.client, &self.path(), limit)
             .await?;
-        if !answer.status().is_success() {
-            return Err(format!("Docker daemon returned {}", answer.status()));
+        if !response.status().is_success() {
+            return Err(format!("Docker daemon returned {}", response.status()));
         }
-        let mut body = answer.into_body();
-        let mut output = Output::new(has_terminal);
+        let mut body = response.into_body();
+        let mut output = LogDecoder::new(has_terminal);
         while let Some(bytes) = self.next(&mut body).await? {
             output.push(&bytes);
             loop {
                 let found = output.next();
-                let found =
-                    found.map_err(|Broken| "response is not a valid container log stream")?;
+                let found = found
+                    .map_err(|InvalidStreamError| "response is not a valid container log stream")?;
                 let Some(found) = found else {
                     break;
                 };
-                self.take(found).await;
+                self.ingest(found).await;
             }
-            let wrong = std::mem::take(&mut output.wrong);
-            if wrong > 0 {
-                self.work.errors.inc_by(wrong);
-                self.work.outlet.refused("malformed", wrong);
+            let invalid_chunks = std::mem::take(&mut output.invalid_chunks);
+            if invalid_chunks > 0 {
+                self.shared.errors.inc_by(invalid_chunks);
+                self.shared.outlet.refused("malformed", invalid_chunks);
             }
         }
         // A running container may still complete the last line, which is then read again.
         let rest = output.rest();
-        if !rest.is_empty() && !self.about().await?.is_some_and(|about| about.is_running) {
+        if !rest.is_empty() && !self.inspect().await?.is_some_and(|state| state.is_running) {
             for found in rest {
-                self.take(found).await;
+                self.ingest(found).await;
             }
         }
-        self.offer().await;
+        self.flush().await;
         Ok(())
     }
 
     /// Forwards the buffered entries of both streams.
-    async fn offer(&mut self) {
-        for side in self.streams.iter_mut().flatten() {
-            let taken = side.pending.offer().await;
-            self.work.entries.inc_by(taken as u64);
+    async fn flush(&mut self) {
+        for stream_state in self.streams.iter_mut().flatten() {
+            let taken = stream_state.pending.flush().await;
+            self.shared.entries.inc_by(taken as u64);
         }
-        let sides = self.streams.iter().flatten();
-        let read = sides
-            .map(|side| side.seen.last()[0])
+        let stream_states = self.streams.iter().flatten();
+        let read = stream_states
+            .map(|stream_state| stream_state.seen.last()[0])
             .max()
             .unwrap_or_default();
-        for side in self.streams.iter().flatten() {
-            let position = side.pending.position();
+        for stream_state in self.streams.iter().flatten() {
+            let position = stream_state.pending.position();
             let [time, _] = position.get().unwrap_or_default();
-            if time.saturating_add(BEHIND_MAX) < read {
+            if time.saturating_add(LAG_MAX) < read {
                 position.set([read - DISORDER, 0]);
             }
         }
@@ -231,8 +237,10 @@ impl<'w> Container<'w> {
 
     /// Builds the path of the logs request.
     fn path(&self) -> String {
-        let sides = self.streams.iter().flatten();
-        let taken = sides.map(|side| side.taken()[0]).min();
+        let stream_states = self.streams.iter().flatten();
+        let taken = stream_states
+            .map(|stream_state| stream_state.taken()[0])
+            .min();
         let since = Duration::from_nanos(since(taken.unwrap_or_default()));
         format!(
             "/containers/{}/logs?follow=true&timestamps=true&stdout={}&stderr={}&since={}.{:09}",
@@ -248,17 +256,17 @@ impl<'w> Container<'w> {
     /// ready.
     async fn next(&mut self, body: &mut Body) -> Result<Option<bytes::Bytes>, String> {
         loop {
-            let mut sides = self.streams.iter().flatten();
+            let mut stream_states = self.streams.iter().flatten();
             // Batch the data that is available immediately.
-            let wait = sides
-                .any(|side| !side.pending.is_empty())
+            let wait = stream_states
+                .any(|stream_state| !stream_state.pending.is_empty())
                 .then_some(Duration::ZERO);
             let frame = match wait {
                 None => body.frame().await,
                 Some(wait) => match timeout(wait, body.frame()).await {
                     Ok(frame) => frame,
                     Err(_) => {
-                        self.offer().await;
+                        self.flush().await;
                         continue;
                     }
                 },
@@ -275,40 +283,42 @@ impl<'w> Container<'w> {
         }
     }
 
-    async fn take(&mut self, found: Found) {
-        let Found { stream, time, line } = found;
-        let side = match stream {
+    async fn ingest(&mut self, found: DockerLine) {
+        let DockerLine { stream, time, line } = found;
+        let stream_state = match stream {
             Stream::Out => &mut self.streams[0],
             Stream::Error => &mut self.streams[1],
         };
-        let Some(side) = side else {
+        let Some(stream_state) = stream_state else {
             return;
         };
-        let is_new = side.seen.is_new(u64::try_from(time).unwrap_or_default());
+        let is_new = stream_state
+            .seen
+            .is_new(u64::try_from(time).unwrap_or_default());
         if is_new && !line.is_empty() {
             let entry = Entry {
                 timestamp_nanoseconds: time,
                 line,
                 metadata: Vec::new(),
             };
-            let end = side.seen.last();
-            side.pending.add(Line { entry, end });
-            let taken = side.pending.forward_full().await;
-            self.work.entries.inc_by(taken as u64);
+            let end = stream_state.seen.last();
+            stream_state.pending.add(Line { entry, end });
+            let taken = stream_state.pending.forward_full().await;
+            self.shared.entries.inc_by(taken as u64);
             if taken > 0 {
                 // Flush both streams, so that a quiet one does not wait for the busy one to go
                 // idle.
-                self.offer().await;
+                self.flush().await;
             }
         }
     }
 }
 
-impl Side {
+impl StreamState {
     /// Restarts from the saved position.
     fn begin(&mut self) {
         self.pending.clear();
-        self.seen = Seen::up_to(self.taken());
+        self.seen = ResumeFilter::up_to(self.taken());
     }
 
     /// The position of the last ingested line.

@@ -13,10 +13,10 @@ use common::time::parse_rfc3339;
 const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// Larger frames are invalid: Docker splits at 16 KiB.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// Size of every chunk of a long line except the last.
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// Size of the frame header, which holds the stream and the length.
 const HEADER_BYTES: usize = 8;
@@ -30,7 +30,7 @@ pub(super) enum Stream {
 
 /// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct DockerLine {
     pub(super) stream: Stream,
     pub(super) time: i64,
     pub(super) line: String,
@@ -38,21 +38,21 @@ pub(super) struct Found {
 
 /// An incremental decoder.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(super) struct LogDecoder {
     has_terminal: bool,
     buffer: Vec<u8>,
     start: usize,
     /// The incomplete line of each stream.
-    open: [Option<Open>; 2],
+    open: [Option<PartialLine>; 2],
     /// Complete lines.
-    found: VecDeque<Found>,
+    found: VecDeque<DockerLine>,
     /// Number of chunks without a timestamp.
-    pub(super) wrong: u64,
+    pub(super) invalid_chunks: u64,
 }
 
 /// An incomplete line.
 #[derive(Debug)]
-struct Open {
+struct PartialLine {
     time: i64,
     text: Vec<u8>,
     /// Whether the last chunk had the maximum size, which means that the line continues.
@@ -61,9 +61,9 @@ struct Open {
 
 /// The input is not a Docker log stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Broken;
+pub(super) struct InvalidStreamError;
 
-impl Output {
+impl LogDecoder {
     pub(super) fn new(has_terminal: bool) -> Self {
         Self {
             has_terminal,
@@ -71,7 +71,7 @@ impl Output {
             start: 0,
             open: [None, None],
             found: VecDeque::new(),
-            wrong: 0,
+            invalid_chunks: 0,
         }
     }
 
@@ -85,7 +85,7 @@ impl Output {
     ///
     /// # Errors
     /// Fails if the framing is invalid.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, Broken> {
+    pub(super) fn next(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
         loop {
             if let Some(found) = self.found.pop_front() {
                 return Ok(Some(found));
@@ -102,31 +102,31 @@ impl Output {
                         return Ok(None);
                     };
                     let [stream, 0, 0, 0, length @ ..] = *header else {
-                        return Err(Broken);
+                        return Err(InvalidStreamError);
                     };
                     let length = u32::from_be_bytes(length) as usize;
                     let stream = match stream {
                         1 => Stream::Out,
                         2 => Stream::Error,
-                        _ => return Err(Broken),
+                        _ => return Err(InvalidStreamError),
                     };
-                    if length > PIECE_BYTES_MAX {
-                        return Err(Broken);
+                    if length > CHUNK_BYTES_MAX {
+                        return Err(InvalidStreamError);
                     }
                     (stream, HEADER_BYTES, length)
                 }
             };
-            let Some(piece) = rest.get(header..header + length) else {
+            let Some(chunk) = rest.get(header..header + length) else {
                 return Ok(None);
             };
-            let piece = piece.to_vec();
+            let chunk = chunk.to_vec();
             self.start += header + length;
-            self.add(stream, &piece);
+            self.add(stream, &chunk);
         }
     }
 
     /// Flushes the incomplete lines of a stopped container.
-    pub(super) fn rest(&mut self) -> Vec<Found> {
+    pub(super) fn rest(&mut self) -> Vec<DockerLine> {
         if self.has_terminal {
             let rest = self.buffer.split_off(self.start);
             self.add(Stream::Out, &rest);
@@ -137,26 +137,27 @@ impl Output {
     }
 
     /// Appends a chunk to the incomplete line, or starts a new line.
-    fn add(&mut self, stream: Stream, piece: &[u8]) {
-        let space = piece.iter().position(|byte| *byte == b' ');
-        let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&piece[..at]).ok()?));
+    fn add(&mut self, stream: Stream, chunk: &[u8]) {
+        let space = chunk.iter().position(|byte| *byte == b' ');
+        let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&chunk[..at]).ok()?));
         let text = match (time, space) {
-            (Some(_), Some(at)) => &piece[at + 1..],
-            _ => piece,
+            (Some(_), Some(at)) => &chunk[at + 1..],
+            _ => chunk,
         };
         let open = self.open[stream as usize].as_ref();
         // All chunks of a line have the same timestamp, except in old Docker versions.
-        let is_other = |open: &Open| !open.is_cut && time.is_some_and(|time| time != open.time);
+        let is_other =
+            |open: &PartialLine| !open.is_cut && time.is_some_and(|time| time != open.time);
         if open.is_some_and(is_other) {
             self.end(stream);
         }
         let open = &mut self.open[stream as usize];
         if open.is_none() {
             let Some(time) = time else {
-                self.wrong += u64::from(!piece.is_empty());
+                self.invalid_chunks += u64::from(!chunk.is_empty());
                 return;
             };
-            *open = Some(Open {
+            *open = Some(PartialLine {
                 time,
                 text: Vec::new(),
                 is_cut: false,
@@ -166,14 +167,14 @@ impl Output {
             return;
         };
         line.text.extend_from_slice(text);
-        line.is_cut = text.len() >= PIECE_BYTES;
+        line.is_cut = text.len() >= CHUNK_BYTES;
         let (time, is_long) = (line.time, line.text.len() > LINE_BYTES_MAX);
         let ends = text.ends_with(b"\n");
         if ends || is_long {
             self.end(stream);
         }
         if !ends && is_long {
-            self.open[stream as usize] = Some(Open {
+            self.open[stream as usize] = Some(PartialLine {
                 time,
                 text: Vec::new(),
                 is_cut: true,
@@ -183,7 +184,7 @@ impl Output {
 
     /// Completes the current line of a stream.
     fn end(&mut self, stream: Stream) {
-        let Some(Open { time, mut text, .. }) = self.open[stream as usize].take() else {
+        let Some(PartialLine { time, mut text, .. }) = self.open[stream as usize].take() else {
             return;
         };
         if text.is_empty() {
@@ -205,7 +206,7 @@ impl Output {
                 lines.push(next);
             }
         }
-        let found = lines.into_iter().map(|(time, line)| Found {
+        let found = lines.into_iter().map(|(time, line)| DockerLine {
             stream,
             time,
             line: String::from_utf8_lossy(&line).into_owned(),
@@ -236,7 +237,7 @@ fn next_start(text: &mut Vec<u8>, time: i64) -> Option<(i64, Vec<u8>)> {
 
 /// Removes the timestamps of continuation chunks in unframed TTY output.
 fn remove_times(line: &mut Vec<u8>, time: i64) {
-    let mut at = PIECE_BYTES;
+    let mut at = CHUNK_BYTES;
     while let Some(rest) = line.get(at..) {
         let length = rest.iter().take(40).position(|byte| *byte == b' ');
         let text = length.and_then(|length| std::str::from_utf8(&rest[..length]).ok());
@@ -244,7 +245,7 @@ fn remove_times(line: &mut Vec<u8>, time: i64) {
             (Some(length), Some(found)) if found == time => drop(line.drain(at..=at + length)),
             _ => return,
         }
-        at += PIECE_BYTES;
+        at += CHUNK_BYTES;
     }
 }
 
@@ -265,12 +266,12 @@ mod tests {
         has_terminal: bool,
         bytes: &[u8],
         size: usize,
-    ) -> Result<Vec<(Stream, String)>, Broken> {
-        let mut output = Output::new(has_terminal);
+    ) -> Result<Vec<(Stream, String)>, InvalidStreamError> {
+        let mut output = LogDecoder::new(has_terminal);
         let mut found = Vec::new();
-        for piece in bytes.chunks(size) {
-            output.push(piece);
-            while let Some(Found { stream, time, line }) = output.next()? {
+        for chunk in bytes.chunks(size) {
+            output.push(chunk);
+            while let Some(DockerLine { stream, time, line }) = output.next()? {
                 assert_eq!(Some(time), parse_rfc3339(TIME));
                 found.push((stream, line));
             }
@@ -307,10 +308,10 @@ mod tests {
 
     #[test]
     fn long_tty_lines_are_joined() {
-        let piece = "x".repeat(PIECE_BYTES);
-        let bytes = format!("{TIME} {piece}{TIME} {piece}{TIME} end\r\n");
+        let chunk = "x".repeat(CHUNK_BYTES);
+        let bytes = format!("{TIME} {chunk}{TIME} {chunk}{TIME} end\r\n");
         let found = read(true, bytes.as_bytes(), 1000).unwrap();
-        assert_eq!(found, [(Stream::Out, format!("{piece}{piece}end"))]);
+        assert_eq!(found, [(Stream::Out, format!("{chunk}{chunk}end"))]);
     }
 
     #[test]
@@ -330,7 +331,7 @@ mod tests {
                 vec!["panic", "up", &format!("at {TIME} it"), "$ "],
             ),
         ] {
-            let mut output = Output::new(has_terminal);
+            let mut output = LogDecoder::new(has_terminal);
             output.push(&bytes);
             let mut found = Vec::new();
             while let Some(line) = output.next().unwrap() {
@@ -344,11 +345,17 @@ mod tests {
 
     #[test]
     fn invalid_framing_is_rejected_and_long_lines_are_split() {
-        assert_eq!(read(false, b"<html>404</html>", 99), Err(Broken));
-        assert_eq!(read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99), Err(Broken));
-        let mut output = Output::new(false);
+        assert_eq!(
+            read(false, b"<html>404</html>", 99),
+            Err(InvalidStreamError)
+        );
+        assert_eq!(
+            read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99),
+            Err(InvalidStreamError)
+        );
+        let mut output = LogDecoder::new(false);
         output.push(&frame(1, "no time\n"));
-        assert_eq!((output.next(), output.wrong), (Ok(None), 1));
+        assert_eq!((output.next(), output.invalid_chunks), (Ok(None), 1));
         let endless = format!("{TIME} {}", "x".repeat(LINE_BYTES_MAX + 100));
         let found = read(true, endless.as_bytes(), 1 << 16).unwrap();
         assert!(found[0].1.len() > LINE_BYTES_MAX);

@@ -13,14 +13,14 @@ use engine::{
 };
 use serde::{Deserialize, Deserializer};
 
-use super::super::{Times, labeller::Labeller};
+use super::super::{UniqueTimestamps, labeler::Labeler};
 use crate::text;
 
-pub(super) struct Lines {
-    labeller: Labeller,
+pub(super) struct EntryConverter {
+    labeler: Labeler,
     keeps_time: bool,
     is_whole: bool,
-    times: Times,
+    times: UniqueTimestamps,
 }
 
 #[derive(Default, Deserialize)]
@@ -58,7 +58,7 @@ pub(super) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-impl Lines {
+impl EntryConverter {
     pub(super) fn new(
         ctx: &ComponentContext,
         labels: &BTreeMap<String, String>,
@@ -66,10 +66,10 @@ impl Lines {
         keeps_time: bool,
         is_whole: bool,
     ) -> Self {
-        let mut times = Times::default();
+        let mut times = UniqueTimestamps::default();
         times.catch_up();
         Self {
-            labeller: Labeller::with_job(ctx, labels, rules.clone()),
+            labeler: Labeler::with_job(ctx, labels, rules.clone()),
             keeps_time,
             is_whole,
             times,
@@ -93,7 +93,7 @@ impl Lines {
                 self.times.next()
             }
         };
-        let set = self.labeller.begin();
+        let set = self.labeler.begin();
         for (name, value) in known {
             set.push(name, value);
         }
@@ -108,7 +108,7 @@ impl Lines {
                 set.push(&format!("{prefix}{}", snake_case(name)), value);
             }
         }
-        let Some(labels) = self.labeller.finish() else {
+        let Some(labels) = self.labeler.finish() else {
             return Ok(None);
         };
         let has_text = !self.is_whole && !entry.text_payload.trim().is_empty();
@@ -179,7 +179,7 @@ mod tests {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = Rules::default();
-        let mut lines = Lines::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
+        let mut lines = EntryConverter::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
         let (labels, entry) = lines.line(data.as_bytes(), &[])?.unwrap();
         assert_eq!(labels.to_string(), r#"{job="loki.source.gcplog.x"}"#);
         Ok(entry)

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::outlet::{Attached, Drops, Outlet},
     Pull,
-    entry::Lines,
+    entry::EntryConverter,
     token::Tokens,
 };
 use crate::LogsReceiver;
@@ -37,14 +37,14 @@ const API: &str = "https://pubsub.googleapis.com";
 const TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Maximum response size: 10 MiB of messages, base64-encoded.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Delay before a retry.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct PullResponse {
     received_messages: Vec<Received>,
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn run(
     let most = pull.limit.as_ref();
     let most = most.map_or(1000, |limit| limit.max_outstanding_messages.max(1));
     let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
-    let mut lines = Lines::new(ctx, &pull.labels, rules, keeps_time, is_whole);
+    let mut lines = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
     let outlet = Outlet::new(ctx, forward_to);
     let entries = counter(
         ctx,
@@ -98,17 +98,17 @@ pub(super) async fn run(
         let body = json!({ "maxMessages": most });
         let asked = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            asked = subscription.ask("pull", body) => asked,
+            asked = subscription.call("pull", body) => asked,
         };
         let read = asked.and_then(|body| {
-            serde_json::from_slice::<Answer>(&body).map_err(|error| error.to_string())
+            serde_json::from_slice::<PullResponse>(&body).map_err(|error| error.to_string())
         });
         let messages = match read {
-            Ok(answer) => answer.received_messages,
+            Ok(response) => response.received_messages,
             Err(why) => {
                 tracing::warn!("failed to pull messages from Pub/Sub; will retry: {why}");
                 ctx.report(Health::unhealthy(why));
-                let _ = timeout(PAUSE, stop.cancelled()).await;
+                let _ = timeout(RETRY_DELAY, stop.cancelled()).await;
                 continue;
             }
         };
@@ -116,12 +116,12 @@ pub(super) async fn run(
         if messages.is_empty() {
             continue;
         }
-        let (mut made, mut drops) = (Vec::new(), Drops::new());
+        let (mut converted, mut drops) = (Vec::new(), Drops::new());
         for received in &messages {
             let data = STANDARD.decode(&received.message.data);
             let data = data.map_err(|_| "message data is not valid base64".to_owned());
             match data.and_then(|data| lines.line(&data, &[])) {
-                Ok(Some(line)) => made.push(line),
+                Ok(Some(line)) => converted.push(line),
                 Ok(None) => *drops.entry("relabel").or_default() += 1,
                 Err(why) => {
                     // Redelivery would not fix the message.
@@ -135,11 +135,11 @@ pub(super) async fn run(
             drops,
             ..Attached::default()
         };
-        outlet.forward(Loki::gather(made), attached).await;
+        outlet.forward(Loki::gather(converted), attached).await;
         entries.inc_by(messages.len() as u64);
         let ids = messages.iter().map(|received| &received.ack_id);
         let body = json!({ "ackIds": ids.collect::<Vec<_>>() });
-        if let Err(why) = subscription.ask("acknowledge", body).await {
+        if let Err(why) = subscription.call("acknowledge", body).await {
             tracing::warn!(
                 "failed to acknowledge Pub/Sub messages; they will be redelivered: {why}"
             );
@@ -171,8 +171,8 @@ impl Subscription {
         })
     }
 
-    async fn ask(&self, what: &str, body: serde_json::Value) -> Result<Bytes, String> {
-        let address = format!("{}:{what}", self.url);
+    async fn call(&self, method: &str, body: serde_json::Value) -> Result<Bytes, String> {
+        let address = format!("{}:{method}", self.url);
         let url: Uri = address
             .parse()
             .map_err(|_| format!("{address} is not a valid URL"))?;
@@ -186,17 +186,17 @@ impl Subscription {
             headers.insert(AUTHORIZATION, token);
         }
         let body = Bytes::from(body.to_string());
-        let answer = self
+        let response = self
             .client
-            .post_whole(&url, &headers, body, TIMEOUT, ANSWER_BYTES_MAX);
-        let answer = answer.await?;
-        match answer.status() {
-            StatusCode::OK => Ok(answer.into_body()),
+            .post_whole(&url, &headers, body, TIMEOUT, RESPONSE_BYTES_MAX);
+        let response = response.await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()),
             status => {
-                let said = answer.body();
-                let said = String::from_utf8_lossy(&said[..said.len().min(500)]);
-                let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-                Err(format!("{url} returned {status}: {said}"))
+                let message = response.body();
+                let message = String::from_utf8_lossy(&message[..message.len().min(500)]);
+                let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
+                Err(format!("{url} returned {status}: {message}"))
             }
         }
     }

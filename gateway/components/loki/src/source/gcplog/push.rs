@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Push,
-    entry::{Lines, or_default, snake_case},
+    entry::{EntryConverter, or_default, snake_case},
 };
 use crate::{LogsReceiver, fanout};
 
@@ -32,7 +32,7 @@ const BODY_BYTES_MAX: u64 = 32 << 20;
 
 struct Service {
     entrance: PushIngest,
-    lines: Mutex<Lines>,
+    lines: Mutex<EntryConverter>,
     entries: Counter,
     errors: Counter,
 }
@@ -71,7 +71,13 @@ pub(super) async fn run(
     let (keeps_time, is_whole) = (push.use_incoming_timestamp, push.use_full_line);
     let service = Service {
         entrance: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
-        lines: Mutex::new(Lines::new(ctx, &push.labels, rules, keeps_time, is_whole)),
+        lines: Mutex::new(EntryConverter::new(
+            ctx,
+            &push.labels,
+            rules,
+            keeps_time,
+            is_whole,
+        )),
         entries: counter(
             ctx,
             "loki_source_gcplog_push_entries",
@@ -93,7 +99,7 @@ impl Receiver for Service {
             ("/gcp/api/v1/push", _) => return only_post(),
             _ => return plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
-        match self.take(head, body).await {
+        match self.ingest(head, body).await {
             Ok(()) => plain(StatusCode::NO_CONTENT, ""),
             Err(refusal) => refuse(&refusal),
         }
@@ -101,7 +107,7 @@ impl Receiver for Service {
 }
 
 impl Service {
-    async fn take(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
+    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers)?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
         let read = self.entrance.read(body, BODY_BYTES_MAX).await;

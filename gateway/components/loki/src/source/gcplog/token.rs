@@ -34,7 +34,7 @@ const MACHINE: &str =
 
 /// How long that may take, and how large the answer may be.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// A token is renewed so long before it expires.
 const MARGIN: Duration = Duration::from_secs(60);
@@ -218,7 +218,7 @@ impl Tokens {
                     &headers,
                     Bytes::from(form),
                     TIMEOUT,
-                    ANSWER_BYTES_MAX,
+                    RESPONSE_BYTES_MAX,
                 );
                 asked.await?
             }
@@ -227,7 +227,7 @@ impl Tokens {
                 let headers = HeaderMap::from_iter([(flavor, HeaderValue::from_static("Google"))]);
                 let asked = self
                     .client
-                    .get_whole(&url, &headers, TIMEOUT, ANSWER_BYTES_MAX);
+                    .get_whole(&url, &headers, TIMEOUT, RESPONSE_BYTES_MAX);
                 asked.await?
             }
         };

@@ -7,13 +7,13 @@ use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
 /// The magic bytes of a chunk.
-const MARK: [u8; 2] = [0x1e, 0x0f];
+const MAGIC: [u8; 2] = [0x1e, 0x0f];
 
 /// Maximum number of chunks per message.
 const CHUNKS_MAX: usize = 128;
 
 /// All chunks must arrive within this time of the first, as the GELF specification requires.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum size of incomplete messages. Above it, the oldest are dropped.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -21,13 +21,13 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The incomplete messages.
 #[derive(Default)]
 pub(super) struct Chunks {
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, PartialMessage>,
     bytes: usize,
     /// Number of dropped messages.
     pub(super) lost: u64,
 }
 
-struct Waiting {
+struct PartialMessage {
     chunks: Vec<Option<Bytes>>,
     since: Instant,
 }
@@ -35,8 +35,8 @@ struct Waiting {
 impl Chunks {
     /// Adds a packet. Returns a message if the packet is unchunked or completes one.
     pub(super) fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
-        self.give_up();
-        let Some(mut rest) = datagram.strip_prefix(&MARK) else {
+        self.evict();
+        let Some(mut rest) = datagram.strip_prefix(&MAGIC) else {
             return Some(datagram);
         };
         let (Ok(id), Ok(number), Ok(count)) =
@@ -50,7 +50,7 @@ impl Chunks {
             self.lost += 1;
             return None;
         }
-        let waiting = self.waiting.entry(id).or_insert_with(|| Waiting {
+        let waiting = self.waiting.entry(id).or_insert_with(|| PartialMessage {
             chunks: vec![None; count],
             since: Instant::now(),
         });
@@ -68,12 +68,12 @@ impl Chunks {
         Some(message.into())
     }
 
-    fn give_up(&mut self) {
+    fn evict(&mut self) {
         let now = Instant::now();
         loop {
             let oldest = self.waiting.iter().min_by_key(|(_, waiting)| waiting.since);
             let oldest = oldest.filter(|(_, waiting)| {
-                now - waiting.since > PATIENCE || self.bytes > WAITING_BYTES_MAX
+                now - waiting.since > CHUNK_TIMEOUT || self.bytes > WAITING_BYTES_MAX
             });
             let Some(id) = oldest.map(|(id, _)| *id) else {
                 return;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     fn chunk(id: u8, number: u8, count: u8, text: &str) -> Bytes {
-        let head = [MARK[0], MARK[1], 0, 0, 0, 0, 0, 0, 0, id, number, count];
+        let head = [MAGIC[0], MAGIC[1], 0, 0, 0, 0, 0, 0, 0, id, number, count];
         [&head[..], text.as_bytes()].concat().into()
     }
 
@@ -110,12 +110,12 @@ mod tests {
         for odd in [
             chunk(3, 2, 2, "a"),
             chunk(3, 0, 200, "a"),
-            Bytes::from_static(&MARK),
+            Bytes::from_static(&MAGIC),
         ] {
             assert_eq!(chunks.add(odd), None);
         }
         assert_eq!((chunks.lost, chunks.bytes), (3, 1));
-        tokio::time::advance(2 * PATIENCE).await;
+        tokio::time::advance(2 * CHUNK_TIMEOUT).await;
         assert_eq!(
             chunks.add(chunk(2, 1, 2, "y")),
             None,

@@ -29,13 +29,13 @@ const WATCH_SECONDS: u32 = 290;
 
 /// A watch that is idle for this long has a dead connection, because the server would have closed
 /// it.
-const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
 /// Timeout for the API server's response headers.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Minimum and maximum backoff after a failure.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// The status for a resource version that is too old.
 const GONE: u16 = 410;
@@ -45,22 +45,22 @@ pub(super) struct Watch {
     events: Arc<Events>,
     namespace: String,
     position: Position<2>,
-    toll: LoadMeter,
+    load: LoadMeter,
     /// The last ingested resource version. `None` if a list is needed.
     version: Option<String>,
 }
 
 /// Event readers keep no state across reloads.
-pub(super) enum Rest {}
+pub(super) enum ReusableState {}
 
 /// Why reading events failed.
-enum Trouble {
+enum WatchError {
     /// The resource version has expired.
     Gone,
     Other(String),
 }
 
-impl From<kube::Error> for Trouble {
+impl From<kube::Error> for WatchError {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) if status.code == GONE => Self::Gone,
@@ -74,7 +74,7 @@ impl Watch {
         events: Arc<Events>,
         namespace: String,
         position: Position<2>,
-        toll: LoadMeter,
+        load: LoadMeter,
     ) -> Self {
         let left = match namespace.as_str() {
             "" => events.left.get("events"),
@@ -91,7 +91,7 @@ impl Watch {
             events,
             namespace,
             position,
-            toll,
+            load,
             version: None,
         }
     }
@@ -105,38 +105,38 @@ impl Watch {
     }
 
     /// Runs one watch until the server closes it.
-    async fn read(&mut self) -> Result<(), Trouble> {
+    async fn read(&mut self) -> Result<(), WatchError> {
         let version = match &self.version {
             Some(version) => version.clone(),
             None => self.list().await?,
         };
-        let (api, asked) = (self.api(), WatchParams::default().timeout(WATCH_SECONDS));
-        let stream = answered(api.watch(&asked, &version)).await?;
-        self.events.problems.remove(&self.namespace);
+        let (api, params) = (self.api(), WatchParams::default().timeout(WATCH_SECONDS));
+        let stream = with_timeout(api.watch(&params, &version)).await?;
+        self.events.health.remove(&self.namespace);
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
-        while let Ok(Some(found)) = timeout(SILENCE_MAX, stream.next()).await {
-            self.take(found).await?;
+        while let Ok(Some(found)) = timeout(IDLE_TIMEOUT, stream.next()).await {
+            self.handle_events(found).await?;
         }
         Ok(())
     }
 
     /// Lists and forwards the events that were not ingested yet. Returns the list's resource
     /// version.
-    async fn list(&mut self) -> Result<String, Trouble> {
+    async fn list(&mut self) -> Result<String, WatchError> {
         let api = self.api();
-        let mut asked = ListParams::default().limit(BATCH_EVENTS as u32);
+        let mut params = ListParams::default().limit(BATCH_EVENTS as u32);
         let known = self.position.get();
         let mut last = known.map_or(0, |[time, _]| time);
         loop {
-            let page = answered(api.list(&asked)).await?;
+            let page = with_timeout(api.list(&params)).await?;
             let version = page.metadata.resource_version.unwrap_or_default();
             let is_new = |event: &Event| is_new(event, number(&version), known);
             let mut new: Vec<Event> = page.items.into_iter().filter(is_new).collect();
             new.sort_by_key(version_of);
             last = new.iter().map(line::time).fold(last, u64::max);
-            asked.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             // Pages are ordered by name, so the position is valid only after the last page.
-            let is_last = asked.continue_token.is_none();
+            let is_last = params.continue_token.is_none();
             let end = is_last.then(|| [last, number(&version)]);
             self.forward(&new, end).await;
             if is_last {
@@ -147,11 +147,11 @@ impl Watch {
     }
 
     /// Handles a batch of watch events.
-    async fn take(
+    async fn handle_events(
         &mut self,
         found: Vec<Result<WatchEvent<Event>, kube::Error>>,
-    ) -> Result<(), Trouble> {
-        let (mut new, mut trouble) = (Vec::new(), None);
+    ) -> Result<(), WatchError> {
+        let (mut new, mut failure) = (Vec::new(), None);
         let mut version = self.version.clone();
         for found in found {
             match found {
@@ -165,7 +165,7 @@ impl Watch {
                 Ok(WatchEvent::Bookmark(bookmark)) => {
                     version = Some(bookmark.metadata.resource_version);
                 }
-                Ok(WatchEvent::Error(status)) => trouble = Some(kube::Error::Api(status)),
+                Ok(WatchEvent::Error(status)) => failure = Some(kube::Error::Api(status)),
                 // Skip an undecodable event without losing the ones after it.
                 Err(kube::Error::SerdeError(error)) => {
                     tracing::warn!(
@@ -174,7 +174,7 @@ impl Watch {
                     );
                     self.events.outlet.refused("malformed", 1);
                 }
-                Err(error) => trouble = Some(error),
+                Err(error) => failure = Some(error),
             }
         }
         let last = self.position.get().map_or(0, |[time, _]| time);
@@ -182,13 +182,13 @@ impl Watch {
         let end = version.as_deref().map(|version| [last, number(version)]);
         self.forward(&new, end).await;
         self.version = version;
-        trouble.map_or(Ok(()), |error| Err(error.into()))
+        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Forwards events and commits the position `end`, if it is known.
     async fn forward(&self, events: &[Event], end: Option<[u64; 2]>) {
         let lines = events.iter().filter_map(|event| self.line(event));
-        let lines = lines.inspect(|(_, entry)| self.toll.add(entry.line.len() as u64));
+        let lines = lines.inspect(|(_, entry)| self.load.add(entry.line.len() as u64));
         let loki = Loki::gather(lines);
         match loki.entries() {
             0 => end.into_iter().for_each(|end| self.position.set(end)),
@@ -227,7 +227,7 @@ impl Watch {
 }
 
 impl Reader for Watch {
-    type Rest = Rest;
+    type ReusableState = ReusableState;
 
     async fn follow(&mut self) {
         // The previous reader's entries may be in flight. An empty commit waits for them, even if
@@ -235,20 +235,20 @@ impl Reader for Watch {
         let _ = self.events.wal.commit(Vec::new()).await;
         let known = self.position.get().filter(|[_, version]| *version != 0);
         self.version = known.map(|[_, version]| version.to_string());
-        let (first, longest) = PAUSES;
+        let (first, longest) = BACKOFF;
         let mut pause = first;
         loop {
             match self.read().await {
                 Ok(()) => pause = first,
-                Err(Trouble::Gone) => self.version = None,
-                Err(Trouble::Other(why)) => {
+                Err(WatchError::Gone) => self.version = None,
+                Err(WatchError::Other(why)) => {
                     let why = match self.namespace.as_str() {
                         "" => format!("failed to read events: {why}"),
                         namespace => {
                             format!("failed to read events in namespace {namespace}: {why}")
                         }
                     };
-                    if self.events.problems.add(&self.namespace, &why) {
+                    if self.events.health.add(&self.namespace, &why) {
                         tracing::warn!(component = %self.events.instance, "{why}");
                     }
                 }
@@ -258,19 +258,21 @@ impl Reader for Watch {
         }
     }
 
-    fn rest(self) -> Option<Rest> {
+    fn rest(self) -> Option<ReusableState> {
         self.events.times().remove(&self.namespace);
-        self.events.problems.remove(&self.namespace);
+        self.events.health.remove(&self.namespace);
         None
     }
 }
 
 /// Applies the response timeout to a request.
-async fn answered<T>(answer: impl Future<Output = Result<T, kube::Error>>) -> Result<T, Trouble> {
-    match timeout(ANSWER_LIMIT, answer).await {
-        Ok(answer) => answer.map_err(Trouble::from),
-        Err(_) => Err(Trouble::Other(format!(
-            "request timed out after {ANSWER_LIMIT:?}"
+async fn with_timeout<T>(
+    response: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, WatchError> {
+    match timeout(RESPONSE_TIMEOUT, response).await {
+        Ok(response) => response.map_err(WatchError::from),
+        Err(_) => Err(WatchError::Other(format!(
+            "request timed out after {RESPONSE_TIMEOUT:?}"
         ))),
     }
 }

@@ -18,11 +18,11 @@ use syntax::{Object, Value};
 
 use super::{
     super::pods::{Container, IDENTITY, object},
-    resource::{PodLogs, Wanted},
+    resource::{CompiledPodLogs, PodLogs},
 };
 
 /// A snapshot of the watched objects.
-pub(super) struct World {
+pub(super) struct Snapshot {
     pub(super) pod_logs: Objects<PodLogs>,
     pub(super) namespaces: Objects<Namespace>,
     pub(super) pods: Objects<Pod>,
@@ -30,29 +30,33 @@ pub(super) struct World {
 
 /// The reconciliation result of one resource, for the debug page.
 #[derive(Clone, Debug)]
-pub(super) struct Report {
+pub(super) struct ReconcileReport {
     namespace: String,
     name: String,
     at: SystemTime,
     error: Option<String>,
-    pods: Vec<(String, String, Vec<Seen>)>,
+    pods: Vec<(String, String, Vec<SelectedContainer>)>,
 }
 
 /// A container that a resource selects.
 #[derive(Clone, Debug)]
-struct Seen {
+struct SelectedContainer {
     discovered: Target,
     /// Its labels, or the reason why it is not read.
     result: Result<engine::batch::Labels, String>,
 }
 
 /// A container to read and its discovered target.
-type Found = (Container, Target);
+type DiscoveredContainer = (Container, Target);
 
-impl World {
+impl Snapshot {
     /// Returns the containers that resources in the selected namespaces match, and a report per
     /// resource.
-    pub(super) fn find(&self, selector: &Selector, keeps_meta: bool) -> (Vec<Found>, Vec<Report>) {
+    pub(super) fn find(
+        &self,
+        selector: &Selector,
+        keeps_meta: bool,
+    ) -> (Vec<DiscoveredContainer>, Vec<ReconcileReport>) {
         let (mut found, mut reports) = (Vec::new(), Vec::new());
         // Sort by name.
         let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
@@ -61,7 +65,7 @@ impl World {
             if !self.selects(selector, namespace(metadata)) {
                 continue;
             }
-            let mut report = Report {
+            let mut report = ReconcileReport {
                 namespace: namespace(metadata).to_owned(),
                 name: name(metadata).to_owned(),
                 at: SystemTime::now(),
@@ -70,8 +74,8 @@ impl World {
             };
             match resource.wanted() {
                 Ok(wanted) => {
-                    let search = Search {
-                        world: self,
+                    let search = Selection {
+                        snapshot: self,
                         resource,
                         wanted,
                         keeps_meta,
@@ -96,23 +100,23 @@ impl World {
 }
 
 /// The evaluation of one resource.
-struct Search<'w> {
-    world: &'w World,
+struct Selection<'w> {
+    snapshot: &'w Snapshot,
     resource: &'w PodLogs,
-    wanted: Wanted,
+    wanted: CompiledPodLogs,
     keeps_meta: bool,
 }
 
-impl Search<'_> {
-    fn run(&self, found: &mut Vec<Found>, report: &mut Report) {
+impl Selection<'_> {
+    fn run(&self, found: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
-        let pods: BTreeMap<_, _> = self.world.pods.iter().collect();
+        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let is_wanted = self.wanted.pods.matches(&labels.collect());
             let place = &*pod.namespace;
-            if !is_wanted || !self.world.selects(&self.wanted.namespaces, place) {
+            if !is_wanted || !self.snapshot.selects(&self.wanted.namespaces, place) {
                 continue;
             }
             let common = self.of_pod(pod);
@@ -133,7 +137,7 @@ impl Search<'_> {
                 let job = format!("{}:{}", self.place(), container.name);
                 let read = Container::new(&target, &job, self.keeps_meta);
                 let result = read.as_ref().map(|read| read.labels.clone());
-                seen.push(Seen {
+                seen.push(SelectedContainer {
                     discovered: discovered.clone(),
                     result: result.map_err(Clone::clone),
                 });
@@ -158,7 +162,7 @@ impl Search<'_> {
         labels.set_object("podlogs", metadata);
         let place = &*pod.namespace;
         labels.set("namespace", place);
-        if let Some(namespace) = self.world.namespaces.get(&join("", place)) {
+        if let Some(namespace) = self.snapshot.namespaces.get(&join("", place)) {
             labels.set_marks("namespace", &namespace.metadata);
         }
         labels.set_plain("__pod_namespace__", place);
@@ -180,7 +184,7 @@ impl Search<'_> {
     }
 }
 
-impl Report {
+impl ReconcileReport {
     /// Returns the resource's error, if any.
     pub(super) fn problem(&self) -> Option<String> {
         let error = self.error.as_ref()?;
@@ -197,7 +201,7 @@ impl Report {
             shown.insert("reconcile_error", Value::from(&**error));
         }
         let pods = self.pods.iter().map(|(namespace, name, containers)| {
-            let containers = containers.iter().map(Seen::show);
+            let containers = containers.iter().map(SelectedContainer::show);
             let members = [
                 ("namespace", Value::from(&**namespace)),
                 ("name", Value::from(&**name)),
@@ -210,7 +214,7 @@ impl Report {
     }
 }
 
-impl Seen {
+impl SelectedContainer {
     fn show(&self) -> Value {
         let result = match &self.result {
             Ok(labels) => ("labels", object(labels.iter())),
@@ -249,7 +253,7 @@ mod tests {
                 },
             })
         };
-        let world = World {
+        let snapshot = Snapshot {
             namespaces: objects(json!([
                 { "metadata": { "name": "shop", "labels": { "team": "a" } } },
                 { "metadata": { "name": "bank", "labels": { "team": "b" } } },
@@ -286,7 +290,7 @@ mod tests {
             ])),
         };
         let in_shop: Selector = [("team", "a")].into_iter().collect();
-        let (found, reports) = world.find(&in_shop, false);
+        let (found, reports) = snapshot.find(&in_shop, false);
         let labels: Vec<String> = found.iter().map(|(it, _)| it.labels.to_string()).collect();
         assert_eq!(
             labels,

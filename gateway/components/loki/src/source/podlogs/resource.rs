@@ -34,7 +34,7 @@ struct Spec {
 
 /// A resource's compiled selectors and rules.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct CompiledPodLogs {
     pub(super) pods: Selector,
     pub(super) namespaces: Selector,
     pub(super) rules: Rules,
@@ -74,7 +74,7 @@ impl PodLogs {
     ///
     /// # Errors
     /// Fails if a selector or rule is invalid.
-    pub(super) fn wanted(&self) -> Result<Wanted, String> {
+    pub(super) fn wanted(&self) -> Result<CompiledPodLogs, String> {
         let selector = |name: &str, selector: &LabelSelector| {
             let read = Selector::try_from(selector.clone());
             read.map_err(|error| format!("{name}: {error}"))
@@ -84,7 +84,7 @@ impl PodLogs {
             let rule = rule.compile();
             rule.map_err(|error| format!("relabelings[{at}]: {error}"))
         });
-        Ok(Wanted {
+        Ok(CompiledPodLogs {
             pods: selector("selector", &self.spec.selector)?,
             namespaces: selector("namespaceSelector", &self.spec.namespace_selector)?,
             rules: Rules::new(rules.collect::<Result<Vec<_>, _>>()?),
@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    fn wanted(spec: serde_json::Value) -> Result<Wanted, String> {
+    fn wanted(spec: serde_json::Value) -> Result<CompiledPodLogs, String> {
         let object = json!({ "metadata": { "name": "a" }, "spec": spec });
         serde_json::from_value::<PodLogs>(object).unwrap().wanted()
     }

@@ -10,14 +10,14 @@ const MESSAGE_BYTES_MAX: usize = 512;
 
 /// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct TimestampedLine {
     pub(super) time: u64,
     pub(super) line: String,
 }
 
 /// An incremental decoder.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineDecoder {
     buffer: Vec<u8>,
     start: usize,
     /// The buffer has no newline before this offset.
@@ -28,7 +28,7 @@ pub(super) struct Lines {
     pub(super) messages: Vec<String>,
 }
 
-impl Lines {
+impl LineDecoder {
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.searched -= self.start;
@@ -37,7 +37,7 @@ impl Lines {
     }
 
     /// Returns the next complete or oversized line.
-    pub(super) fn next(&mut self) -> Option<Found> {
+    pub(super) fn next(&mut self) -> Option<TimestampedLine> {
         loop {
             let end = self.buffer[self.searched..]
                 .iter()
@@ -61,14 +61,14 @@ impl Lines {
     }
 
     /// Returns the incomplete last line.
-    pub(super) fn rest(&mut self) -> Option<Found> {
+    pub(super) fn rest(&mut self) -> Option<TimestampedLine> {
         let end = self.buffer.len();
         let found = self.line(end, false);
         (self.start, self.searched) = (end, end);
         found
     }
 
-    fn line(&mut self, end: usize, is_cut: bool) -> Option<Found> {
+    fn line(&mut self, end: usize, is_cut: bool) -> Option<TimestampedLine> {
         let text = &self.buffer[self.start..end];
         let text = match text {
             [text @ .., b'\r'] if !is_cut => text,
@@ -76,7 +76,7 @@ impl Lines {
         };
         let (time, text) = match self.cut.take() {
             Some(time) => (time, text),
-            None => match timed(text) {
+            None => match split_timestamp(text) {
                 Some(found) => found,
                 None => {
                     if !text.is_empty() {
@@ -90,12 +90,12 @@ impl Lines {
         };
         self.cut = is_cut.then_some(time);
         let line = String::from_utf8_lossy(text).into_owned();
-        Some(Found { time, line })
+        Some(TimestampedLine { time, line })
     }
 }
 
 /// Splits off the leading timestamp.
-fn timed(text: &[u8]) -> Option<(u64, &[u8])> {
+fn split_timestamp(text: &[u8]) -> Option<(u64, &[u8])> {
     let space = text.iter().position(|byte| *byte == b' ')?;
     let time = parse_rfc3339(std::str::from_utf8(&text[..space]).ok()?)?;
     Some((u64::try_from(time).ok()?, &text[space + 1..]))
@@ -107,11 +107,11 @@ mod tests {
 
     const TIME: &str = "2026-01-02T03:04:05.000000006Z";
 
-    fn read(bytes: &[u8], size: usize) -> (Vec<String>, Lines) {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+    fn read(bytes: &[u8], size: usize) -> (Vec<String>, LineDecoder) {
+        let (mut lines, mut found) = (LineDecoder::default(), Vec::new());
         for piece in bytes.chunks(size) {
             lines.push(piece);
-            while let Some(Found { time, line }) = lines.next() {
+            while let Some(TimestampedLine { time, line }) = lines.next() {
                 assert_eq!(i64::try_from(time).ok(), parse_rfc3339(TIME));
                 found.push(line);
             }

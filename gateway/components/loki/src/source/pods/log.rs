@@ -28,59 +28,59 @@ use super::{
         pending::{Line, Pending},
         positions::Position,
         readers::Reader,
-        seen::{Seen, since},
+        resume::{ResumeFilter, since},
     },
-    Container, Pods, Status,
-    lines::{Found, Lines},
-    silence::Silence,
+    Container, PodLogSource, Status,
+    idle_timeout::IdleTimeout,
+    lines::{LineDecoder, TimestampedLine},
 };
 
 /// Timeout for the API server's response headers.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Minimum and maximum delay between polls without errors, for example while a stopped container
 /// may restart.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 
 /// Maximum backoff after errors.
-const TROUBLE_PAUSE_MAX: Duration = Duration::from_secs(60);
+const ERROR_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
 /// The tailer of one container.
-pub(in super::super) struct Log {
-    pods: Arc<Pods>,
+pub(in super::super) struct ContainerTailer {
+    pods: Arc<PodLogSource>,
     container: Container,
     pending: Pending<3>,
-    toll: LoadMeter,
-    rest: Rest,
+    load: LoadMeter,
+    rest: ReusableState,
     /// The last logged error.
-    complained: String,
+    last_error: String,
 }
 
 /// State that survives a change of the container's labels or receivers.
-pub(in super::super) struct Rest {
-    answer: Option<Answer>,
-    silence: Silence,
+pub(in super::super) struct ReusableState {
+    log_stream: Option<LogStream>,
+    idle_timeout: IdleTimeout,
     /// The terminated instance whose log has been fully read.
     ended: Option<u64>,
     /// The container will produce no more logs.
-    is_over: bool,
+    is_finished: bool,
     status: Status,
 }
 
 /// An open log stream.
-struct Answer {
+struct LogStream {
     stream: Pin<Box<dyn AsyncBufRead + Send>>,
-    lines: Lines,
-    about: About,
+    lines: LineDecoder,
+    instance_log: InstanceLog,
     opened: Instant,
-    seen: Seen,
+    seen: ResumeFilter,
 }
 
 /// Identifies the log of one container instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct About {
+struct InstanceLog {
     /// Hash of the container ID.
     instance: u64,
     /// Whether the instance has terminated.
@@ -93,7 +93,7 @@ struct About {
 
 /// How a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum StreamEnd {
     /// The server closed it.
     Closed,
     /// It was idle for so long that the connection may be dead.
@@ -102,7 +102,7 @@ enum End {
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum NextStep {
     /// Reconnect immediately.
     Again,
     /// Reconnect after a delay.
@@ -111,20 +111,20 @@ enum Next {
     Over,
 }
 
-impl Log {
+impl ContainerTailer {
     pub(super) fn new(
-        pods: Arc<Pods>,
+        pods: Arc<PodLogSource>,
         container: Container,
         position: Position<3>,
-        rest: Option<Rest>,
-        toll: LoadMeter,
+        rest: Option<ReusableState>,
+        load: LoadMeter,
     ) -> Self {
         let labels = container.labels.clone();
-        let rest = rest.unwrap_or_else(|| Rest {
-            answer: None,
-            silence: Silence::new(Instant::now()),
+        let rest = rest.unwrap_or_else(|| ReusableState {
+            log_stream: None,
+            idle_timeout: IdleTimeout::new(Instant::now()),
             ended: None,
-            is_over: false,
+            is_finished: false,
             status: Status::default(),
         });
         pods.note(&container, rest.status.clone());
@@ -132,54 +132,54 @@ impl Log {
             pending: Pending::new(pods.outlet.clone(), labels, position),
             pods,
             container,
-            toll,
+            load,
             rest,
-            complained: String::new(),
+            last_error: String::new(),
         }
     }
 
     /// Reads until the stream has to be reopened.
-    async fn read(&mut self) -> Result<Next, String> {
-        if self.rest.answer.is_none() {
+    async fn read(&mut self) -> Result<NextStep, String> {
+        if self.rest.log_stream.is_none() {
             let pods = self.pods.clone();
             // The semaphore is never closed.
             let _turn = pods.opening.acquire().await;
-            let opened = timeout(ANSWER_LIMIT, self.open()).await;
+            let opened = timeout(RESPONSE_TIMEOUT, self.open()).await;
             if let Some(next) =
-                opened.map_err(|_| format!("request timed out after {ANSWER_LIMIT:?}"))??
+                opened.map_err(|_| format!("request timed out after {RESPONSE_TIMEOUT:?}"))??
             {
                 return Ok(next);
             }
         }
         let end = self.drain().await;
-        let Some(mut answer) = self.rest.answer.take() else {
-            return Ok(Next::Again);
+        let Some(mut log_stream) = self.rest.log_stream.take() else {
+            return Ok(NextStep::Again);
         };
-        let about = answer.about;
+        let instance_log = log_stream.instance_log;
         match end? {
-            End::Silent => return Ok(Next::Again),
-            End::Closed if !about.has_ended => {
+            StreamEnd::Silent => return Ok(NextStep::Again),
+            StreamEnd::Closed if !instance_log.has_ended => {
                 // An incomplete line is read again later, once it is complete or the container has
                 // terminated.
-                self.pending.offer().await;
-                return Ok(Next::Later);
+                self.pending.flush().await;
+                return Ok(NextStep::Later);
             }
-            End::Closed => {}
+            StreamEnd::Closed => {}
         }
-        if let Some(found) = answer.lines.rest() {
-            answer.take(found, &mut self.pending);
+        if let Some(found) = log_stream.lines.rest() {
+            log_stream.ingest(found, &mut self.pending);
         }
-        self.pending.offer().await;
-        if let Some(successor) = about.successor {
-            self.go_on_with(successor);
-            return Ok(Next::Again);
+        self.pending.flush().await;
+        if let Some(successor) = instance_log.successor {
+            self.advance_to(successor);
+            return Ok(NextStep::Again);
         }
-        self.rest.ended = Some(about.instance);
-        Ok(about.next())
+        self.rest.ended = Some(instance_log.instance);
+        Ok(instance_log.next())
     }
 
     /// Opens the next log to read. If there is none, returns what to do instead.
-    async fn open(&mut self) -> Result<Option<Next>, String> {
+    async fn open(&mut self) -> Result<Option<NextStep>, String> {
         let name = &self.container.pod.clone();
         let client = self.pods.client.clone();
         let api: Api<Pod> = Api::namespaced(client, &self.container.namespace);
@@ -189,19 +189,19 @@ impl Log {
         };
         let is_mine = |pod: &Pod| text(&pod.metadata.uid) == self.container.uid;
         let Some(pod) = pod.filter(is_mine) else {
-            return Ok(Some(Next::Over));
+            return Ok(Some(NextStep::Over));
         };
         let position = self.pending.position().get();
-        let Some(about) = About::find(&pod, &self.container.name, position) else {
-            return Ok(Some(Next::Later));
+        let Some(instance_log) = InstanceLog::find(&pod, &self.container.name, position) else {
+            return Ok(Some(NextStep::Later));
         };
-        if about.has_ended && self.rest.ended == Some(about.instance) {
-            return Ok(Some(about.next()));
+        if instance_log.has_ended && self.rest.ended == Some(instance_log.instance) {
+            return Ok(Some(instance_log.next()));
         }
         let [time, lines, _] = match position {
             Some(position) => position,
             None => {
-                let start = [self.pods.start(&self.container), 0, about.instance];
+                let start = [self.pods.start(&self.container), 0, instance_log.instance];
                 self.pending.position().set(start);
                 start
             }
@@ -209,13 +209,13 @@ impl Log {
         let since = i64::try_from(since(time) / NANOSECONDS).unwrap_or(i64::MAX);
         let asked = LogParams {
             container: Some(self.container.name.clone()),
-            follow: about.successor.is_none(),
-            previous: about.successor.is_some(),
+            follow: instance_log.successor.is_none(),
+            previous: instance_log.successor.is_some(),
             since_time: Timestamp::from_second(since).ok().filter(|_| since > 0),
             timestamps: true,
             ..LogParams::default()
         };
-        let stream = match (api.log_stream(name, &asked).await, about.successor) {
+        let stream = match (api.log_stream(name, &asked).await, instance_log.successor) {
             (Ok(stream), _) => stream,
             (Err(error), Some(successor)) if is_gone(&error) => {
                 let place = self.container.place();
@@ -223,72 +223,72 @@ impl Log {
                     place,
                     "logs from before the container's restart are no longer available: {error}"
                 );
-                self.go_on_with(successor);
-                return Ok(Some(Next::Again));
+                self.advance_to(successor);
+                return Ok(Some(NextStep::Again));
             }
             (Err(error), _) => return Err(self.explain(&error)),
         };
-        self.pods.problems.remove(&self.container.namespace);
+        self.pods.health.remove(&self.container.namespace);
         self.pending.clear();
-        self.rest.answer = Some(Answer {
+        self.rest.log_stream = Some(LogStream {
             stream: Box::pin(stream),
-            lines: Lines::default(),
-            about,
+            lines: LineDecoder::default(),
+            instance_log,
             opened: Instant::now(),
-            seen: Seen::up_to([time, lines]),
+            seen: ResumeFilter::up_to([time, lines]),
         });
         Ok(None)
     }
 
     /// Moves the position to the start of the next instance.
-    fn go_on_with(&self, instance: u64) {
+    fn advance_to(&self, instance: u64) {
         self.pending.position().set([0, 0, instance]);
     }
 
     /// Ingests lines until the stream ends or goes idle.
-    async fn drain(&mut self) -> Result<End, String> {
-        let Rest {
-            answer: Some(answer),
-            silence,
+    async fn drain(&mut self) -> Result<StreamEnd, String> {
+        let ReusableState {
+            log_stream: Some(log_stream),
+            idle_timeout,
             ..
         } = &mut self.rest
         else {
-            return Ok(End::Closed);
+            return Ok(StreamEnd::Closed);
         };
         loop {
-            let silent = silence.deadline(answer.opened);
+            let silent = idle_timeout.deadline(log_stream.opened);
             // Batch the data that is available immediately.
             let until = match self.pending.is_empty() {
                 true => silent,
                 false => Instant::now(),
             };
-            let bytes = match timeout_at(until, answer.stream.fill_buf()).await {
+            let bytes = match timeout_at(until, log_stream.stream.fill_buf()).await {
                 Err(_) if !self.pending.is_empty() => {
-                    self.pending.offer().await;
+                    self.pending.flush().await;
                     continue;
                 }
-                Err(_) => return Ok(End::Silent),
+                Err(_) => return Ok(StreamEnd::Silent),
                 Ok(Err(error)) => return Err(format!("log stream was interrupted: {error}")),
-                Ok(Ok([])) => return Ok(End::Closed),
+                Ok(Ok([])) => return Ok(StreamEnd::Closed),
                 Ok(Ok(bytes)) => bytes,
             };
-            answer.lines.push(bytes);
+            log_stream.lines.push(bytes);
             let length = bytes.len();
-            answer.stream.consume_unpin(length);
-            self.toll.add(length as u64);
+            log_stream.stream.consume_unpin(length);
+            self.load.add(length as u64);
             let mut last = None;
-            while let Some(found) = answer.lines.next() {
+            while let Some(found) = log_stream.lines.next() {
                 last = Some(found.time);
-                answer.take(found, &mut self.pending);
+                log_stream.ingest(found, &mut self.pending);
                 self.pending.forward_full().await;
             }
             if let Some(time) = last {
-                silence.ends(Instant::now());
+                idle_timeout.record_line(Instant::now());
                 let time = Some(UNIX_EPOCH + Duration::from_nanos(time));
                 let status = Status { time, error: None };
                 self.pods.note(&self.container, status);
             }
-            if let Some(message) = answer.lines.messages.drain(..).next_back() {
+            if let Some(message) = log_stream.lines.messages.drain(..).next_back() {
                 let error = format!("kubelet error: {message}");
                 self.pods.note(&self.container, Status::trouble(error));
             }
@@ -299,73 +299,73 @@ impl Log {
     fn explain(&mut self, error: &kube::Error) -> String {
         let why = explain(error);
         if matches!(error, kube::Error::Api(status) if matches!(status.code, 401 | 403)) {
-            self.complained.clone_from(&why);
+            self.last_error.clone_from(&why);
             self.pods.refused(&self.container.namespace, &why);
         }
         why
     }
 
     /// Reports an error, logging it only when it changes.
-    fn complain(&mut self, why: String) {
+    fn report_error(&mut self, why: String) {
         let place = self.container.place();
         self.pods
             .note(&self.container, Status::trouble(why.clone()));
-        if why != self.complained {
+        if why != self.last_error {
             tracing::warn!(place, "failed to read container logs: {why}");
-            self.complained = why;
+            self.last_error = why;
         }
     }
 }
 
-impl Reader for Log {
-    type Rest = Rest;
+impl Reader for ContainerTailer {
+    type ReusableState = ReusableState;
 
     async fn follow(&mut self) {
-        if self.rest.answer.is_none() {
+        if self.rest.log_stream.is_none() {
             // The previous reader's entries may be in flight. An empty commit waits for them, even
             // if it fails.
             let _ = self.pods.wal.commit(Vec::new()).await;
         }
-        let (first, longest) = PAUSES;
+        let (first, longest) = BACKOFF;
         let mut pause = first;
-        while !self.rest.is_over {
+        while !self.rest.is_finished {
             let before = self.pending.position().get();
             let next = self.read().await;
             if self.pending.position().get() != before {
                 pause = first;
             }
             match next {
-                Ok(Next::Again) => {
-                    self.complained.clear();
+                Ok(NextStep::Again) => {
+                    self.last_error.clear();
                     continue;
                 }
-                Ok(Next::Over) => {
-                    self.rest.is_over = true;
+                Ok(NextStep::Over) => {
+                    self.rest.is_finished = true;
                     return;
                 }
-                Ok(Next::Later) => {
-                    self.complained.clear();
+                Ok(NextStep::Later) => {
+                    self.last_error.clear();
                     pause = pause.min(longest);
                 }
-                Err(why) => self.complain(why),
+                Err(why) => self.report_error(why),
             }
             // Add jitter, so that tailers do not all reconnect at once.
             sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = (pause * 2).min(TROUBLE_PAUSE_MAX);
+            pause = (pause * 2).min(ERROR_BACKOFF_MAX);
         }
     }
 
-    fn rest(mut self) -> Option<Rest> {
+    fn rest(mut self) -> Option<ReusableState> {
         self.rest.status = self.pods.forget(&self.container);
         // Buffered lines may or may not have been committed, so reopen the stream at the position.
         self.pending.is_empty().then_some(self.rest)
     }
 }
 
-impl Answer {
+impl LogStream {
     /// Buffers a line unless it was already ingested.
-    fn take(&mut self, found: Found, pending: &mut Pending<3>) {
-        let Found { time, line } = found;
+    fn ingest(&mut self, found: TimestampedLine, pending: &mut Pending<3>) {
+        let TimestampedLine { time, line } = found;
         if !self.seen.is_new(time) {
             return;
         }
@@ -375,12 +375,12 @@ impl Answer {
             metadata: Vec::new(),
         };
         let [time, lines] = self.seen.last();
-        let end = [time, lines, self.about.instance];
+        let end = [time, lines, self.instance_log.instance];
         pending.add(Line { entry, end });
     }
 }
 
-impl About {
+impl InstanceLog {
     /// Chooses the next log to read. The previous instance comes first if it may not have been
     /// fully ingested. Returns `None` if the container has not started.
     fn find(pod: &Pod, container: &str, position: Option<[u64; 3]>) -> Option<Self> {
@@ -431,10 +431,10 @@ impl About {
     }
 
     /// What to do once the log has been fully read.
-    fn next(self) -> Next {
+    fn next(self) -> NextStep {
         match self.has_next {
-            true => Next::Later,
-            false => Next::Over,
+            true => NextStep::Later,
+            false => NextStep::Over,
         }
     }
 }
@@ -450,7 +450,7 @@ mod tests {
 
     use super::*;
 
-    fn about(state: Value, last: Value, position: Option<[u64; 3]>) -> Option<About> {
+    fn instance_log(state: Value, last: Value, position: Option<[u64; 3]>) -> Option<InstanceLog> {
         let pod = json!({
             "metadata": {},
             "spec": { "restartPolicy": "Always", "containers": [{ "name": "app" }] },
@@ -459,7 +459,7 @@ mod tests {
                 "containerID": "c://2", "state": state, "lastState": last,
             }] },
         });
-        About::find(&serde_json::from_value(pod).unwrap(), "app", position)
+        InstanceLog::find(&serde_json::from_value(pod).unwrap(), "app", position)
     }
 
     fn ended(id: &str) -> Value {
@@ -471,8 +471,12 @@ mod tests {
         let [one, two] = ["c://1", "c://2"].map(|id| xxh64(id.as_bytes(), 0));
         let runs = || json!({ "running": {} });
         let found = |position| {
-            let about = about(runs(), ended("c://1"), position).unwrap();
-            (about.instance, about.has_ended, about.successor)
+            let instance_log = instance_log(runs(), ended("c://1"), position).unwrap();
+            (
+                instance_log.instance,
+                instance_log.has_ended,
+                instance_log.successor,
+            )
         };
         assert_eq!(found(None), (two, false, None), "no saved position");
         assert_eq!(found(Some([9, 1, one])), (one, true, Some(two)));
@@ -483,10 +487,13 @@ mod tests {
             "position without an instance"
         );
         // A container that waits to restart serves the last instance's log.
-        let waits = about(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
-        assert_eq!((waits.instance, waits.next()), (one, Next::Later));
-        let is_over = about(ended("c://2"), json!({}), None).unwrap();
-        assert!(is_over.has_ended && is_over.has_next);
-        assert_eq!(about(json!({ "waiting": {} }), json!({}), None), None);
+        let waits = instance_log(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
+        assert_eq!((waits.instance, waits.next()), (one, NextStep::Later));
+        let is_finished = instance_log(ended("c://2"), json!({}), None).unwrap();
+        assert!(is_finished.has_ended && is_finished.has_next);
+        assert_eq!(
+            instance_log(json!({ "waiting": {} }), json!({}), None),
+            None
+        );
     }
 }

@@ -1,9 +1,9 @@
 //! Tails container logs through the Kubernetes API server.
 
 mod container;
+mod idle_timeout;
 mod lines;
 mod log;
-mod silence;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -18,32 +18,32 @@ use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 
 use super::{
+    health::HealthErrors,
     outlet::Outlet,
     positions::Position,
     positions_file,
-    problems::Problems,
-    readers::{Kept, Readers, Source},
+    readers::{ReaderState, Readers, Source},
 };
 use crate::LogsReceiver;
 pub(super) use container::{Container, IDENTITY};
-use log::Log;
+use log::ContainerTailer;
 
 /// Maximum number of logs being opened concurrently. Protects the API server when many connections
 /// break at once.
 const OPENING_MAX: usize = 50;
 
 /// The settings of a component's tailers.
-pub(super) struct Way<'a> {
+pub(super) struct TailerOptions<'a> {
     pub(super) server: &'a ServerArguments,
     pub(super) forward_to: &'a [LogsReceiver],
     /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a Clustering>,
-    pub(super) problems: &'a Arc<Problems>,
+    pub(super) health: &'a Arc<HealthErrors>,
 }
 
 /// State shared by all tailers.
-pub(super) struct Pods {
+pub(super) struct PodLogSource {
     client: Client,
     outlet: Outlet,
     wal: wal::Log,
@@ -53,7 +53,7 @@ pub(super) struct Pods {
     opening: Semaphore,
     statuses: Arc<Statuses>,
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
-    problems: Arc<Problems>,
+    health: Arc<HealthErrors>,
 }
 
 /// The status of each log that this node reads.
@@ -79,13 +79,13 @@ impl Status {
 
 /// State that is kept across reloads.
 #[derive(Default)]
-pub(super) struct PodsKept {
+pub(super) struct TailerState {
     server: Mutex<Option<ServerArguments>>,
-    readers: Arc<Kept<Pods, 3>>,
+    readers: Arc<ReaderState<PodLogSource, 3>>,
     statuses: Arc<Statuses>,
 }
 
-impl PodsKept {
+impl TailerState {
     /// Creates the readers. They reuse existing connections if the API server is unchanged.
     ///
     /// # Errors
@@ -93,28 +93,34 @@ impl PodsKept {
     pub(super) async fn readers(
         &self,
         ctx: &ComponentContext,
-        way: Way<'_>,
-    ) -> Result<Readers<Pods, 3>, String> {
-        let server = Some(way.server.clone());
+        options: TailerOptions<'_>,
+    ) -> Result<Readers<PodLogSource, 3>, String> {
+        let server = Some(options.server.clone());
         let before = std::mem::replace(&mut *lock(&self.server), server.clone());
         if before != server {
-            self.readers.forget_rests();
+            self.readers.clear_reusable_state();
         }
-        let pods = Pods {
-            client: way.server.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(ctx, way.forward_to),
+        let pods = PodLogSource {
+            client: options.server.access()?.connect(Arc::new(())).await?,
+            outlet: Outlet::new(ctx, options.forward_to),
             wal: ctx.services().log().clone(),
-            from_end: way.from_end,
+            from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,
             opening: Semaphore::new(OPENING_MAX),
             statuses: self.statuses.clone(),
-            problems: way.problems.clone(),
+            health: options.health.clone(),
         };
-        Readers::new(ctx, Arc::new(pods), self.readers.clone(), way.clustering).await
+        Readers::new(
+            ctx,
+            Arc::new(pods),
+            self.readers.clone(),
+            options.clustering,
+        )
+        .await
     }
 
     /// Returns a `target` debug block for each container that this node reads.
-    pub(super) fn show(&self, containers: &[Named]) -> Vec<(&'static str, Object)> {
+    pub(super) fn show(&self, containers: &[NamedContainer]) -> Vec<(&'static str, Object)> {
         let statuses = lock(&self.statuses.0);
         let shown = containers.iter().filter_map(|named| {
             let status = statuses.get(&named.container)?;
@@ -140,7 +146,7 @@ pub(super) fn object<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Va
     Value::object(labels.map(|(name, value)| (name.to_owned(), Value::from(value))))
 }
 
-impl Pods {
+impl PodLogSource {
     /// Returns the Unix time in nanoseconds at which to start a log that has no saved position.
     fn start(&self, container: &Container) -> u64 {
         let left = self.left.get(&container.identity());
@@ -163,7 +169,7 @@ impl Pods {
     /// Reports that access to a namespace's logs is forbidden.
     fn refused(&self, namespace: &str, why: &str) {
         let why = format!("failed to read logs in namespace {namespace}: {why}");
-        if !self.problems.has(namespace) && self.problems.add(namespace, &why) {
+        if !self.health.has(namespace) && self.health.add(namespace, &why) {
             tracing::warn!("{why}");
         }
     }
@@ -172,33 +178,33 @@ impl Pods {
         let mut statuses = lock(&self.statuses.0);
         let status = statuses.remove(container);
         let namespace = &container.namespace;
-        if self.problems.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {
-            self.problems.remove(namespace);
+        if self.health.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {
+            self.health.remove(namespace);
         }
         status.unwrap_or_default()
     }
 }
 
-impl Source<3> for Pods {
+impl Source<3> for PodLogSource {
     const NAMES: [&'static str; 3] = ["time", "lines", "instance"];
 
-    type Thing = Container;
-    type Reader = Log;
+    type Target = Container;
+    type Reader = ContainerTailer;
 
     fn reader(
         self: &Arc<Self>,
         container: &Container,
         position: Position<3>,
-        rest: Option<log::Rest>,
-        toll: LoadMeter,
-    ) -> Log {
-        Log::new(self.clone(), container.clone(), position, rest, toll)
+        rest: Option<log::ReusableState>,
+        load: LoadMeter,
+    ) -> ContainerTailer {
+        ContainerTailer::new(self.clone(), container.clone(), position, rest, load)
     }
 }
 
 /// A container to read, with its target and a name that is stable across label changes.
 #[derive(Clone, Debug)]
-pub(super) struct Named {
+pub(super) struct NamedContainer {
     pub(super) name: String,
     pub(super) container: Container,
     target: Target,
@@ -206,7 +212,9 @@ pub(super) struct Named {
 
 /// Assigns names to containers. A container that appears with several label sets is read once per
 /// set.
-pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -> Vec<Named> {
+pub(super) fn named(
+    containers: impl IntoIterator<Item = (Container, Target)>,
+) -> Vec<NamedContainer> {
     let mut all: BTreeMap<String, BTreeMap<Container, Target>> = BTreeMap::new();
     for (container, target) in containers {
         let of_name = all.entry(container.identity()).or_default();
@@ -214,7 +222,7 @@ pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -
     }
     let named = all.into_iter().flat_map(|(identity, containers)| {
         let containers = containers.into_iter().enumerate();
-        containers.map(move |(number, (container, target))| Named {
+        containers.map(move |(number, (container, target))| NamedContainer {
             name: format!("{identity}#{number}"),
             container,
             target,
@@ -224,10 +232,10 @@ pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -
 }
 
 /// Converts containers to the input of [`Readers::set`].
-pub(super) fn things(containers: &[Named]) -> Vec<(String, Container)> {
-    let things = containers.iter();
-    let things = things.map(|named| (named.name.clone(), named.container.clone()));
-    things.collect()
+pub(super) fn targets(containers: &[NamedContainer]) -> Vec<(String, Container)> {
+    let targets = containers.iter();
+    let targets = targets.map(|named| (named.name.clone(), named.container.clone()));
+    targets.collect()
 }
 
 #[cfg(test)]

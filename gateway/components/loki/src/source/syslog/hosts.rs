@@ -13,11 +13,11 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An LRU cache. The most recently used sender is last.
 #[derive(Debug, Default)]
-pub(super) struct Hosts {
+pub(super) struct HostCache {
     known: IndexMap<IpAddr, Arc<Peer>>,
 }
 
-impl Hosts {
+impl HostCache {
     /// Looks up a sender, keeping at most `hosts_max` in the cache.
     pub(super) async fn of(&mut self, address: IpAddr, hosts_max: usize) -> Arc<Peer> {
         if let Some(at) = self.known.get_index_of(&address) {
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test]
     async fn cache_evicts_least_recently_used_sender() {
-        let mut hosts = Hosts::default();
+        let mut hosts = HostCache::default();
         let address = |last| IpAddr::from([127, 0, 0, last]);
         let first = hosts.of(address(1), 2).await;
         assert_eq!(first.address, "127.0.0.1");

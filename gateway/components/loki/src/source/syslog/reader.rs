@@ -6,8 +6,8 @@ use engine::batch::{Entry, Labels, Loki, Payload};
 use stanza::syslog::{Frames, Message};
 
 use super::{
-    super::{Times, labeller::Labeller, outlet::Drops},
-    Format, ListenerBlock, Work,
+    super::{UniqueTimestamps, labeler::Labeler, outlet::Drops},
+    Format, ListenerBlock, ListenerState,
 };
 
 /// The sender of a message.
@@ -20,20 +20,20 @@ pub(super) struct Peer {
 
 /// Buffers the entries of one connection or UDP socket.
 pub(super) struct Reader {
-    work: Arc<Work>,
-    labeller: Labeller,
-    times: Times,
+    listener: Arc<ListenerState>,
+    labeler: Labeler,
+    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
 }
 
 impl Reader {
-    pub(super) fn new(work: Arc<Work>) -> Self {
-        let labels = work.block.labels.clone();
+    pub(super) fn new(listener: Arc<ListenerState>) -> Self {
+        let labels = listener.block.labels.clone();
         Self {
-            labeller: Labeller::new(labels, work.rules.clone()),
-            work,
-            times: Times::default(),
+            labeler: Labeler::new(labels, listener.rules.clone()),
+            listener,
+            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             drops: Drops::new(),
         }
@@ -41,7 +41,7 @@ impl Reader {
 
     /// Whether there are rules that could use the sender's labels.
     pub(super) fn needs_peer(&self) -> bool {
-        self.labeller.has_rules()
+        self.labeler.has_rules()
     }
 
     /// Number of buffered entries.
@@ -51,7 +51,7 @@ impl Reader {
 
     /// The listener's arguments.
     pub(super) fn block(&self) -> &ListenerBlock {
-        &self.work.block
+        &self.listener.block
     }
 
     /// Parses all complete messages, and the remainder too if the input has ended.
@@ -76,14 +76,16 @@ impl Reader {
 
     /// Logs that a message was truncated at `bytes_max`.
     pub(super) fn cut_off(&self, bytes_max: usize) {
-        let (work, argument) = (&self.work, "max_message_length");
-        work.failures.cut_off(&work.component, bytes_max, argument);
+        let (listener, argument) = (&self.listener, "max_message_length");
+        listener
+            .failures
+            .cut_off(&listener.component, bytes_max, argument);
     }
 
     fn read(&mut self, bytes: &[u8], peer: &Peer) {
         let text = String::from_utf8_lossy(bytes);
         let text = text.trim_end_matches(['\r', '\n', '\0']);
-        let block = &self.work.block;
+        let block = &self.listener.block;
         let is_raw = block.syslog_format == Format::Raw;
         let mut message = match is_raw {
             true => Message::raw(text),
@@ -93,7 +95,7 @@ impl Reader {
             }
         };
         if !is_raw && !message.is_known {
-            self.work.counts.errors.inc();
+            self.listener.counts.errors.inc();
             // Log at debug level only, so that senders cannot flood the log.
             tracing::debug!(
                 peer = peer.address,
@@ -101,7 +103,7 @@ impl Reader {
             );
         }
         if message.text.is_empty() {
-            self.work.counts.empty.inc();
+            self.listener.counts.empty.inc();
             match (block.rfc5424_allow_empty_msg, message.data) {
                 (true, _) => {}
                 (_, "" | "-") => return self.dropped("empty"),
@@ -112,7 +114,7 @@ impl Reader {
         let Some(labels) = self.labels(&message, peer) else {
             return self.dropped("relabel");
         };
-        let block = &self.work.block;
+        let block = &self.listener.block;
         let knows_year = block.rfc3164_default_to_current_year;
         let time = message.time.filter(|_| block.use_incoming_timestamp);
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
@@ -132,8 +134,8 @@ impl Reader {
     }
 
     fn labels(&mut self, message: &Message<'_>, peer: &Peer) -> Option<Arc<Labels>> {
-        let has_rules = self.labeller.has_rules();
-        let set = self.labeller.begin();
+        let has_rules = self.labeler.has_rules();
+        let set = self.labeler.begin();
         if has_rules {
             let priority = message.priority;
             for (name, value) in [
@@ -156,14 +158,14 @@ impl Reader {
             ] {
                 set.push(name, value);
             }
-            if self.work.block.label_structured_data {
+            if self.listener.block.label_structured_data {
                 for (id, name, value) in message.data() {
                     let id = id.replace('@', "_");
                     set.push(&format!("__syslog_message_sd_{id}_{name}"), &value);
                 }
             }
         }
-        self.labeller.finish()
+        self.labeler.finish()
     }
 
     /// Removes and returns the buffered entries and the drop counts.

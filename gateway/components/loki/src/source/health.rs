@@ -11,14 +11,14 @@ use engine::graph::{ComponentContext, Health};
 const NAMED_MAX: usize = 3;
 
 /// The current errors, by source.
-pub(super) struct Problems {
+pub(super) struct HealthErrors {
     ctx: ComponentContext,
     /// The health message when there are no errors.
     fine: &'static str,
     known: Mutex<BTreeMap<String, String>>,
 }
 
-impl Problems {
+impl HealthErrors {
     pub(super) fn new(ctx: &ComponentContext, fine: &'static str) -> Self {
         Self {
             ctx: ctx.clone(),

@@ -12,7 +12,7 @@ use engine::batch::Labels;
 use tokio::time::Instant;
 
 use super::{
-    line::{Head, Line},
+    line::{Line, LineHeader},
     sets::LabelSets,
 };
 
@@ -21,9 +21,9 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// The pending blocks of all stages.
 #[derive(Default)]
-pub(super) struct Unfinished {
+pub(super) struct PendingBlocks {
     stages: HashMap<usize, Stage>,
-    tracked: Tracked,
+    tracked: HeldLines,
 }
 
 /// The pending blocks of one stage, by stream.
@@ -36,7 +36,7 @@ struct Stage {
 
 struct Block {
     /// Labels, timestamp and extracted values of the joined line.
-    head: Head,
+    head: LineHeader,
     text: String,
     lines: u64,
     /// Sequence numbers of the joined lines.
@@ -47,11 +47,11 @@ struct Block {
 
 /// Tracks which input lines are held in blocks.
 #[derive(Default)]
-struct Tracked {
+struct HeldLines {
     bytes: usize,
     /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
     /// is tracked.
-    goes_on: bool,
+    is_streaming: bool,
     /// Arrival time of the current round.
     arrived: Option<Instant>,
     /// All input that arrived before this time has been seen, so blocks due by then can be flushed.
@@ -65,12 +65,12 @@ struct Tracked {
     round: Vec<bool>,
 }
 
-impl Unfinished {
+impl PendingBlocks {
     /// Creates state that keeps blocks between rounds.
-    pub(super) fn going_on() -> Self {
-        let tracked = Tracked {
-            goes_on: true,
-            ..Tracked::default()
+    pub(super) fn streaming() -> Self {
+        let tracked = HeldLines {
+            is_streaming: true,
+            ..HeldLines::default()
         };
         Self {
             tracked,
@@ -97,7 +97,7 @@ impl Unfinished {
 
     /// Ends a round. Returns the earlier records that no longer have held lines.
     pub(super) fn finished(&mut self) -> Vec<usize> {
-        let Tracked {
+        let HeldLines {
             records,
             left,
             first,
@@ -127,7 +127,7 @@ impl Unfinished {
     }
 }
 
-impl Tracked {
+impl HeldLines {
     fn hold(&mut self, line: usize) {
         self.mark(line, true);
         if let Some((_, lines)) = self.records.range_mut(..=line).next_back() {
@@ -156,7 +156,7 @@ impl Tracked {
 /// A running stage's view of its blocks.
 pub(super) struct Blocks<'u> {
     stage: &'u mut Stage,
-    tracked: &'u mut Tracked,
+    tracked: &'u mut HeldLines,
     sets: Rc<LabelSets>,
 }
 
@@ -205,7 +205,7 @@ impl Blocks<'_> {
         block.text.push_str(text);
         block.lines += 1;
         self.tracked.bytes += text.len();
-        if self.tracked.goes_on {
+        if self.tracked.is_streaming {
             block.due = self.tracked.arrived.unwrap_or_else(Instant::now) + wait;
             let soonest = self.stage.soonest.get_or_insert(block.due);
             *soonest = block.due.min(*soonest);
@@ -229,7 +229,7 @@ impl Blocks<'_> {
         let origins = std::mem::take(&mut block.origins);
         block.lines = 0;
         self.tracked.bytes = self.tracked.bytes.saturating_sub(text.len());
-        if self.tracked.goes_on {
+        if self.tracked.is_streaming {
             origins.iter().for_each(|line| self.tracked.release(*line));
         }
         Some(block.head.line(text, origins, &self.sets))
@@ -249,7 +249,7 @@ impl Blocks<'_> {
 
     /// Flushes the blocks whose deadline has passed.
     pub(super) fn due(&mut self) -> Vec<Line> {
-        if !self.tracked.goes_on || self.tracked.bytes > BYTES_MAX {
+        if !self.tracked.is_streaming || self.tracked.bytes > BYTES_MAX {
             return self.end_all();
         }
         let soonest = self.stage.soonest;

@@ -14,7 +14,7 @@ use crate::labels::INTERNAL;
 
 /// Computes entry labels.
 #[derive(Debug, Default)]
-pub(super) struct Labeller {
+pub(super) struct Labeler {
     fixed: BTreeMap<String, String>,
     rules: Rules,
     set: LabelSet,
@@ -25,7 +25,7 @@ pub(super) struct Labeller {
     last: Arc<Labels>,
 }
 
-impl Labeller {
+impl Labeler {
     pub(super) fn new(fixed: BTreeMap<String, String>, rules: Rules) -> Self {
         Self {
             fixed,
@@ -34,7 +34,7 @@ impl Labeller {
         }
     }
 
-    /// Like [`Labeller::new`], but without labels and rules it sets `job` to the component ID,
+    /// Like [`Labeler::new`], but without labels and rules it sets `job` to the component ID,
     /// because Loki rejects entries without labels.
     pub(super) fn with_job(
         ctx: &ComponentContext,
@@ -111,10 +111,10 @@ mod tests {
         };
         let rules = Rules::new([rule(Action::Drop, "debug"), rule(Action::Replace, "(.*)")]);
         let fixed = BTreeMap::from([("job".to_owned(), "a".to_owned())]);
-        let mut labeller = Labeller::new(fixed, rules);
+        let mut labeler = Labeler::new(fixed, rules);
         let mut label = |level| {
-            labeller.begin().set("__level", level);
-            labeller.finish()
+            labeler.begin().set("__level", level);
+            labeler.finish()
         };
         let first = label("info").unwrap();
         assert_eq!(first.to_string(), r#"{job="a", level="info"}"#);

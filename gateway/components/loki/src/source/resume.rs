@@ -5,14 +5,14 @@ use common::clock;
 /// Tracks the position in a log. A line is identified by its timestamp and its index among
 /// consecutive lines with that timestamp.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ResumeFilter {
     /// The last ingested line. `None` once it has been passed.
     taken: Option<[u64; 2]>,
     /// The last received line.
     read: [u64; 2],
 }
 
-impl Seen {
+impl ResumeFilter {
     /// Skips all lines up to and including `taken`.
     pub(super) fn up_to(taken: [u64; 2]) -> Self {
         Self {
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn skips_only_lines_up_to_the_position() {
         let new = |taken: [u64; 2], times: &[u64]| {
-            let mut seen = Seen::up_to(taken);
+            let mut seen = ResumeFilter::up_to(taken);
             let times = times.iter().copied();
             times.filter(|time| seen.is_new(*time)).collect::<Vec<_>>()
         };

@@ -17,7 +17,7 @@ const WINDOW: Duration = Duration::from_secs(600);
 
 /// Tracks the gaps between the lines of a log.
 #[derive(Debug)]
-pub(super) struct Silence {
+pub(super) struct IdleTimeout {
     last: Instant,
     /// Start of the current window.
     since: Instant,
@@ -25,7 +25,7 @@ pub(super) struct Silence {
     longest: [Duration; 2],
 }
 
-impl Silence {
+impl IdleTimeout {
     /// Starts with the maximum timeout, assuming a quiet log.
     pub(super) fn new(now: Instant) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl Silence {
     }
 
     /// Records the arrival of a line.
-    pub(super) fn ends(&mut self, now: Instant) {
+    pub(super) fn record_line(&mut self, now: Instant) {
         if now - self.since > WINDOW {
             self.longest = [Duration::ZERO, self.longest[0]];
             self.since = now;
@@ -63,28 +63,41 @@ mod tests {
     fn timeout_adapts_to_gaps_between_lines() {
         let second = Duration::from_secs(1);
         let start = Instant::now();
-        let mut silence = Silence::new(start);
-        assert_eq!(silence.deadline(start) - start, 300 * second, "unknown");
+        let mut idle_timeout = IdleTimeout::new(start);
+        assert_eq!(
+            idle_timeout.deadline(start) - start,
+            300 * second,
+            "unknown"
+        );
         let mut now = start;
-        let speak = |silence: &mut Silence, now: &mut Instant, times: u32, pause: Duration| {
-            for _ in 0..times {
-                *now += pause;
-                silence.ends(*now);
-            }
-        };
-        speak(&mut silence, &mut now, 1300, second);
-        assert_eq!(silence.deadline(start) - now, 10 * second, "busy");
+        let speak =
+            |idle_timeout: &mut IdleTimeout, now: &mut Instant, times: u32, pause: Duration| {
+                for _ in 0..times {
+                    *now += pause;
+                    idle_timeout.record_line(*now);
+                }
+            };
+        speak(&mut idle_timeout, &mut now, 1300, second);
+        assert_eq!(idle_timeout.deadline(start) - now, 10 * second, "busy");
         // The timeout grows with each reconnect that yields no lines.
         let mut opened = now + 10 * second;
         for expected in [20, 60, 180, 300, 300] {
-            let deadline = silence.deadline(opened);
+            let deadline = idle_timeout.deadline(opened);
             assert_eq!(deadline - opened, expected * second);
             opened = deadline;
         }
-        speak(&mut silence, &mut now, 1, 100 * second);
-        speak(&mut silence, &mut now, 500, second);
-        assert_eq!(silence.deadline(start) - now, 200 * second, "recent gap");
-        speak(&mut silence, &mut now, 1300, second);
-        assert_eq!(silence.deadline(start) - now, 10 * second, "expired gap");
+        speak(&mut idle_timeout, &mut now, 1, 100 * second);
+        speak(&mut idle_timeout, &mut now, 500, second);
+        assert_eq!(
+            idle_timeout.deadline(start) - now,
+            200 * second,
+            "recent gap"
+        );
+        speak(&mut idle_timeout, &mut now, 1300, second);
+        assert_eq!(
+            idle_timeout.deadline(start) - now,
+            10 * second,
+            "expired gap"
+        );
     }
 }
