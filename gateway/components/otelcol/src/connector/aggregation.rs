@@ -1,8 +1,9 @@
-//! What connectors have in common that count spans and hand on metrics at intervals.
+//! Shared machinery of the connectors that aggregate spans and flush metrics at an interval.
 //!
-//! Spans wait in the log until their metrics are there, and the commit that puts the metrics there says up to
-//! which record they count. So a crash loses no span, and counts none twice: what is not in a metric yet is
-//! counted again, by counters that begin at zero. The counts are in memory, and outlive a change of the component.
+//! Spans stay in the WAL until their metrics are durable, and the commit that stores the metrics
+//! also stores the last record they include. A crash therefore neither loses nor double-counts
+//! spans: unflushed spans are replayed into counters that restart at zero. Aggregates live in
+//! memory and survive reloads.
 
 mod component;
 
@@ -30,38 +31,39 @@ use engine::{
     graph::ComponentContext,
 };
 
-/// Bytes of metrics in a request, which backends take by default.
+/// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of spans, as stored, that are counted at once.
+/// Maximum bytes of stored spans to aggregate in one step.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
-/// Bytes of counted spans that the log keeps until the next metrics. Above that these are handed on early.
+/// Maximum bytes of aggregated spans kept in the WAL between flushes. Above it, metrics are flushed
+/// early.
 const UNSETTLED_BYTES_MAX: u64 = 256 << 20;
 
-/// The part of the log that they may take up if it is small.
+/// In a small WAL, the limit is instead its capacity divided by this number.
 const UNSETTLED_PART: u64 = 8;
 
-/// Counts the spans of each tenant, and hands on their metrics.
+/// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct Aggregation<A: Aggregate> {
     backlog: Backlog,
     outlet: Arc<Outlet<A>>,
 }
 
-/// What the workers of all tenants share.
+/// State shared by the workers of all tenants.
 struct Outlet<A: Aggregate> {
     ctx: ComponentContext,
     settings: Arc<A::Settings>,
-    /// Zero if metrics are handed on whenever spans come.
+    /// Zero means that metrics are flushed after every batch of spans.
     interval: Duration,
     intake: Intake,
     output: Arc<dyn Consumer>,
     kept: Arc<Kept<A>>,
 }
 
-/// What an instance leaves to the next one.
+/// State that is kept across reloads.
 struct Kept<A: Aggregate> {
-    /// A name of its own, for labels.
+    /// A unique instance ID, for labels.
     instance: String,
     counts: Mutex<HashMap<Tenant, Counts<A>>>,
 }
@@ -75,19 +77,19 @@ impl<A: Aggregate> Default for Kept<A> {
     }
 }
 
-/// What was counted of one tenant.
+/// The aggregation state of one tenant.
 struct Counts<A: Aggregate> {
     settings: Arc<A::Settings>,
     aggregate: A,
-    /// The last record that was counted.
+    /// The last aggregated record.
     counted: wal::Position,
-    /// The headers that all requests had in common: what one of them had alone is not true of the sum.
+    /// The metadata common to all requests, which is the only metadata valid for the aggregate.
     metadata: Option<Metadata>,
-    /// Whether there were Corten's own spans.
+    /// Whether any spans were Corten's own.
     own: bool,
-    /// Metrics that were not taken yet. Until they are, no new ones are made.
+    /// Flushed metrics that are not accepted yet. No new flush happens until they are.
     unsent: Vec<Part>,
-    /// The last record that they count.
+    /// The last record included in `unsent`.
     flushed: wal::Position,
 }
 
@@ -111,33 +113,33 @@ impl<A: Aggregate> Aggregation<A> {
         }
     }
 
-    /// Takes spans, which count as soon as they are durable.
+    /// Queues spans. They are aggregated once they are durable.
     pub(super) async fn take(&self, batch: &Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let component = self.outlet.ctx.id();
-            let message = format!("{component} takes traces, and no {}", batch.signal());
+            let message = format!("{component} accepts only traces, not {}", batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
         self.backlog.stage_as_it_came(batch).await
     }
 
-    /// Counts and hands on until told to stop, and then what is left.
+    /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), String> {
         let work = |key, queue| Worker::run(self.outlet.clone(), key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
 }
 
-/// Counts the spans of one tenant.
+/// Aggregates the spans of one tenant.
 struct Worker<A: Aggregate> {
     outlet: Arc<Outlet<A>>,
     key: QueueKey,
     queue: wal::Queue,
-    /// The last record that is in a metric that was taken.
+    /// The last record included in durable metrics.
     noted: wal::Tally,
-    /// Nothing only while it is worked on elsewhere.
+    /// `None` only while it is moved to a blocking thread.
     counts: Option<Counts<A>>,
-    /// Records that were read and are not settled, with their bytes.
+    /// Position and size of the records that are read but not acknowledged.
     unsettled: VecDeque<(wal::Position, u64)>,
     unsettled_bytes: u64,
 }
@@ -190,15 +192,15 @@ impl<A: Aggregate> Worker<A> {
             worker.count(entry, &mut reader).await?;
         }
         worker.forward().await?;
-        // What nobody takes now is still in the log.
+        // Spans whose metrics were not accepted are still in the WAL.
         let left = worker.counts.take();
         let mut kept = worker.outlet.kept.counts();
         kept.extend(left.map(|counts| (worker.key.tenant.clone(), counts)));
         Ok(())
     }
 
-    /// Goes on with what was counted, if it was by the same settings; otherwise that is handed on, and all
-    /// is counted anew.
+    /// Resumes the previous aggregate if the settings are unchanged. Otherwise flushes it and
+    /// starts a new one.
     async fn begin(&mut self) -> Result<(), String> {
         let settings = self.outlet.settings.clone();
         let begin = move |counts: &mut Counts<A>| {
@@ -213,7 +215,7 @@ impl<A: Aggregate> Worker<A> {
         self.work(usize::MAX, begin).await
     }
 
-    /// Counts a record, and those that come with it.
+    /// Aggregates a record and any others that are ready.
     async fn count(&mut self, first: wal::Entry, reader: &mut wal::Reader) -> Result<(), String> {
         let mut entries = vec![first];
         let mut bytes = 0;
@@ -238,7 +240,8 @@ impl<A: Aggregate> Worker<A> {
         self.work(bytes, count).await?
     }
 
-    /// Hands on the metrics of this moment, or what is left of earlier ones. What is not taken now waits.
+    /// Flushes the current metrics, or retries an earlier flush. Refused metrics are kept for the
+    /// next attempt.
     async fn forward(&mut self) -> Result<(), String> {
         let flush = |counts: &mut Counts<A>| {
             if counts.unsent.is_empty() {
@@ -266,7 +269,7 @@ impl<A: Aggregate> Worker<A> {
             };
             let mut notes = Vec::new();
             if counts.unsent.len() == 1 {
-                // Numbers of the log only count on, but they do so in a circle.
+                // WAL counters can only be incremented, but they wrap around.
                 let sequence = counts.flushed.sequence();
                 let change = sequence.wrapping_sub(self.noted.get());
                 notes.push((self.noted.clone(), change));
@@ -274,11 +277,11 @@ impl<A: Aggregate> Worker<A> {
             let submitted = outlet.intake.submit_noting(&*outlet.output, batch, notes);
             match submitted.await {
                 Err(refusal) if refusal.is_retryable() => {
-                    tracing::warn!(%component, %tenant, "metrics of spans wait: {refusal}");
+                    tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");
                     return Ok(());
                 }
                 Err(refusal) => {
-                    tracing::error!(%component, %tenant, "metrics of spans are refused: {refusal}");
+                    tracing::error!(%component, %tenant, "dropping span metrics after a permanent error: {refusal}");
                 }
                 Ok(_) => {}
             }
@@ -292,14 +295,17 @@ impl<A: Aggregate> Worker<A> {
         Ok(())
     }
 
-    /// Does work on the counts, elsewhere if it is on many bytes.
+    /// Runs `work` on the aggregation state, on a blocking thread if `bytes` is large.
     async fn work<R: Send + 'static>(
         &mut self,
         bytes: usize,
         work: impl FnOnce(&mut Counts<A>) -> R + Send + 'static,
     ) -> Result<R, String> {
-        let failed = |why: &str| format!("cannot count spans: {why}");
-        let mut counts = self.counts.take().ok_or_else(|| failed("they are gone"))?;
+        let failed = |why: &str| format!("failed to aggregate spans: {why}");
+        let mut counts = self
+            .counts
+            .take()
+            .ok_or_else(|| failed("aggregation state was lost"))?;
         let worked = offload(bytes, move || {
             let result = work(&mut counts);
             (counts, result)
@@ -325,7 +331,7 @@ impl<A: Aggregate> Counts<A> {
     }
 
     fn take(&mut self, key: &QueueKey, entry: &wal::Entry) -> Result<(), String> {
-        // An earlier instance has counted it, and was not rid of the metrics.
+        // Already aggregated before a reload, but its metrics were not flushed.
         if entry.position <= self.counted {
             return Ok(());
         }
@@ -349,17 +355,17 @@ impl<A: Aggregate> fmt::Debug for Aggregation<A> {
 
 impl<A: Aggregate> Kept<A> {
     fn counts(&self) -> MutexGuard<'_, HashMap<Tenant, Counts<A>>> {
-        // A panic elsewhere cannot leave it half changed.
+        // A panic cannot leave the map inconsistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The name of who counts at this place, as long as the process runs.
+/// Returns the component's instance ID, which is stable for the life of the process.
 pub(super) fn instance<A: Aggregate>(ctx: &ComponentContext) -> String {
     ctx.reload_state::<Kept<A>>().instance.clone()
 }
 
-/// Metrics in requests that backends take.
+/// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].
 fn requests(body: Vec<u8>) -> Vec<Part> {
     split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX)
 }

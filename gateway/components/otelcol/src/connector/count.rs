@@ -1,6 +1,6 @@
-//! Counts what passes, by what its attributes are.
+//! Counts spans, span events, metrics, data points and log records, optionally by attribute.
 //!
-//! Each request makes points of its own, with how many items there were in it (delta temporality).
+//! Each request produces its own data points, with delta temporality.
 //!
 //! ```alloy
 //! otelcol.connector.count "default" {
@@ -32,63 +32,63 @@ use super::{
     },
 };
 
-/// What is counted. Of each kind of item that no block is for there is a metric with all of them:
-/// `trace.span.count`, `trace.span.event.count`, `metric.count`, `metric.datapoint.count` and
-/// `log.record.count`.
+/// Arguments of `otelcol.connector.count`. Each item type without a block gets a default metric
+/// that counts all its items: `trace.span.count`, `trace.span.event.count`, `metric.count`,
+/// `metric.datapoint.count` or `log.record.count`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// A metric with how many spans there were.
+    /// Defines a metric that counts spans.
     #[block]
     spans: Vec<Count<SPANS>>,
-    /// A metric with how many events of spans there were.
+    /// Defines a metric that counts span events.
     #[block]
     spanevents: Vec<Count<SPAN_EVENTS>>,
-    /// A metric with how many metrics there were.
+    /// Defines a metric that counts metrics.
     #[block]
     metrics: Vec<Count<METRICS>>,
-    /// A metric with how many data points there were.
+    /// Defines a metric that counts data points.
     #[block]
     datapoints: Vec<Count<DATA_POINTS>>,
-    /// A metric with how many log records there were.
+    /// Defines a metric that counts log records.
     #[block]
     logs: Vec<Count<LOGS>>,
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A metric.
+/// Defines a count metric.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Count<const LEVEL: usize> {
-    /// Its name; without it that of the metric which there is without a block.
+    /// Metric name. Defaults to the name of the item type's default metric.
     #[attr(default)]
     name: String,
-    /// What it says.
+    /// Metric description.
     #[attr(default)]
     description: String,
-    /// Conditions of the OpenTelemetry Transformation Language (OTTL). An item counts if it meets one of
-    /// them, or if there are none.
+    /// OpenTelemetry Transformation Language (OTTL) conditions. An item is counted if it meets any
+    /// of them, or if there are none.
     #[attr(default)]
     conditions: Vec<String>,
-    /// An attribute by which items are counted. Those that have none of this name, not in themselves nor in
-    /// their scope nor resource, do not count.
+    /// An attribute to group the counts by. Items are not counted if the attribute is missing from
+    /// the item, its scope and its resource.
     #[block]
     attributes: Vec<Attribute>,
 }
 
-/// An attribute.
+/// An attribute to group by.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Attribute {
-    /// Its key.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// What items count as that do not have it: a string, a number or a boolean. An empty string and 0 are
-    /// as good as nothing.
+    /// Value to use for items without the attribute: a string, number or boolean. An empty string
+    /// or 0 means no default.
     #[attr]
     default_value: Option<Value>,
 }
@@ -133,7 +133,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
         Measure::new(signal, Self::LEVEL, &self.conditions, &values, pattern)
     }
 
-    /// What there is without a block: the name of the metric, and what it counts.
+    /// The default metric's name, and the name of the items that it counts.
     const fn usual() -> [&'static str; 2] {
         match Self::LEVEL {
             Level::Span => ["trace.span.count", "spans"],
@@ -174,7 +174,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
     }
 }
 
-/// Counts, and hands the counts on.
+/// The `otelcol.connector.count` component.
 pub type Component = measured::Component<Arguments>;
 
 impl MeasuredArguments for Arguments {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_block_is_for_is_counted_as_a_whole() {
+    fn item_types_without_a_block_get_default_metrics() {
         let events = "trace.span.event.count: The number of span events observed.";
         let spans = "trace.span.count: The number of spans observed.";
         assert_eq!(names("", Signal::Traces), [spans, events]);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_counted_is_refused_where_it_stands() {
+    fn errors_name_the_invalid_argument() {
         let refused = |text: &str| {
             let text = format!("{text}\noutput {{ }}");
             decode::<Arguments>(&text).unwrap_err()
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_values_stand_for_nothing() {
+    fn empty_default_value_means_no_default() {
         for (value, counts) in [
             ("\"\"", false),
             ("0", false),

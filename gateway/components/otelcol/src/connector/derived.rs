@@ -1,4 +1,4 @@
-//! Hands on what was made of a request, while its sender waits.
+//! Forwards data derived from a request as part of the same acknowledgement.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use engine::{
 };
 use protos::Signal;
 
-/// Hands on an encoded request with so many items that was made of a batch.
+/// Forwards an encoded request of `items` items that was derived from `batch`.
 pub(super) async fn forward(
     ctx: &ComponentContext,
     output: &Fanout,
@@ -18,7 +18,7 @@ pub(super) async fn forward(
     if items == 0 {
         return Ok(Staged::nothing());
     }
-    // The source holds what it has reserved for its own.
+    // The source keeps its own reservation for the original request.
     let memory = ctx.services().memory();
     let reservation = memory.reserve(body.len() as u64);
     let reservation =
@@ -26,7 +26,7 @@ pub(super) async fn forward(
     batch.context.reservation = Some(Arc::new(reservation));
     batch.payload = Payload::Otlp(Otlp::plain(signal, items, body.into()));
     let staged = output.consume(batch).await?;
-    // What is refused of it says nothing of the items that the sender knows.
+    // Rejections of derived items do not apply to the sender's items.
     Ok(Staged {
         rejected: 0,
         rejection: None,

@@ -1,6 +1,6 @@
-//! Says which hosts there are spans from, as the metric `traces_host_info`.
+//! Reports the hosts that send spans, as the metric `traces_host_info`.
 //!
-//! Each host is named once with each time that metrics are handed on, if spans of it came since the last one.
+//! Each flush has one data point per host that sent spans since the previous flush.
 //!
 //! ```alloy
 //! otelcol.connector.host_info "default" {
@@ -28,20 +28,20 @@ use super::{
     aggregation::{self, AggregationArguments},
 };
 
-/// What names a host, and how often it is said.
+/// Arguments of `otelcol.connector.host_info`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Attributes of resources that name a host. Each one that a resource has counts as a host.
+    /// Resource attributes that identify a host. Each one that is present counts as a host.
     #[attr(default = ["host.id"])]
     host_identifiers: Vec<String>,
-    /// How often metrics are handed on.
+    /// How often to flush metrics.
     #[attr(default = "60s")]
     metrics_flush_interval: Duration,
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -54,7 +54,7 @@ impl Arguments {
         match self.metrics_flush_interval.is_zero() {
             true => Err((
                 "metrics_flush_interval",
-                "must be greater than zero".to_owned(),
+                "must be greater than 0".to_owned(),
             )),
             false => Ok(()),
         }
@@ -77,5 +77,5 @@ impl AggregationArguments for Arguments {
     }
 }
 
-/// Counts, and hands on at intervals.
+/// The `otelcol.connector.host_info` component.
 pub type Component = aggregation::Component<Arguments>;

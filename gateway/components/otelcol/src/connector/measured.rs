@@ -1,4 +1,4 @@
-//! What connectors have in common that make metrics of each request while its sender waits.
+//! Shared machinery of the connectors that derive metrics from each request synchronously.
 
 use std::{marker::PhantomData, sync::Arc};
 
@@ -21,14 +21,14 @@ use super::{
     derived::forward,
 };
 
-/// What items are, as a parameter of blocks, which so know what their expressions are about.
+/// OTTL contexts as const parameters, so that a block can validate its own expressions.
 pub(super) const SPANS: usize = Level::Span as usize;
 pub(super) const SPAN_EVENTS: usize = Level::SpanEvent as usize;
 pub(super) const METRICS: usize = Level::Metric as usize;
 pub(super) const DATA_POINTS: usize = Level::DataPoint as usize;
 pub(super) const LOGS: usize = Level::Log as usize;
 
-/// The signal with items of this kind.
+/// Returns the signal that an OTTL context belongs to.
 pub(super) fn signal_with(level: Level) -> Signal {
     match level {
         Level::Span | Level::SpanEvent => Signal::Traces,
@@ -37,19 +37,19 @@ pub(super) fn signal_with(level: Level) -> Signal {
     }
 }
 
-/// Arguments of such a connector.
+/// Arguments of a connector that derives metrics from each request.
 pub trait MeasuredArguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static {
-    /// What this instance makes of requests with this signal.
+    /// Compiles the metric definitions for a signal.
     ///
     /// # Errors
-    /// All expressions that are wrong.
+    /// Returns all invalid expressions.
     fn settings(&self, signal: Signal, instance: &Instance) -> Result<Settings, Vec<Wrong>>;
 
-    /// Where the metrics go.
+    /// Where to send the metrics.
     fn output(&self) -> &Output;
 }
 
-/// A name of its own for who makes metrics at this place, as long as the process runs.
+/// The component's instance ID, which is stable for the life of the process.
 pub struct Instance(pub(super) String);
 
 impl Default for Instance {
@@ -58,18 +58,18 @@ impl Default for Instance {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs, metrics and traces.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Makes metrics and hands them on.
+/// Derives metrics from each request and forwards them.
 pub struct Component<A> {
     ctx: ComponentContext,
-    /// By signal, in the order of [`Signal::ALL`].
+    /// One per signal, in the order of [`Signal::ALL`].
     settings: Arc<[Settings]>,
     output: Fanout,
     failures: Arc<Failures>,
@@ -144,17 +144,17 @@ impl<A: MeasuredArguments> Component<A> {
     }
 }
 
-/// The value of an attribute where there is none.
+/// Converts a `default_value` argument.
 ///
 /// # Errors
-/// If it is a list or an object.
+/// Fails if it is a list or an object.
 pub(super) fn default_of(value: &Value) -> Result<measured::Value, (&'static str, String)> {
     Ok(match value {
         Value::Bool(value) => measured::Value::Bool(*value),
         Value::Number(Number::Float(number)) => measured::Value::Double(*number),
         Value::Number(number) => measured::Value::Int(number.to_i64()),
         Value::String(text) => measured::Value::Text(text.to_string()),
-        // A configuration is only checked.
+        // The value is unknown when the configuration is only being validated.
         Value::Unknown => measured::Value::Text(String::new()),
         _ => {
             let why = "must be a string, a number or a boolean".to_owned();

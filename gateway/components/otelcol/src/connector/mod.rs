@@ -1,4 +1,4 @@
-//! Components that take one signal and make another of it.
+//! The `otelcol.connector.*` components, which derive one signal from another.
 
 pub mod aggregation;
 pub mod count;

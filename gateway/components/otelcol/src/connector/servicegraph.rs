@@ -1,8 +1,9 @@
-//! Counts requests between services and measures them, from the spans of who calls and who is called.
+//! Generates request count and latency metrics between services from pairs of client and server
+//! spans.
 //!
-//! Both spans of a request must come to the same node: in a cluster, `clustering` in the receiver does that. Each
-//! node's series then have its name as the label `collector.instance.id`. Where a side has no spans, it is named by an
-//! attribute of the other, and its duration is 0.
+//! Both spans of a request must reach the same node. In a cluster, enable `clustering` in the
+//! receiver; each node's series then have its name in the `collector.instance.id` label. If one
+//! side sends no spans, it is named after an attribute of the other side, and its duration is 0.
 //!
 //! ```alloy
 //! otelcol.connector.servicegraph "default" {
@@ -33,67 +34,70 @@ use super::{
     aggregation::{self, AggregationArguments},
 };
 
-/// How requests are recognised and counted.
+/// Arguments of `otelcol.connector.servicegraph`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How often old series are looked for.
+    /// How often to remove idle series.
     #[attr(
         default = "1m",
-        unused = "that happens whenever metrics are handed on; series end after 15 minutes without a request"
+        unused = "idle series are removed on every flush, after 15 minutes without a request"
     )]
     cache_loop: Duration,
-    /// The old name for a single one of `database_name_attributes`.
+    /// Deprecated form of `database_name_attributes` with a single value.
     #[attr]
     database_name_attribute: Option<String>,
-    /// Attributes that name a database, the best first. A database has no span of its own.
+    /// Attributes that identify a database, in order of priority. Databases have no spans of their
+    /// own.
     #[attr(default = ["db.name"])]
     database_name_attributes: Vec<String>,
-    /// Attributes of resources and spans that become labels, with `client_` or `server_` in front.
+    /// Resource and span attributes to add as labels, with the prefix `client_` or `server_`.
     #[attr(default)]
     dimensions: Vec<String>,
-    /// Buckets that durations may have which are as fine as their range allows. 0 means those of
-    /// `latency_histogram_buckets`.
+    /// Maximum number of buckets of exponential latency histograms. 0 uses the explicit
+    /// `latency_histogram_buckets` instead.
     #[attr(default = 0)]
     exponential_histogram_max_size: u32,
-    /// Upper bounds of the buckets of durations.
+    /// Upper bounds of the latency histogram buckets.
     #[attr(default = ["2ms", "4ms", "6ms", "8ms", "10ms", "50ms", "100ms", "200ms", "400ms", "800ms", "1s", "1400ms", "2s", "5s", "10s", "15s"])]
     latency_histogram_buckets: Vec<Duration>,
-    /// How often metrics are handed on; `"0s"` is whenever spans come.
+    /// How often to flush metrics. `"0s"` flushes after every batch of spans.
     #[attr(default = "60s")]
     metrics_flush_interval: Duration,
-    /// How often spans are looked for that have waited for too long.
+    /// How often to expire unpaired spans.
     #[attr(
         default = "2s",
-        unused = "that happens whenever spans come or metrics are handed on"
+        unused = "unpaired spans are expired whenever spans arrive or metrics are flushed"
     )]
     store_expiration_loop: Duration,
-    /// Whether the label `virtual_node` says which side has no spans: `client` or `server`.
+    /// Whether to add the `virtual_node` label, which names the side without spans: `client` or
+    /// `server`.
     #[attr(default = false)]
     virtual_node_extra_label: bool,
-    /// Attributes that name who is called where that has no spans, the best first. If there are none here,
-    /// requests with a single span are not counted.
+    /// Attributes that name an uninstrumented server, in order of priority. If empty, requests with
+    /// only one span are not counted.
     #[attr(default = ["peer.service", "db.name", "db.system"])]
     virtual_node_peer_attributes: Vec<String>,
-    /// How spans wait for the other one of their request.
+    /// Configures the store of unpaired spans.
     #[block(default)]
     store: Store,
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Spans that wait for the other one of their request.
+/// Configures the store of unpaired spans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Store {
-    /// How many may wait. What comes beyond is counted in `traces_service_graph_dropped_spans_total`.
+    /// Maximum number of unpaired spans. Further spans are dropped and counted in
+    /// `traces_service_graph_dropped_spans_total`.
     #[attr(default = 1000)]
     max_items: u64,
-    /// How long each waits.
+    /// How long a span waits for its pair.
     #[attr(default = "2s")]
     ttl: Duration,
 }
@@ -109,7 +113,7 @@ impl Default for Store {
 
 impl Store {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        let refuse = |argument| Err((argument, "must be greater than zero".to_owned()));
+        let refuse = |argument| Err((argument, "must be greater than 0".to_owned()));
         match (self.max_items, self.ttl) {
             (0, _) => refuse("max_items"),
             (_, Duration::ZERO) => refuse("ttl"),
@@ -125,7 +129,7 @@ impl Arguments {
             ("store_expiration_loop", self.store_expiration_loop),
         ] {
             if value.is_zero() {
-                return Err((argument, "must be greater than zero".to_owned()));
+                return Err((argument, "must be greater than 0".to_owned()));
             }
         }
         Ok(())
@@ -168,7 +172,7 @@ impl AggregationArguments for Arguments {
     }
 }
 
-/// Counts, and hands on at intervals.
+/// The `otelcol.connector.servicegraph` component.
 pub type Component = aggregation::Component<Arguments>;
 
 #[cfg(test)]
@@ -178,13 +182,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_the_same_with_an_empty_block() {
+    fn empty_store_block_has_default_values() {
         let arguments: Arguments = decode("store { }\noutput { }").unwrap();
         assert_eq!(arguments.store, Store::default());
     }
 
     #[test]
-    fn what_can_never_be_paired_is_refused() {
+    fn zero_limits_are_rejected() {
         for (text, found) in [
             ("store { max_items = 0 }", "max_items"),
             ("store { ttl = \"0s\" }", "ttl"),
@@ -196,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_name_of_a_database_comes_first() {
+    fn deprecated_database_attribute_has_priority() {
         let text = "database_name_attribute = \"db\"\noutput { }";
         let arguments: Arguments = decode(text).unwrap();
         assert_eq!(arguments.database_names(), ["db", "db.name"]);

@@ -1,6 +1,6 @@
-//! Makes metrics of what expressions say of spans, data points and log records.
+//! Generates metrics from spans, data points and log records with OTTL expressions.
 //!
-//! Each request makes points of its own (delta temporality).
+//! Each request produces its own data points, with delta temporality.
 //!
 //! ```alloy
 //! otelcol.connector.signaltometrics "default" {
@@ -42,115 +42,116 @@ use super::{
     },
 };
 
-/// The metrics, of which there has to be one.
+/// Arguments of `otelcol.connector.signaltometrics`. At least one metric is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// A metric of spans.
+    /// Defines a metric derived from spans.
     #[block]
     spans: Vec<Metric<SPANS>>,
-    /// A metric of data points.
+    /// Defines a metric derived from data points.
     #[block]
     datapoints: Vec<Metric<DATA_POINTS>>,
-    /// A metric of log records.
+    /// Defines a metric derived from log records.
     #[block]
     logs: Vec<Metric<LOGS>>,
-    /// What happens when an expression fails for an item: `propagate` refuses the whole request, `ignore`
-    /// goes on with the next item and logs the failure, and `silent` does not log it.
+    /// What to do if an expression fails for an item: `propagate` refuses the whole request,
+    /// `ignore` logs the error and continues, and `silent` continues without logging.
     #[attr(default = ErrorMode::Propagate)]
     error_mode: ErrorMode,
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A metric. One block says of which kind it is. Expressions are of the OpenTelemetry Transformation Language
-/// (OTTL), and give numbers; items for which they give `nil` are passed over.
+/// Defines a metric. Exactly one nested block selects its type. Values are OpenTelemetry
+/// Transformation Language (OTTL) expressions that return a number; items for which they return
+/// `nil` are skipped.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Metric<const LEVEL: usize> {
-    /// Its name.
+    /// Metric name.
     #[attr]
     name: String,
-    /// What it says.
+    /// Metric description.
     #[attr(default)]
     description: String,
-    /// Its unit.
+    /// Metric unit.
     #[attr(default)]
     unit: String,
-    /// Conditions of which an item has to meet one, if there are any.
+    /// OTTL conditions. If there are any, an item must meet at least one.
     #[attr(default)]
     conditions: Vec<String>,
-    /// An attribute that the resource keeps. Without such blocks it keeps all.
+    /// A resource attribute to keep. Without this block, all are kept.
     #[block]
     include_resource_attributes: Vec<Attribute>,
-    /// An attribute that tells points apart.
+    /// An attribute to group the data points by.
     #[block]
     attributes: Vec<Attribute>,
-    /// Makes a histogram with stated buckets.
+    /// Generates a histogram with explicit buckets.
     #[block]
     histogram: Option<Histogram>,
-    /// Makes a histogram with buckets that are as fine as the range of the values allows.
+    /// Generates an exponential histogram.
     #[block]
     exponential_histogram: Option<ExponentialHistogram>,
-    /// Makes a sum.
+    /// Generates a sum.
     #[block]
     sum: Option<Single>,
-    /// Makes a gauge with the value of the last item.
+    /// Generates a gauge with the value of the last item.
     #[block]
     gauge: Option<Single>,
 }
 
-/// An attribute.
+/// An attribute to keep or group by.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Attribute {
-    /// Its key.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// Whether items without it count, too.
+    /// Whether to also include items without the attribute.
     #[attr(default = false)]
     optional: bool,
-    /// What items count as that do not have it: a string, a number or a boolean.
+    /// Value to use for items without the attribute: a string, number or boolean.
     #[attr]
     default_value: Option<Value>,
 }
 
-/// Values in buckets.
+/// A histogram with explicit buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Histogram {
-    /// Their upper bounds.
+    /// Upper bounds of the buckets.
     #[attr(default = [2, 4, 6, 8, 10, 50, 100, 200, 400, 800, 1000, 1400, 2000, 5000, 10000, 15000])]
     buckets: Vec<f64>,
-    /// How often an item has the value; once without it.
+    /// OTTL expression for the number of observations per item. Defaults to 1.
     #[attr(default)]
     count: String,
-    /// The value.
+    /// OTTL expression for the value.
     #[attr]
     value: String,
 }
 
-/// Values in buckets that are found.
+/// An exponential histogram.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ExponentialHistogram {
-    /// How many buckets there may be.
+    /// Maximum number of buckets.
     #[attr(default = 160)]
     max_size: u32,
-    /// How often an item has the value; once without it.
+    /// OTTL expression for the number of observations per item. Defaults to 1.
     #[attr(default)]
     count: String,
-    /// The value.
+    /// OTTL expression for the value.
     #[attr]
     value: String,
 }
 
-/// One number.
+/// A sum or gauge.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Single {
-    /// The value.
+    /// OTTL expression for the value.
     #[attr]
     value: String,
 }
@@ -160,7 +161,7 @@ impl Attribute {
         match &self.default_value {
             Some(_) if self.optional => Err((
                 "default_value",
-                "and optional exclude each other".to_owned(),
+                "and optional are mutually exclusive".to_owned(),
             )),
             Some(value) => default_of(value).map(drop),
             None => Ok(()),
@@ -179,7 +180,7 @@ impl Attribute {
     }
 }
 
-/// The kind of a metric, and its expressions.
+/// A metric's type and value expressions.
 struct Made<'a> {
     block: &'static str,
     kind: Kind,
@@ -194,7 +195,7 @@ fn values<'a>(value: &'a String, count: &'a String) -> Vec<&'a String> {
 impl<const LEVEL: usize> Metric<LEVEL> {
     const LEVEL: Level = Level::ALL[LEVEL];
 
-    /// The kinds that blocks ask for.
+    /// Returns the metric types whose blocks are set.
     fn made(&self) -> impl Iterator<Item = Made<'_>> {
         let histogram = self.histogram.as_ref().map(|it| Made {
             block: "histogram",
@@ -225,16 +226,16 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         }
         let mut made = self.made();
         let Some(first) = made.next() else {
-            let why = "one of histogram, exponential_histogram, sum and gauge is needed";
+            let why = "one of histogram, exponential_histogram, sum or gauge is required";
             return Err(Invalid::from(why));
         };
         if let Some(second) = made.next() {
-            let why = format!("and {} exclude each other", first.block);
+            let why = format!("and {} are mutually exclusive", first.block);
             return Err(Invalid::from((second.block, why)));
         }
         self.check_buckets()?;
         if first.values.first().is_none_or(|value| value.is_empty()) {
-            let why = "needs a value that is not empty".to_owned();
+            let why = "requires a non-empty value".to_owned();
             return Err(Invalid::from((first.block, why)));
         }
         let measure = self.measure(&first).map(drop);
@@ -246,7 +247,7 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         if let Some(histogram) = &self.histogram {
             let buckets = &histogram.buckets;
             if buckets.is_empty() || !buckets.is_sorted_by(|one, next| one < next) {
-                return invalid("histogram", "needs buckets in ascending order");
+                return invalid("histogram", "requires buckets in ascending order");
             }
         }
         if self
@@ -254,7 +255,7 @@ impl<const LEVEL: usize> Metric<LEVEL> {
             .as_ref()
             .is_some_and(|it| it.max_size < 2)
         {
-            return invalid("exponential_histogram", "needs a max_size of at least 2");
+            return invalid("exponential_histogram", "requires a max_size of at least 2");
         }
         Ok(())
     }
@@ -289,13 +290,15 @@ impl<const LEVEL: usize> Metric<LEVEL> {
 impl Arguments {
     fn check(&self) -> Result<(), Invalid> {
         if self.spans.is_empty() && self.datapoints.is_empty() && self.logs.is_empty() {
-            return Err(Invalid::from("one of spans, datapoints and logs is needed"));
+            return Err(Invalid::from(
+                "one of spans, datapoints or logs is required",
+            ));
         }
         Ok(())
     }
 }
 
-/// Makes metrics, and hands them on.
+/// The `otelcol.connector.signaltometrics` component.
 pub type Component = measured::Component<Arguments>;
 
 impl MeasuredArguments for Arguments {
@@ -309,7 +312,7 @@ impl MeasuredArguments for Arguments {
             scope: "signaltometricsconnector",
             looks_around: false,
             keeps_times: false,
-            // Several gateways may make the same metrics.
+            // Distinguishes the series of gateways that generate the same metrics.
             added: vec![(
                 "signaltometrics.service.instance.id".to_owned(),
                 instance.0.clone(),
@@ -338,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_says_what_is_made() {
+    fn blocks_compile_to_metric_definitions() {
         let text = "spans {\nname = \"took\"\nunit = \"ms\"\nhistogram {\nvalue = \"Milliseconds(end_time - \
                     start_time)\"\ncount = \"Int(AdjustedCount())\"\n}\ninclude_resource_attributes {\n\
                     key = \"service.name\"\n}\nattributes {\nkey = \"a\"\noptional = true\n}\n}\n\
@@ -370,14 +373,14 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_metric_is_refused() {
+    fn invalid_metrics_are_rejected() {
         let sum = "sum {\nvalue = \"1\"\n}";
         for (text, expected) in [
-            ("", "one of spans, datapoints and logs is needed"),
+            ("", "one of spans, datapoints or logs is required"),
             ("logs {\nname = \"a\"\n}", "one of histogram"),
             (
                 &format!("logs {{\nname = \"a\"\n{sum}\ngauge {{\nvalue = \"1\"\n}}\n}}"),
-                "exclude",
+                "mutually exclusive",
             ),
             (
                 &format!("logs {{\nname = \"\"\n{sum}\n}}"),
@@ -396,7 +399,7 @@ mod tests {
                     "logs {{\nname = \"a\"\n{sum}\nattributes {{\nkey = \"k\"\noptional = true\n\
                      default_value = 1\n}}\n}}"
                 ),
-                "exclude each other",
+                "mutually exclusive",
             ),
         ] {
             let wrong = settings(text, Signal::Logs).unwrap_err();

@@ -1,7 +1,7 @@
-//! Writes a log record for spans, so that traces can be found by what stands in logs.
+//! Generates log records from spans, so that traces can be found by searching logs.
 //!
-//! There is a line for each span (`spans`), for each root of a trace (`roots`), for each trace of a process
-//! (`processes`) and for each event of a span (`events`); without one of these there is none.
+//! It can log every span (`spans`), every root span (`roots`), every process in a trace
+//! (`processes`) and every span event (`events`). Nothing is logged unless one of these is enabled.
 //!
 //! ```alloy
 //! otelcol.connector.spanlogs "default" {
@@ -44,61 +44,61 @@ use super::{
 
 const SERVICE_NAME: &str = "service.name";
 
-/// What gets a line, and what stands in it.
+/// Arguments of `otelcol.connector.spanlogs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Attributes of events that stand in their lines.
+    /// Event attributes to include in event lines.
     #[attr(default)]
     event_attributes: Vec<String>,
-    /// Whether each event of a span has a line.
+    /// Whether to log one line per span event.
     #[attr(default = false)]
     events: bool,
-    /// Which keys of a line are also attributes of the record.
+    /// Keys of a line to also set as attributes of the log record.
     #[attr(default)]
     labels: Vec<String>,
-    /// Attributes of resources that stand in the lines.
+    /// Resource attributes to include in lines.
     #[attr(default)]
     process_attributes: Vec<String>,
-    /// Whether each trace has a line for each process that it went through.
+    /// Whether to log one line per process in each trace.
     #[attr(default = false)]
     processes: bool,
-    /// Whether each span without a parent has a line.
+    /// Whether to log one line per root span.
     #[attr(default = false)]
     roots: bool,
-    /// Attributes of spans that stand in the lines. `otel.scope.name` and `otel.scope.version` are those of the
+    /// Span attributes to include in lines. `otel.scope.name` and `otel.scope.version` refer to the
     /// instrumentation scope.
     #[attr(default)]
     span_attributes: Vec<String>,
-    /// Whether each span has a line.
+    /// Whether to log one line per span.
     #[attr(default = false)]
     spans: bool,
-    /// Other keys for what stands in every line.
+    /// Overrides the keys of the standard fields.
     #[block(default)]
     overrides: Overrides,
-    /// Where the logs go.
+    /// Where to send the logs.
     #[block]
     output: Output,
 }
 
-/// The keys of a line.
+/// The keys of the standard fields.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Overrides {
-    /// How long the span took.
+    /// Key for the span duration.
     #[attr(default = "dur")]
     duration_key: String,
-    /// The attribute of the record that says what the line is for: `span`, `root`, `process` or `event`.
+    /// Log record attribute that holds the line type: `span`, `root`, `process` or `event`.
     #[attr(default = "traces")]
     logs_instance_tag: String,
-    /// The name of the service.
+    /// Key for the service name.
     #[attr(default = "svc")]
     service_key: String,
-    /// The name of the span.
+    /// Key for the span name.
     #[attr(default = "span")]
     span_name_key: String,
-    /// Whether it went well, if that is known.
+    /// Key for the span status, which is omitted if unset.
     #[attr(default = "status")]
     status_key: String,
-    /// The id of the trace.
+    /// Key for the trace ID.
     #[attr(default = "tid")]
     trace_id_key: String,
 }
@@ -116,15 +116,15 @@ impl Default for Overrides {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes traces.
+    /// Accepts traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Writes records and hands them on while the sender of the spans waits.
+/// The `otelcol.connector.spanlogs` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -165,7 +165,11 @@ impl Consumer for Component {
 impl Component {
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", self.ctx.id(), batch.signal());
+            let message = format!(
+                "{} accepts only traces, not {}",
+                self.ctx.id(),
+                batch.signal()
+            );
             return Err(Refusal::invalid("unsupported", message));
         }
         let malformed = |error: String| Refusal::invalid("malformed", error);
@@ -179,11 +183,11 @@ impl Component {
     }
 }
 
-/// Makes lines of spans.
+/// Converts spans to log records.
 #[derive(Debug)]
 struct Lines(Arguments);
 
-/// What stands in a line, each key once, at the place where it came first.
+/// The fields of a line, with unique keys in order of first insertion.
 #[derive(Clone, Default)]
 struct Pairs<'a>(Vec<(&'a str, Option<AnyValue>)>);
 
@@ -214,7 +218,7 @@ fn any_text(text: String) -> Option<AnyValue> {
 }
 
 impl Lines {
-    /// The records of a request that came `now`, and how many there are.
+    /// Converts a request received at `now`. Also returns the number of records.
     fn of(&self, request: &ExportTraceServiceRequest, now: u64) -> (u64, ExportLogsServiceRequest) {
         let (mut records, mut resource_logs) = (0, Vec::new());
         for resource in &request.resource_spans {
@@ -298,7 +302,7 @@ impl Lines {
             pairs.put_text(&keys.status_key, status.to_owned());
         }
         for key in &self.0.span_attributes {
-            // Tempo and Jaeger show the scope among the attributes of its spans.
+            // Tempo and Jaeger display the scope as span attributes.
             let of_scope = scope.and_then(|scope| match key.as_str() {
                 "otel.scope.name" | "otel.library.name" => Some(&scope.name),
                 "otel.scope.version" | "otel.library.version" => Some(&scope.version),
@@ -367,7 +371,7 @@ mod tests {
         pair(key, Value::StringValue(value.to_owned()))
     }
 
-    /// Two spans of a trace, of which the first is the root and has an event.
+    /// Two spans of one trace. The first is the root and has an event.
     fn request() -> ExportTraceServiceRequest {
         let span = |name: &str, parent: u8| Span {
             trace_id: vec![0xab; 16],
@@ -410,7 +414,7 @@ mod tests {
         }
     }
 
-    /// The lines that a configuration gives, each behind the attributes of its record.
+    /// Returns the lines for a configuration, each prefixed with its record's attributes.
     fn lines(text: &str) -> Vec<String> {
         let arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
         let (count, logs) = Lines(arguments).of(&request(), 400);
@@ -429,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_line_is_asked_for() {
+    fn each_line_type_is_opt_in() {
         let tid = "ab".repeat(16);
         assert_eq!(lines(""), [""; 0]);
         let root = format!("span=\"GET /\" dur=250ns status=Error svc=shop tid={tid}");
@@ -446,13 +450,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_the_same_with_an_empty_block() {
+    fn empty_overrides_block_has_default_keys() {
         let arguments: Arguments = decode("overrides { }\noutput { }").unwrap();
         assert_eq!(arguments.overrides, Overrides::default());
     }
 
     #[test]
-    fn attributes_stand_in_lines_and_beside_them() {
+    fn attributes_appear_in_lines_and_as_labels() {
         let found = lines(
             "events = true
             event_attributes = [\"message\"]

@@ -1,7 +1,7 @@
-//! Counts spans and measures how long they took: requests, errors and durations as metrics.
+//! Generates request, error and duration (RED) metrics from spans.
 //!
-//! Spans that a sampler has left count for those that it has dropped, as their `tracestate` says. Spans of
-//! resources without a `service.name` are not counted.
+//! Sampled spans are weighted by the adjusted count in their `tracestate`. Spans whose resource has
+//! no `service.name` are ignored.
 //!
 //! ```alloy
 //! otelcol.connector.spanmetrics "default" {
@@ -41,104 +41,108 @@ use super::{
     aggregation::{self, AggregationArguments},
 };
 
-/// What is counted, and how.
+/// Arguments of `otelcol.connector.spanmetrics`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Series that each metric of a resource may have. Spans beyond are counted in one more series, with
-    /// the label `otel.metric.overflow`. 0 is no bound but that of a million series for each tenant.
+    /// Maximum number of series per metric and resource. Further spans are counted in an overflow
+    /// series with the label `otel.metric.overflow`. If 0, only the limit of one million series per
+    /// tenant applies.
     #[attr(default = 0)]
     aggregation_cardinality_limit: u64,
-    /// `CUMULATIVE` counts from the beginning, `DELTA` since the last time.
+    /// Aggregation temporality: `CUMULATIVE` or `DELTA`.
     #[attr(default = Temporality::Cumulative)]
     aggregation_temporality: Temporality,
-    /// An old bound.
+    /// Deprecated cache size.
     #[attr(
         default = 0,
-        unused = "aggregation_cardinality_limit bounds the series"
+        unused = "use aggregation_cardinality_limit to limit the number of series"
     )]
     dimensions_cache_size: u64,
-    /// Labels that are left out of `service.name`, `span.name`, `span.kind` and `status.code`.
+    /// Default dimensions to omit: `service.name`, `span.name`, `span.kind` or `status.code`.
     #[attr(default)]
     exclude_dimensions: Vec<String>,
-    /// Whether series have the label `collector.instance.id`, which differs between processes. It is needed
-    /// where several of them count for the same backend. In a cluster it is there in any case, with the node's name.
+    /// Whether to add the `collector.instance.id` label, which is unique per process. It is
+    /// required if several processes write the same metrics to one backend. In a cluster, it is
+    /// always added and holds the node name.
     #[attr(default = false)]
     include_collector_instance_id: bool,
-    /// Instrumentation scopes whose name and version become labels.
+    /// Instrumentation scopes whose name and version are added as labels.
     #[attr(default)]
     include_instrumentation_scope: Vec<String>,
-    /// An old bound.
+    /// Size of the timestamp cache for delta temporality.
     #[attr(
         default = 1000,
-        unused = "all series of a DELTA begin where the last ones ended"
+        unused = "every delta series starts at the time of the previous flush"
     )]
     metric_timestamp_cache_size: u64,
-    /// How long the metrics of a resource are sent when no spans come from it; `"0s"` is for ever.
+    /// How long a resource's metrics are still flushed after its last span. `"0s"` means
+    /// indefinitely.
     #[attr(default = "0s")]
     metrics_expiration: Duration,
-    /// How often metrics are handed on.
+    /// How often to flush metrics.
     #[attr(default = "60s")]
     metrics_flush_interval: Duration,
-    /// What stands before the names `calls`, `duration` and `events`, with a dot between.
+    /// Prefix of the metric names `calls`, `duration` and `events`, separated by a dot.
     #[attr(default = "traces.span.metrics")]
     namespace: String,
-    /// Resources whose counts go on from one time to the next. Of more, those that were quiet the longest
-    /// begin anew when they are back.
+    /// Maximum number of resources whose counts are kept between flushes. The least recently active
+    /// are evicted and restart at zero.
     #[attr(default = 1000)]
     resource_metrics_cache_size: u64,
-    /// Attributes by which resources are told apart; all if empty. Name those that stay the same when a
-    /// service is started again.
+    /// Resource attributes that identify a resource. If empty, all are used. List attributes that
+    /// do not change when a service restarts.
     #[attr(default)]
     resource_metrics_key_attributes: Vec<String>,
-    /// How long a single series is sent when nothing comes for it; `"0s"` is for ever.
+    /// How long a series is still flushed after its last span. `"0s"` means indefinitely.
     #[attr(default = "0s")]
     series_expiration: Duration,
-    /// A further label of all metrics.
+    /// An additional label for all metrics.
     #[block(name = "dimension")]
     dimensions: Vec<Dimension>,
-    /// A further label of `calls`.
+    /// An additional label for the `calls` metric.
     #[block(name = "calls_dimension")]
     calls_dimensions: Vec<Dimension>,
-    /// How durations are measured.
+    /// Configures the duration histogram.
     #[block]
     histogram: Histogram,
-    /// Whether events of spans are counted.
+    /// Configures the `events` metric.
     #[block]
     events: Option<Events>,
-    /// Whether points name spans as examples.
+    /// Configures exemplars.
     #[block]
     exemplars: Option<Exemplars>,
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Since when is counted.
+/// An aggregation temporality.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Temporality {
-    /// Since the beginning.
+    /// Values accumulate from the start.
     #[keyword("CUMULATIVE")]
     Cumulative,
-    /// Since the last time.
+    /// Values reset after each flush.
     #[keyword("DELTA")]
     Delta,
 }
 
-/// An attribute of spans or, if they do not have it, of their resources. `name` or `glob` is needed.
+/// A label taken from a span attribute, or else from a resource attribute. Either `name` or `glob`
+/// is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Dimension {
-    /// Its key.
+    /// Attribute key.
     #[attr]
     name: Option<String>,
-    /// The value where it is missing. Without one there is no label then.
+    /// Value to use if the attribute is missing. Without a default, the label is omitted.
     #[attr]
     default: Option<String>,
-    /// The keys of several: `*` stands for any characters, `?` for one.
+    /// Glob that selects attribute keys. `*` matches any characters and `?` matches one.
     #[attr]
     glob: Option<String>,
 }
@@ -148,12 +152,13 @@ impl Dimension {
         let refuse = |argument, why: &str| Err((argument, why.to_owned()));
         let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
         match (is_set(&self.name), is_set(&self.glob)) {
-            (true, true) => refuse("glob", "must not be set beside name"),
-            (false, false) => refuse("name", "must be set, or glob must be"),
-            (false, true) if self.default.is_some() => refuse("default", "needs a name"),
-            _ if self.glob.iter().any(|glob| glob.contains(['[', '{', '\\'])) => {
-                refuse("glob", "can have * and ?, but no classes or alternatives")
-            }
+            (true, true) => refuse("glob", "and name are mutually exclusive; set only one"),
+            (false, false) => refuse("name", "or glob must be set"),
+            (false, true) if self.default.is_some() => refuse("default", "requires name"),
+            _ if self.glob.iter().any(|glob| glob.contains(['[', '{', '\\'])) => refuse(
+                "glob",
+                "supports * and ?, but not character classes or alternatives",
+            ),
             _ => Ok(()),
         }
     }
@@ -173,23 +178,23 @@ fn build(dimensions: &[Dimension]) -> Vec<connectors::Dimension> {
     dimensions.iter().map(Dimension::build).collect()
 }
 
-/// Durations in buckets: `explicit` or `exponential` ones, one of which is needed.
+/// Configures the duration histogram. Either `explicit` or `exponential` is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Histogram {
-    /// Whether durations are not measured.
+    /// Disables the duration histogram.
     #[attr(default = false)]
     disable: bool,
-    /// `ms` or `s`.
+    /// Unit of the histogram: `ms` or `s`.
     #[attr(default = DurationUnit::Milliseconds)]
     unit: DurationUnit,
-    /// A further label of `duration`.
+    /// An additional label for the `duration` metric.
     #[block(name = "dimension")]
     dimensions: Vec<Dimension>,
-    /// Buckets with these bounds.
+    /// Uses explicit buckets.
     #[block]
     explicit: Option<Explicit>,
-    /// Buckets that are as fine as the range of durations allows.
+    /// Uses exponential buckets.
     #[block]
     exponential: Option<Exponential>,
 }
@@ -197,8 +202,11 @@ pub struct Histogram {
 impl Histogram {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match (&self.explicit, &self.exponential) {
-            (Some(_), Some(_)) => Err(("exponential", "must not stand beside explicit".to_owned())),
-            (None, None) => Err(("explicit", "is missing, or exponential is".to_owned())),
+            (Some(_), Some(_)) => Err((
+                "exponential",
+                "and explicit are mutually exclusive; set only one".to_owned(),
+            )),
+            (None, None) => Err(("explicit", "or exponential must be set".to_owned())),
             _ => Ok(()),
         }
     }
@@ -242,19 +250,19 @@ impl DurationUnit {
     }
 }
 
-/// Buckets that are stated.
+/// Explicit histogram buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Explicit {
-    /// Their upper bounds.
+    /// Upper bounds of the buckets.
     #[attr(default = ["2ms", "4ms", "6ms", "8ms", "10ms", "50ms", "100ms", "200ms", "400ms", "800ms", "1s", "1400ms", "2s", "5s", "10s", "15s"])]
     buckets: Vec<Duration>,
 }
 
-/// Buckets that are found.
+/// Exponential histogram buckets.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Exponential {
-    /// How many there may be.
+    /// Maximum number of buckets.
     #[attr(default = 160)]
     max_size: u32,
 }
@@ -262,20 +270,20 @@ pub struct Exponential {
 impl Exponential {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.max_size {
-            0 => Err(("max_size", "must be greater than zero".to_owned())),
+            0 => Err(("max_size", "must be greater than 0".to_owned())),
             _ => Ok(()),
         }
     }
 }
 
-/// The metric `events`.
+/// Configures the `events` metric, which counts span events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Events {
-    /// Whether there is one.
+    /// Whether to generate the metric.
     #[attr(default = false)]
     enabled: bool,
-    /// A further label of it, which can also be an attribute of the event; at least one is needed.
+    /// An additional label, which may also come from an event attribute. At least one is required.
     #[block(name = "dimension")]
     dimensions: Vec<Dimension>,
 }
@@ -283,19 +291,22 @@ pub struct Events {
 impl Events {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.enabled && self.dimensions.is_empty() {
-            true => Err(("enabled", "needs a dimension block beside it".to_owned())),
+            true => Err((
+                "enabled",
+                "requires at least one dimension block".to_owned(),
+            )),
             false => Ok(()),
         }
     }
 }
 
-/// Spans that are named as examples.
+/// Configures exemplars, which link data points to spans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Exemplars {
-    /// Whether there are any.
+    /// Whether to attach exemplars.
     #[attr(default = false)]
     enabled: bool,
-    /// How many each point has at most.
+    /// Maximum number of exemplars per data point.
     #[attr(default = 5)]
     max_per_data_point: u32,
 }
@@ -303,11 +314,11 @@ pub struct Exemplars {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.metrics_flush_interval.is_zero() {
-            let why = "must be greater than zero".to_owned();
+            let why = "must be greater than 0".to_owned();
             return Err(("metrics_flush_interval", why));
         }
         if self.resource_metrics_cache_size == 0 {
-            let why = "must be greater than zero".to_owned();
+            let why = "must be greater than 0".to_owned();
             return Err(("resource_metrics_cache_size", why));
         }
         let events = self.events.iter().flat_map(|events| &events.dimensions);
@@ -320,7 +331,7 @@ impl Arguments {
             let mut names: HashSet<&str> = DEFAULT_DIMENSIONS.into();
             let mut named = dimensions.iter().filter_map(|it| it.name.as_deref());
             if let Some(name) = named.find(|name| !names.insert(name)) {
-                return Err(("dimension", format!("{name:?} is there twice")));
+                return Err(("dimension", format!("{name:?} is duplicated")));
             }
         }
         Ok(())
@@ -370,7 +381,7 @@ impl AggregationArguments for Arguments {
     }
 }
 
-/// Counts, and hands on at intervals.
+/// The `otelcol.connector.spanmetrics` component.
 pub type Component = aggregation::Component<Arguments>;
 
 #[cfg(test)]
@@ -379,13 +390,13 @@ mod tests {
 
     use super::*;
 
-    /// Arguments with this in them.
+    /// Adds the required blocks to `text`.
     fn with(text: &str) -> String {
         format!("histogram {{ explicit {{ }} }}\noutput {{ }}\n{text}")
     }
 
     #[test]
-    fn what_cannot_be_counted_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for (text, found) in [
             ("output { }", "histogram"),
             ("histogram { }\noutput { }", "explicit"),
@@ -409,14 +420,14 @@ mod tests {
     }
 
     #[test]
-    fn old_bounds_are_taken_with_a_warning() {
+    fn unused_cache_sizes_cause_warnings() {
         let text = with("dimensions_cache_size = 5\nmetric_timestamp_cache_size = 6");
         assert_eq!(warnings::<Arguments>(&text).len(), 2);
         assert_eq!(warnings::<Arguments>(&with("")), [""; 0]);
     }
 
     #[test]
-    fn bounds_are_in_the_unit_of_the_metric() {
+    fn bucket_bounds_use_the_histogram_unit() {
         let buckets = |unit: &str| {
             let text = format!(
                 "histogram {{\nunit = \"{unit}\"\nexplicit {{ buckets = [\"1s\", \"50ms\", \"1s\"] }}\n}}\n\

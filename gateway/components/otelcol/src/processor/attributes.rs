@@ -1,7 +1,7 @@
-//! Changes the attributes of log records, spans and data points.
+//! Modifies the attributes of log records, spans and data points.
 //!
-//! The encoded request is edited where it changes and copied elsewhere. A request in which nothing
-//! changes goes on as it came, compressed if it was.
+//! The encoded request is edited without being fully decoded. If nothing changes, it is forwarded
+//! as received, without recompression.
 //!
 //! ```alloy
 //! otelcol.processor.attributes "default" {
@@ -50,24 +50,23 @@ use super::{
     matching::{MatchBlock, Selection},
 };
 
-/// What is changed, and where.
+/// Arguments of `otelcol.processor.attributes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What is done to the attributes, in this order.
+    /// Actions to apply to the attributes, in order.
     #[block(name = "action")]
     actions: Vec<ActionBlock>,
-    /// What items must be like to be changed. All others go on as they are. An item that `exclude`
-    /// matches too is not changed.
+    /// Applies the actions only to matching items. `exclude` takes precedence.
     #[block]
     include: Option<MatchBlock>,
-    /// What items are like that are not changed.
+    /// Skips the actions for matching items.
     #[block]
     exclude: Option<MatchBlock>,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -77,7 +76,7 @@ impl Arguments {
         self.selections().map(drop)
     }
 
-    /// What is changed of each signal that goes somewhere.
+    /// Compiles the item selection for each signal that has an output.
     fn selections(&self) -> Result<Vec<(Signal, Selection)>, (&'static str, String)> {
         let outputs = [
             (Signal::Logs, &self.output.logs),
@@ -93,15 +92,15 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Edits batches and hands them on.
+/// The `otelcol.processor.attributes` component.
 pub type Component = Processing<Editor>;
 
 impl Processor for Editor {
@@ -136,7 +135,7 @@ impl Processor for Editor {
     }
 }
 
-/// The actions, and what they are done to.
+/// The compiled actions and item selections.
 #[derive(Debug)]
 pub struct Editor {
     actions: Vec<Action>,
@@ -153,7 +152,7 @@ impl Editor {
         })
     }
 
-    /// The request with its attributes changed, or none if it stays as it is.
+    /// Returns the edited request, or `None` if nothing changes.
     fn edit(&self, signal: Signal, body: &[u8], context: &Context) -> Option<Vec<u8>> {
         let (_, selection) = self.selections.iter().find(|(of, _)| *of == signal)?;
         let actions: Vec<Bound<'_>> = self.actions.iter().map(|a| a.bind(context)).collect();
@@ -180,7 +179,7 @@ impl Editor {
     }
 }
 
-/// Does the actions to an item.
+/// Applies the actions to an item.
 fn change<'a>(actions: &'a [Bound<'a>], item: &mut Message<'_, 'a>) {
     item.attributes(|list| actions.iter().for_each(|action| action.apply(list)));
 }

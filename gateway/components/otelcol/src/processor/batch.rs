@@ -1,8 +1,8 @@
-//! Tells the exporters that it feeds how large their requests should be and how long to wait for it.
+//! Sets the request size and batching timeout of downstream exporters.
 //!
-//! Nothing is held here: a batch goes through at once, marked with what is asked for, and is merged
-//! with its neighbours on the reading side of the log. So unlike the Collector's, this processor
-//! loses nothing when the process ends, and an answer still means that the data is on disk.
+//! This processor buffers nothing. It tags each batch with its settings, and exporters merge
+//! batches when they read them from the WAL. Unlike the Collector's batch processor, it therefore
+//! loses no data in a crash, and an acknowledgement still means that the data is on disk.
 //!
 //! ```alloy
 //! otelcol.processor.batch "default" {
@@ -36,35 +36,36 @@ use engine::{
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
 
-/// Items that a request must not exceed if nobody says otherwise.
+/// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
 
-/// Sizes and waiting time.
+/// Arguments of `otelcol.processor.batch`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Combinations of the values of `metadata_keys` that are let in; further ones are refused.
+    /// Maximum number of distinct value combinations of `metadata_keys`. Requests with further
+    /// combinations are refused.
     #[attr(default = 1000)]
     metadata_cardinality_limit: u32,
-    /// Metadata that is kept apart: batches are merged only where these headers have the same
-    /// values, and only these stay with them. When empty, no metadata goes further than here, but
-    /// batches of two tenants are never merged.
+    /// Metadata keys to batch by. Only batches with equal values are merged, and all other metadata
+    /// is removed. If empty, no metadata is forwarded. Batches of different tenants are never
+    /// merged.
     #[attr(default)]
     metadata_keys: Vec<String>,
-    /// Items that a request must not exceed; zero is no bound. When it is not set, 3000, or
-    /// `send_batch_size` if that is more.
+    /// Maximum number of items per request. 0 means no limit. Defaults to 3000 or
+    /// `send_batch_size`, whichever is larger.
     #[attr]
     send_batch_max_size: Option<u32>,
-    /// Items at which a request is sent without waiting longer.
+    /// Number of items at which a request is sent without waiting for `timeout`.
     #[attr(default = 2000)]
     send_batch_size: u32,
-    /// How long the first batch of a request may wait for others.
+    /// Maximum time to wait for a request to fill.
     #[attr(default = "200ms")]
     timeout: Duration,
-    /// Where the batches go.
+    /// Where to send the data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -73,7 +74,7 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if (1..self.send_batch_size).contains(&self.max_size()) {
             let reason = format!(
-                "must not be below send_batch_size = {}",
+                "must not be less than send_batch_size = {}",
                 self.send_batch_size
             );
             return Err(("send_batch_max_size", reason));
@@ -84,27 +85,28 @@ impl Arguments {
             .iter()
             .find(|key| !seen.insert(key.to_ascii_lowercase()))
         {
-            Some(twice) => Err(("metadata_keys", format!("has {twice:?} twice"))),
+            Some(twice) => Err(("metadata_keys", format!("contains {twice:?} twice"))),
             None => Ok(()),
         }
     }
 
-    /// Where an Alloy has no bound by default, files name a large `send_batch_size` alone.
+    /// Some Alloy versions have no default maximum, so configurations may set only a large
+    /// `send_batch_size`.
     fn max_size(&self) -> u32 {
         let usual = || self.send_batch_size.max(SEND_BATCH_MAX_SIZE);
         self.send_batch_max_size.unwrap_or_else(usual)
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Marks batches and hands them on.
+/// The `otelcol.processor.batch` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -157,8 +159,8 @@ impl Consumer for Component {
     }
 }
 
-/// The combinations of metadata that were seen. They are remembered for the life of the component,
-/// so that a client that invents new ones runs into the limit and not the node out of memory.
+/// The metadata combinations seen so far. They are never evicted, so a client that keeps sending
+/// new ones hits the limit instead of exhausting memory.
 #[derive(Debug)]
 struct Combinations {
     limit: usize,
@@ -181,13 +183,14 @@ impl Combinations {
         if seen.contains(metadata) {
             return Ok(());
         }
-        // As in the Collector, zero is no limit.
+        // As in the Collector, 0 means no limit.
         if self.limit > 0 && seen.len() >= self.limit {
             return Err(Refusal {
                 kind: RefusalKind::Invalid,
                 reason: "metadata_cardinality",
                 message: format!(
-                    "more than {} combinations of metadata, see metadata_cardinality_limit",
+                    "more than {} distinct metadata combinations; see \
+                     metadata_cardinality_limit",
                     self.limit
                 )
                 .into(),
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn combinations_are_bounded() {
+    fn metadata_cardinality_is_limited() {
         let combinations = Combinations::new(2);
         for value in ["a", "b", "a"] {
             assert_eq!(combinations.admit(&metadata(value)), Ok(()));
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_keys_must_fit_together() {
+    fn sizes_and_keys_are_validated() {
         let good = Arguments {
             metadata_cardinality_limit: 1000,
             metadata_keys: vec!["a".to_owned(), "b".to_owned()],

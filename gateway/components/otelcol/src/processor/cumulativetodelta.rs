@@ -1,8 +1,8 @@
-//! Turns totals into what has come since the last time, for backends that add up by themselves.
+//! Converts metrics from cumulative to delta temporality.
 //!
-//! A total counts as sent when its request is durable. If a request is refused, the next one has what it would
-//! have brought. The last totals are in the log, so that a process that is started again goes on where the one
-//! before has ended.
+//! A value becomes the new baseline only once its request is durable. If a request is refused, the
+//! next delta includes the missed increase. Baselines are stored in the WAL, so conversion
+//! continues across restarts.
 //!
 //! ```alloy
 //! otelcol.processor.cumulativetodelta "default" {
@@ -39,68 +39,68 @@ use super::{
     series::{Sending, Tenants, convert, forward, lock},
 };
 
-/// Which totals are converted, and how. Only those that never fall can be: cumulative sums that are monotonic, and
-/// cumulative histograms.
+/// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
+/// cumulative histograms are converted.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// How long a series is remembered after its last point; `"0s"` is as long as the process runs. The next one still
-    /// knows those of the last hour.
+    /// How long a series is tracked after its last data point. `"0s"` tracks it until the process
+    /// exits; series of the last hour also survive a restart.
     #[attr(default = "0s")]
     max_staleness: Duration,
-    /// What becomes of the first point of a series.
+    /// What to do with the first data point of a series.
     #[attr(default = InitialValue::Auto)]
     initial_value: InitialValue,
-    /// Which metrics are converted. All are without it.
+    /// Converts only matching metrics. By default, all are converted.
     #[block]
     include: Option<Choice>,
-    /// Which metrics are not, although they are included.
+    /// Skips matching metrics. Takes precedence over `include`.
     #[block]
     exclude: Option<Choice>,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What becomes of the first point of a series.
+/// What to do with the first data point of a series.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialValue {
-    /// It is sent if the series has begun after the component was first there, so that nobody can have counted it
-    /// before.
+    /// Send it only if the series started after the component first ran, so that it cannot have
+    /// been counted before.
     #[keyword("auto")]
     Auto,
-    /// It is sent as it is.
+    /// Send it unchanged.
     #[keyword("keep")]
     Keep,
-    /// It is not sent. What comes after it is counted from there.
+    /// Drop it, and use it only as the baseline.
     #[keyword("drop")]
     Drop,
 }
 
-/// Metrics by their names, their types or both.
+/// Selects metrics by name, type or both.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Choice {
-    /// Names of metrics, or patterns that are found in them.
+    /// Metric names, or unanchored regular expressions.
     #[attr(default)]
     metrics: Vec<String>,
-    /// Whether `metrics` are names (`strict`) or patterns (`regexp`).
+    /// How `metrics` is interpreted: `strict` or `regexp`.
     #[attr]
     match_type: Option<MatchType>,
-    /// Types of metrics.
+    /// Metric types to match.
     #[attr(default)]
     metric_types: Vec<MetricType>,
 }
 
-/// A type of metrics that can be converted.
+/// A metric type that can be converted.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricType {
     /// Sums.
     #[keyword("sum")]
     Sum,
-    /// Histograms with bounds of their own, and not exponential ones.
+    /// Histograms with explicit buckets.
     #[keyword("histogram")]
     Histogram,
 }
@@ -114,20 +114,21 @@ impl Choice {
         match (self.match_type, &self.metrics[..]) {
             (None, []) => Ok(None),
             (None, _) => {
-                let reason = "must be set beside metrics: strict for names, regexp for patterns";
+                let reason = "must be set together with metrics: strict for names, regexp for regular \
+                     expressions";
                 Err(("match_type", reason.to_owned()))
             }
-            (Some(_), []) => Err(("metrics", "must be set beside match_type".to_owned())),
+            (Some(_), []) => Err(("metrics", "must be set together with match_type".to_owned())),
             (Some(by), metrics) => {
                 let names = Texts::new(by, metrics);
-                let wrong = |error| ("metrics", format!("cannot be used: {error}"));
+                let wrong = |error| ("metrics", format!("is invalid: {error}"));
                 names.map(Some).map_err(wrong)
             }
         }
     }
 }
 
-/// A choice that is ready to be looked at.
+/// A compiled metric selector.
 #[derive(Debug, Default)]
 struct Chosen {
     names: Option<Texts>,
@@ -146,7 +147,7 @@ impl Chosen {
         })
     }
 
-    /// Whether the name of a metric is among those of the choice, and its type; none if it has none.
+    /// Returns whether the name and the type match. Each is `None` if it is not configured.
     fn has(&self, metric: Metric<'_>) -> (Option<bool>, Option<bool>) {
         let is_of = |of: &MetricType| match of {
             MetricType::Sum => metric.kind() == Some(MetricKind::Sum),
@@ -161,26 +162,26 @@ impl Chosen {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Converts totals and hands them on.
+/// The `otelcol.processor.cumulativetodelta` component.
 pub struct Component {
     ctx: ComponentContext,
     max_staleness: Duration,
     initial_value: InitialValue,
-    /// Included and excluded metrics.
+    /// The include and exclude selectors.
     chosen: Arc<(Chosen, Chosen)>,
     kept: Arc<Kept>,
     output: Arc<dyn Consumer>,
 }
 
-/// What one instance leaves to the next one.
+/// State that is kept across reloads.
 #[derive(Default)]
 struct Kept {
     tenants: Tenants<Deltas>,
@@ -258,7 +259,8 @@ impl Component {
             let is_chosen = |metric: Metric<'_>| is_chosen(&chosen, metric);
             let totals = totals(&body, is_chosen).map_or(body.clone(), Bytes::from);
             let (converted, parts) = lock(&deltas).convert(&body, first, is_chosen);
-            // Nobody may be there any more to take this.
+            // The guard is created here so that the change is rolled back if the caller is
+            // cancelled.
             (totals, converted, Sending::new(deltas, parts))
         });
         let (totals, converted, sending) = converted.await?;

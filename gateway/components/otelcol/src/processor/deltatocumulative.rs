@@ -1,7 +1,7 @@
-//! Adds up what has come of each series, for backends that want totals.
+//! Converts metrics from delta to cumulative temporality.
 //!
-//! The totals are in memory: they outlive a change of the component, and not the process. After that they begin
-//! anew, as those of a program that was started again.
+//! The running totals are kept in memory. They survive a reload but not a restart, after which
+//! backends see a counter reset.
 //!
 //! ```alloy
 //! otelcol.processor.deltatocumulative "default" {
@@ -34,20 +34,21 @@ use super::{
     series::{Sending, Tenants, convert, forward, lock},
 };
 
-/// Which series are added up, and for how long. Metrics that are totals already go on as they are.
+/// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How long a series is remembered of which nothing comes.
+    /// How long a series is tracked after its last data point.
     #[attr(default = "5m")]
     max_stale: Duration,
-    /// The most series that each tenant has. What comes of others is dropped. `0` is as many as there are.
+    /// Maximum number of series per tenant. Data points of further series are dropped. `0` means no
+    /// limit.
     #[attr(default = 9_223_372_036_854_775_807)]
     max_streams: u64,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -61,15 +62,15 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds up and hands on.
+/// The `otelcol.processor.deltatocumulative` component.
 pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
@@ -129,7 +130,8 @@ impl Component {
         let converted = convert(&self.ctx, &batch, move |body| {
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());
-            // Nobody may be there any more to take this.
+            // The guard is created here so that the change is rolled back if the caller is
+            // cancelled.
             (converted, Sending::new(totals, brought))
         });
         let (converted, sending) = converted.await?;

@@ -1,4 +1,4 @@
-//! Gives the resources of traces the labels of the targets that sent them.
+//! Adds the labels of discovered targets to the resources of the traces that they send.
 //!
 //! ```alloy
 //! otelcol.processor.discovery "hosts" {
@@ -33,68 +33,68 @@ use super::{
     edited::{Edited, rewrite},
 };
 
-/// Which targets there are, and how that of a resource is found.
+/// Arguments of `otelcol.processor.discovery`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The targets. They are found by the host in `__address__`; of several with one host the last counts.
-    /// Labels that begin with `__` do not become attributes.
+    /// Targets, matched by the host in `__address__`. If several have the same host, the last one
+    /// wins. Labels that start with `__` are not added.
     #[attr]
     targets: Vec<Target>,
-    /// What is done with attributes: `insert` leaves those that are there, `update` changes only these, and
-    /// `upsert` does both.
+    /// How to set attributes: `insert` adds only missing ones, `update` changes only existing ones,
+    /// and `upsert` does both.
     #[attr(default = Operation::Upsert)]
     operation_type: Operation,
-    /// What says the address of who sent the traces; the first that does so counts.
+    /// Sources of the sender's IP address, in order of priority.
     #[attr(default = ["ip", "net.host.ip", "k8s.pod.ip", "hostname", "connection"])]
     pod_associations: Vec<Association>,
-    /// Where traces go.
+    /// Where to send the traces.
     #[block]
     output: Output,
 }
 
-/// What is done with an attribute.
+/// How an attribute is set.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// It is added where it is missing.
+    /// Add it if it is missing.
     #[keyword("insert")]
     Insert,
-    /// It is changed where it is there.
+    /// Change it if it exists.
     #[keyword("update")]
     Update,
-    /// It gets its value in any case.
+    /// Always set it.
     #[keyword("upsert")]
     Upsert,
 }
 
-/// What says an address.
+/// A source of the sender's IP address.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Association {
-    /// The attribute `ip`.
+    /// The `ip` attribute.
     #[keyword("ip")]
     Ip,
-    /// The attribute `net.host.ip`.
+    /// The `net.host.ip` attribute.
     #[keyword("net.host.ip")]
     NetHostIp,
-    /// The attribute `k8s.pod.ip`.
+    /// The `k8s.pod.ip` attribute.
     #[keyword("k8s.pod.ip")]
     PodIp,
-    /// The attribute `host.name`, if it is an address.
+    /// The `host.name` attribute, if it is an IP address.
     #[keyword("hostname")]
     Hostname,
-    /// The connection that the traces came over.
+    /// The remote address of the connection.
     #[keyword("connection")]
     Connection,
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes traces.
+    /// Accepts traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds labels and hands the traces on.
+/// The `otelcol.processor.discovery` component.
 pub type Component = Processing<Labels>;
 
 impl Processor for Labels {
@@ -122,7 +122,7 @@ impl Processor for Labels {
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", ctx.id(), batch.signal());
+            let message = format!("{} accepts only traces, not {}", ctx.id(), batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
         let client = batch.context.client;
@@ -134,7 +134,7 @@ impl Processor for Labels {
     }
 }
 
-/// The labels of targets by their hosts.
+/// Target labels by host.
 #[derive(Debug)]
 pub struct Labels {
     targets: HashMap<String, Target>,
@@ -150,7 +150,11 @@ impl Labels {
                 Some(address) => {
                     targets.insert(host(address), target.clone());
                 }
-                None => tracing::warn!(component, ?target, "a target has no address"),
+                None => tracing::warn!(
+                    component,
+                    ?target,
+                    "skipping target without an __address__ label"
+                ),
             }
         }
         Self {
@@ -160,7 +164,7 @@ impl Labels {
         }
     }
 
-    /// The request with labels, or none if it stays as it is.
+    /// Returns the labeled request, or `None` if nothing changes.
     fn add(&self, body: &[u8], client: Option<IpAddr>) -> Option<Vec<u8>> {
         edit(Signal::Traces, body, |resource| {
             resource.attributes(|list| {
@@ -203,7 +207,7 @@ impl Labels {
     }
 }
 
-/// The host of an address, which may have a port.
+/// Strips the optional port from an address.
 fn host(address: &str) -> String {
     if address.parse::<IpAddr>().is_ok() {
         return canonical(address);
@@ -212,7 +216,7 @@ fn host(address: &str) -> String {
     canonical(host.trim_start_matches('[').trim_end_matches(']'))
 }
 
-/// An address as there is one way to write it; a name stays as it is.
+/// Normalizes an IP address. Host names are returned unchanged.
 fn canonical(host: &str) -> String {
     let address = host.parse::<IpAddr>();
     address.map_or_else(
@@ -233,7 +237,7 @@ mod tests {
 
     use super::*;
 
-    /// The attributes of a resource with these, as text.
+    /// Processes a resource with `attributes` and formats the result.
     fn labelled(arguments: &str, attributes: &[(&str, &str)], client: Option<&str>) -> String {
         let targets = "targets = [\n{\"__address__\" = \"1.1.1.1:80\", \"__meta_x\" = \"y\", \"key\" = \
                        \"new\"},\n{\"__address__\" = \"[fd00::1]:80\", \"key\" = \"six\"},\n{\"job\" = \
@@ -276,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_added_or_changed() {
+    fn operation_type_controls_insert_and_update() {
         let old = [("key", "old"), ("net.host.ip", "1.1.1.1")];
         let new = [("net.host.ip", "1.1.1.1")];
         for (operation, changed, added) in [
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn senders_are_found_by_what_says_their_address_first() {
+    fn first_matching_association_identifies_the_sender() {
         let there = " key=new";
         for (attributes, client, expected) in [
             (&[][..], Some("1.1.1.1"), "key=new"),

@@ -1,4 +1,4 @@
-//! Another request in the place of the one that a batch came with.
+//! Replaces the payload of a batch with an edited request.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use protos::Signal;
 #[derive(Debug)]
 pub(super) struct Edited {
     pub(super) body: Vec<u8>,
-    /// Log records, data points or spans in it.
+    /// Number of log records, data points or spans.
     pub(super) items: u64,
 }
 
-/// Gives a batch the request that `edit` makes of its own, if it makes another one.
+/// Replaces the batch's request with the result of `edit`, if there is one.
 ///
 /// # Errors
-/// If there is no memory for it now.
+/// Fails if the memory budget is exhausted.
 pub(super) fn rewrite(
     batch: &mut Batch,
     ctx: &ComponentContext,
@@ -33,10 +33,10 @@ pub(super) fn rewrite(
     }
 }
 
-/// The request of a batch.
+/// Returns the uncompressed request of a batch.
 ///
 /// # Errors
-/// If it is none, or malformed.
+/// Fails if the payload is not OTLP or is malformed.
 pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
     let otlp = batch.payload.otlp()?;
     let body = otlp.bytes();
@@ -44,10 +44,10 @@ pub(super) fn request(batch: &Batch) -> Result<(Signal, Bytes), Refusal> {
     Ok((otlp.signal(), body))
 }
 
-/// Gives a batch another request.
+/// Replaces the batch's request.
 ///
 /// # Errors
-/// If there is no memory for it now.
+/// Fails if the memory budget is exhausted.
 pub(super) fn replace(
     batch: &mut Batch,
     ctx: &ComponentContext,
@@ -55,7 +55,7 @@ pub(super) fn replace(
 ) -> Result<(), Refusal> {
     let signal = batch.payload.otlp()?.signal();
     let Edited { body, items } = edited;
-    // The source holds what it has reserved for the request as it came.
+    // The source keeps its own reservation for the original request.
     let memory = ctx.services().memory();
     let reservation = memory
         .reserve(body.len() as u64)

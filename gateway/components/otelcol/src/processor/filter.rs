@@ -1,6 +1,6 @@
-//! Drops telemetry that meets conditions of the OpenTelemetry Transformation Language (OTTL).
+//! Drops telemetry that matches OpenTelemetry Transformation Language (OTTL) conditions.
 //!
-//! Each item is looked at by itself. What is dropped is counted in `corten_ledger_items_total`.
+//! Each item is evaluated individually. Dropped items are counted in `corten_ledger_items_total`.
 //!
 //! ```alloy
 //! otelcol.processor.filter "noise" {
@@ -48,83 +48,84 @@ use super::{
     edited::{Edited, replace, request},
 };
 
-/// What is dropped: everything that meets one of the conditions. What then holds nothing goes with it, as a
-/// metric without data points does; a span stays without its events.
+/// Arguments of `otelcol.processor.filter`. An item is dropped if it meets any condition.
+/// Containers that become empty, such as a metric without data points, are dropped too, but a span
+/// without events is kept.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What happens when a condition fails for an item: `ignore` goes on with the next one and logs the
-    /// failure, `silent` does not log it, and `propagate` refuses the whole request.
+    /// What to do if a condition fails for an item: `ignore` logs the error and continues, `silent`
+    /// continues without logging, and `propagate` refuses the whole request.
     #[attr(default = ErrorMode::Ignore)]
     error_mode: ErrorMode,
-    /// Conditions about traces.
+    /// Conditions for traces.
     #[block(name = "trace_conditions")]
     trace_conditions: Vec<ConditionBlock<TRACES>>,
-    /// Conditions about metrics.
+    /// Conditions for metrics.
     #[block(name = "metric_conditions")]
     metric_conditions: Vec<ConditionBlock<METRICS>>,
-    /// Conditions about logs.
+    /// Conditions for logs.
     #[block(name = "log_conditions")]
     log_conditions: Vec<ConditionBlock<LOGS>>,
-    /// Conditions about traces in the form that `trace_conditions` replaces.
+    /// Deprecated form of `trace_conditions`.
     #[block]
     traces: Option<Traces>,
-    /// Conditions about metrics in the form that `metric_conditions` replaces.
+    /// Deprecated form of `metric_conditions`.
     #[block]
     metrics: Option<Metrics>,
-    /// Conditions about logs in the form that `log_conditions` replaces.
+    /// Deprecated form of `log_conditions`.
     #[block]
     logs: Option<Logs>,
-    /// Where the rest goes.
+    /// Where to send the remaining data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Conditions of which one is enough.
+/// A group of conditions. An item is dropped if it meets any of them.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ConditionBlock<const SIGNAL: usize> {
-    /// What the paths are about: `resource` or `scope`, or `log`, `span`, `spanevent`, `metric` or
-    /// `datapoint`. Without it every path begins with its context, as `span.name` does.
+    /// OTTL context of the conditions: `resource`, `scope`, `log`, `span`, `spanevent`, `metric` or
+    /// `datapoint`. If unset, every path must start with its context, as in `span.name`.
     #[attr]
     context: Option<StatementContext>,
-    /// The conditions.
+    /// OTTL conditions.
     #[attr]
     conditions: Vec<String>,
 }
 
-/// Conditions about spans and what happened during them.
+/// Conditions for spans and span events.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Traces {
-    /// Spans that meet one of these are dropped.
+    /// Drops spans that meet any of these conditions.
     #[attr(default)]
     span: Vec<String>,
-    /// Events of spans that meet one of these are dropped, and not the spans.
+    /// Drops span events that meet any of these conditions. Their spans are kept.
     #[attr(default)]
     spanevent: Vec<String>,
 }
 
-/// Conditions about metrics and their data points.
+/// Conditions for metrics and data points.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Metrics {
-    /// Metrics that meet one of these are dropped.
+    /// Drops metrics that meet any of these conditions.
     #[attr(default)]
     metric: Vec<String>,
-    /// Data points that meet one of these are dropped.
+    /// Drops data points that meet any of these conditions.
     #[attr(default)]
     datapoint: Vec<String>,
 }
 
-/// Conditions about log records.
+/// Conditions for log records.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Logs {
-    /// Log records that meet one of these are dropped.
+    /// Drops log records that meet any of these conditions.
     #[attr(default)]
     log_record: Vec<String>,
 }
@@ -148,7 +149,7 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
     }
 }
 
-/// A list of conditions that its name says the context of.
+/// An argument name, the context that it implies, and its conditions.
 type List<'a> = (&'static str, Level, &'a [String]);
 
 fn compile(signal: Signal, lists: &[List<'_>]) -> Result<Vec<Conditions>, Vec<Wrong>> {
@@ -213,15 +214,15 @@ impl Arguments {
         ];
         match old.into_iter().find(|(_, is_given)| is_new && *is_given) {
             Some((name, _)) => {
-                let reason = "cannot be used beside trace_conditions, metric_conditions or \
-                    log_conditions: move its conditions there";
+                let reason = "cannot be combined with trace_conditions, metric_conditions or \
+                     log_conditions; move its conditions there";
                 Err((name, reason.to_owned()))
             }
             None => Ok(()),
         }
     }
 
-    /// The conditions about a signal.
+    /// Compiles the conditions for a signal.
     fn conditions(&self, signal: Signal) -> Result<Vec<Conditions>, Vec<Wrong>> {
         fn all<const SIGNAL: usize>(
             blocks: &[ConditionBlock<SIGNAL>],
@@ -248,18 +249,18 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Drops what meets a condition, and hands on the rest.
+/// The `otelcol.processor.filter` component.
 pub type Component = Processing<Filterer>;
 
-/// The conditions, which large requests take to another thread.
+/// Holds the rules in an `Arc`, because large requests are filtered on a blocking thread.
 #[derive(Debug)]
 pub struct Filterer {
     rules: Arc<Rules>,
@@ -302,7 +303,7 @@ impl Processor for Filterer {
         let (rules, client) = (self.rules.clone(), client(&batch.context));
         let work = offload(body.len(), move || rules.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {
-            let message = format!("the conditions were not looked at: {error}");
+            let message = format!("failed to evaluate conditions: {error}");
             Refusal::unavailable("not_filtered", message)
         })?;
         let left =
@@ -315,7 +316,7 @@ impl Processor for Filterer {
     }
 }
 
-/// The conditions of a component.
+/// The compiled conditions of a component.
 #[derive(Debug)]
 struct Rules {
     component: String,
@@ -344,7 +345,7 @@ impl Rules {
         self.filters.iter().any(|(of, _)| *of == signal)
     }
 
-    /// What is left of a request, or none if everything is.
+    /// Returns the filtered request, or `None` if nothing is dropped.
     fn apply(
         &self,
         signal: Signal,

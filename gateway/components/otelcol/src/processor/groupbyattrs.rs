@@ -1,4 +1,4 @@
-//! Puts together what has the same attributes, and moves these to the resource.
+//! Groups items by attribute values, and moves those attributes to the resource.
 //!
 //! ```alloy
 //! otelcol.processor.groupbyattrs "hosts" {
@@ -34,33 +34,34 @@ use super::{
     edited::{Edited, rewrite},
 };
 
-/// By what log records, spans and data points are put together.
+/// Arguments of `otelcol.processor.groupbyattrs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Attributes that move from the items to their resource. Items that then have the same resource and the
-    /// same scope are put together. Without any key, only what has the same ones already is.
+    /// Attributes to move from log records, spans and data points to their resource. Items with
+    /// equal resource and scope are then merged. If empty, only already equal resources and scopes
+    /// are merged.
     #[attr(default)]
     keys: Vec<String>,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Regroups requests and hands them on.
+/// The `otelcol.processor.groupbyattrs` component.
 pub type Component = Processing<Grouper>;
 
-/// The attributes by which items are grouped.
+/// The attribute keys to group by.
 #[derive(Debug)]
 pub struct Grouper {
     keys: Vec<String>,

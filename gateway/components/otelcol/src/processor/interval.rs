@@ -1,8 +1,8 @@
-//! Hands on the latest value of each series at intervals, and nothing of what was in between.
+//! Forwards only the latest data point of each series, at a fixed interval.
 //!
-//! Only what says by itself how much there is can be left out: gauges, summaries, and cumulative sums and
-//! histograms that never fall. Everything else goes on at once. What waits is in the log, so that a crash
-//! loses none of it.
+//! This applies to gauges, summaries, monotonic cumulative sums and cumulative histograms. All
+//! other metrics pass through immediately. Pending data points are stored in the WAL, so a crash
+//! loses none of them.
 //!
 //! ```alloy
 //! otelcol.processor.interval "default" {
@@ -40,40 +40,40 @@ use super::{
     edited::request,
 };
 
-/// Bytes of metrics in a request, which backends take by default.
+/// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// The pause after metrics were refused.
+/// Delay before retrying refused metrics.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The reason under which values are counted that were not the latest.
+/// The ledger reason for superseded data points.
 const PASSED: &str = "not_latest";
 
-/// When values are handed on, and which.
+/// Arguments of `otelcol.processor.interval`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How often the latest values are handed on.
+    /// How often to forward the latest data points.
     #[attr(default = "60s")]
     interval: Duration,
-    /// What is handed on at once.
+    /// Selects metric types to forward immediately.
     #[block(default)]
     passthrough: Passthrough,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is handed on at once although it could wait.
+/// Selects metric types to forward immediately.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 pub struct Passthrough {
-    /// Whether gauges are.
+    /// Whether to forward gauges immediately.
     #[attr(default = false)]
     gauge: bool,
-    /// Whether summaries are.
+    /// Whether to forward summaries immediately.
     #[attr(default = false)]
     summary: bool,
 }
@@ -88,7 +88,7 @@ impl Arguments {
 }
 
 impl Passthrough {
-    /// Whether only the latest value of a metric counts.
+    /// Whether a metric is held until the next interval.
     fn waits(self, metric: Metric<'_>) -> bool {
         // `AggregationTemporality`.
         const CUMULATIVE: i32 = 2;
@@ -103,7 +103,8 @@ impl Passthrough {
         }
     }
 
-    /// The metrics of a request that wait, or those that do not. None if these are all.
+    /// Returns either the held or the passed-through metrics of a request, or `None` if that is the
+    /// whole request.
     fn part(self, body: &[u8], waiting: bool) -> Option<Vec<u8>> {
         edit(Signal::Metrics, body, |resource| {
             resource.each(&mut |scope| {
@@ -117,15 +118,16 @@ impl Passthrough {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Keeps metrics in the log, with a worker for each tenant that hands on the latest ones.
+/// The `otelcol.processor.interval` component. It queues metrics in the WAL and runs one worker per
+/// tenant.
 pub struct Component {
     ctx: ComponentContext,
     passthrough: Passthrough,
@@ -133,7 +135,7 @@ pub struct Component {
     outlet: Arc<Outlet>,
 }
 
-/// Where the latest values go, and when.
+/// State shared by the workers of all tenants.
 struct Outlet {
     ctx: ComponentContext,
     interval: Duration,
@@ -184,7 +186,7 @@ impl Component {
     async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let (signal, body) = request(&batch)?;
         if signal != Signal::Metrics {
-            let message = format!("{} takes metrics, and no {signal}", self.ctx.id());
+            let message = format!("{} accepts only metrics, not {signal}", self.ctx.id());
             return Err(Refusal::invalid("unsupported", message));
         }
         let part = |waiting| match self.passthrough.part(&body, waiting) {
@@ -219,14 +221,14 @@ impl Consumer for Component {
     }
 }
 
-/// Gathers the latest values of one tenant.
+/// Collects the latest data points of one tenant.
 struct Worker {
     outlet: Arc<Outlet>,
     queue: wal::Queue,
     latest: Latest,
-    /// Records of which something was read, with their values that were not the latest.
+    /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
-    /// Of the first record, with the metadata that all of them have.
+    /// The first record's context, reduced to the metadata that all records share.
     context: Context,
 }
 
@@ -261,7 +263,7 @@ impl Worker {
         while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
             worker.take(&key, &entry)?;
         }
-        // What nobody takes now stays in the log.
+        // Data that the output refuses now stays in the WAL.
         worker.forward(&stop).await;
         Ok(())
     }
@@ -281,7 +283,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Hands on what there is, and begins anew. Tries until it is taken, or it is told to stop.
+    /// Forwards the pending data points, retrying until they are accepted or `stop` is cancelled.
     async fn forward(&mut self, stop: &CancellationToken) {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
@@ -295,11 +297,11 @@ impl Worker {
             while let Err(refusal) = outlet.intake.submit(&*outlet.output, batch.clone()).await {
                 let component = outlet.ctx.id();
                 if !refusal.is_retryable() {
-                    tracing::error!(%component, "metrics are refused: {refusal}");
+                    tracing::error!(%component, "dropping metrics after a permanent error: {refusal}");
                     refused = Some(refusal.reason);
                     break;
                 }
-                tracing::warn!(%component, "metrics wait: {refusal}");
+                tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
                 if stop.run_until_cancelled(sleep(RETRY)).await.is_none() {
                     return;
                 }

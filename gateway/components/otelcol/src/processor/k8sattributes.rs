@@ -1,12 +1,12 @@
-//! Adds to the resource of everything that passes what a Kubernetes cluster knows of the pod that sent it.
+//! Adds Kubernetes metadata about the sending pod to the resources of logs, metrics and traces.
 //!
-//! Which pod that is, is seen by the address of the client, or by attributes that the resource has already.
-//! What it has already stays as it is. Pods are watched once for all components with the same `filter`, and
-//! only what is added is kept of them.
+//! The pod is identified by the client's IP address or by existing resource attributes. Existing
+//! attributes are never overwritten. Components with the same `filter` share one pod watch, and
+//! only the extracted fields are cached.
 //!
-//! What arrives before the pods have been listed waits for that, as long as `wait_for_metadata_timeout` at
-//! most. So does, for two seconds at most, what a pod sends before its cluster knows its address. Another
-//! client who is no pod waits once, too.
+//! Data that arrives before the initial pod list completes waits for up to
+//! `wait_for_metadata_timeout`. Data from an unknown address waits for up to two seconds, in case
+//! the pod has just started. A client that is not a pod has this delay once.
 //!
 //! ```alloy
 //! otelcol.processor.k8sattributes "default" {
@@ -65,51 +65,51 @@ use super::{
     edited::{Edited, replace, request},
 };
 
-/// How often pods that are gone are looked for, when nothing else happens.
+/// How often to evict deleted pods when there are no other events.
 const TIDY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What is added, and how it is found out.
+/// Arguments of `otelcol.processor.k8sattributes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub struct Arguments {
-    /// How the API server is asked: as the `serviceAccount` of Corten's own pod, as a `kubeConfig` says, or with
-    /// `none` without credentials.
+    /// How to authenticate to the API server: `serviceAccount`, `kubeConfig` or `none`.
     #[attr(default = AuthType::ServiceAccount)]
     auth_type: AuthType,
-    /// Whether nothing is added but `k8s.pod.ip`, the address of the client. The cluster is not asked then.
+    /// Whether to add only `k8s.pod.ip`, set to the client's address, without contacting the API
+    /// server.
     #[attr(default = false)]
     passthrough: bool,
-    /// What is added.
+    /// Selects the metadata to add.
     #[block(default)]
     extract: Extract,
-    /// Which pods are looked at.
+    /// Restricts which pods are watched.
     #[block(default)]
     filter: Filter,
-    /// By what a resource is recognised as that of a pod. The first one counts of which the resource has all.
-    /// Without any it is the attribute `k8s.pod.ip` or `ip`, the address of the client, or a `host.name` that
-    /// is an address.
+    /// Rules that match a resource to a pod. The first rule whose sources are all present is used.
+    /// By default, the `k8s.pod.ip` or `ip` attribute, the client's address and a `host.name` that
+    /// is an IP address are tried in this order.
     #[block(name = "pod_association")]
     pod_associations: Vec<PodAssociation>,
-    /// Pods to whose telemetry nothing is added. If none is named, these are Jaeger's.
+    /// Pods whose telemetry is not enriched. Defaults to Jaeger's agent and collector.
     #[block(default)]
     exclude: Exclude,
-    /// Whether clients are told to come again until the pods are known. Otherwise telemetry goes on without
-    /// attributes if it takes longer than `wait_for_metadata_timeout`.
+    /// Whether to tell clients to retry until the pods have been listed. If `false`, data passes
+    /// through without metadata once `wait_for_metadata_timeout` expires.
     #[attr(default = false)]
     wait_for_metadata: bool,
-    /// How long telemetry waits until the pods are known.
+    /// How long data waits for the initial pod list.
     #[attr(default = "10s")]
     wait_for_metadata_timeout: Duration,
-    /// Has no effect: nothing needs to be gone through again here.
+    /// Informer resync period. Has no effect: Corten needs no periodic resync.
     #[attr]
     watch_sync_period: Option<Duration>,
-    /// How long a pod that is gone is remembered, for what it has sent last.
+    /// How long a deleted pod stays cached, for its late telemetry.
     #[attr(default = "2m")]
     pod_delete_grace_period: Duration,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -123,12 +123,13 @@ impl Arguments {
             (
                 self.auth_type == AuthType::Tls,
                 "auth_type",
-                "is taken as serviceAccount: there is no argument that names a certificate",
+                "is treated as serviceAccount, because there is no argument for a client \
+                 certificate",
             ),
             (
                 is_resynced,
                 "watch_sync_period",
-                "has no effect: nothing needs to be gone through again here",
+                "has no effect: Corten needs no periodic resync",
             ),
         ]
         .into_iter()
@@ -137,18 +138,18 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds what is known of pods, and hands on.
+/// The `otelcol.processor.k8sattributes` component.
 pub type Component = Processing<Pods>;
 
-/// What is known of pods.
+/// Enriches resources with pod metadata.
 pub struct Pods {
     ctx: ComponentContext,
     arguments: Arguments,
@@ -169,9 +170,9 @@ impl Processor for Pods {
         let misses = meters::counter(
             ctx,
             "otelcol_otelsvc_k8s_ip_lookup_miss",
-            "Resources whose pod is not known",
+            "Resources that could not be matched to a pod",
         );
-        let ways = "Addresses, UIDs and the like by which pods are found";
+        let ways = "Number of identifiers, such as IP addresses and UIDs, in the pod table";
         Ok(Self {
             enricher: Enricher::new(&arguments, misses)?,
             state: watch::Sender::default(),
@@ -216,7 +217,7 @@ impl Processor for Pods {
                 .unwrap_or(Ok(())),
         };
         self.state.send_replace(match ended {
-            // It is tried again, and what comes meanwhile goes on as it would without the cluster.
+            // The component is restarted. In the meantime, data passes through without metadata.
             Err(_) if !self.arguments.wait_for_metadata => State::Ready,
             Err(_) => State::Waiting,
             Ok(()) => State::Ended,
@@ -225,18 +226,18 @@ impl Processor for Pods {
     }
 }
 
-/// Whether telemetry can be handled.
+/// Whether the processor can handle data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// It waits until the pods are known.
+    /// The initial pod list is pending.
     #[default]
     Waiting,
     Ready,
-    /// Nobody will know them any more.
+    /// The component has stopped.
     Ended,
 }
 
-/// The cluster that a component looks at. With other arguments it goes on with what is known already.
+/// The component's watches, kept across reloads so that the cache stays warm.
 type Kept = Mutex<Option<Arc<Cluster>>>;
 
 impl Pods {
@@ -245,7 +246,7 @@ impl Pods {
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
 
-    /// Looks at the cluster for as long as it is there.
+    /// Watches the cluster and reports health until cancelled.
     async fn look(&self) -> Result<(), String> {
         let sight = self.arguments.filter.sight(self.arguments.auth_type)?;
         let cluster = Cluster::seen(&sight);
@@ -264,21 +265,21 @@ impl Pods {
             });
             self.ways
                 .set(i64::try_from(table.tidy()).unwrap_or(i64::MAX));
-            // An error means that time is up, and that it is to be tidied again.
+            // A timeout just triggers the next eviction.
             let _ = timeout(TIDY_INTERVAL, status.changed()).await;
         }
     }
 
-    /// Waits until it is known which pods there are; not for ever, unless that is wanted.
+    /// Waits for the initial lists, until the timeout or, with `wait_for_metadata`, indefinitely.
     async fn wait_for_pods(&self, status: &mut watch::Receiver<Status>) {
         let limit = self.arguments.wait_for_metadata_timeout;
         let is_settled = |status: &Status| status.expected.is_empty();
         let _ = timeout(limit, status.wait_for(is_settled)).await;
         while self.arguments.wait_for_metadata && !status.borrow().has_pods {
             let why = status.borrow_and_update().problem.clone();
-            let why = why.unwrap_or_else(|| "the API server does not answer".to_owned());
+            let why = why.unwrap_or_else(|| "no response from the API server".to_owned());
             self.ctx.report(Health::unhealthy(format!(
-                "the pods are not known yet: {why}"
+                "waiting for the initial pod list: {why}"
             )));
             if status.changed().await.is_err() {
                 return;
@@ -286,7 +287,7 @@ impl Pods {
         }
     }
 
-    /// Waits until telemetry can be handled.
+    /// Waits until the processor can handle data.
     async fn ready(&self) -> Result<(), Refusal> {
         let mut state = self.state.subscribe();
         let decided = state.wait_for(|state| *state != State::Waiting);
@@ -298,7 +299,7 @@ impl Pods {
         if goes_on {
             return Ok(());
         }
-        let message = "it is not known yet which pods there are";
+        let message = "pod metadata is not available yet";
         Err(Refusal::unavailable("metadata", message))
     }
 }

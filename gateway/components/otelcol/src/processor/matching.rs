@@ -1,4 +1,4 @@
-//! Which items a processor changes: the `include` and `exclude` blocks.
+//! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
 use engine::relabel::search;
 use protos::{
@@ -9,69 +9,70 @@ use syntax::{Value, ValueError};
 
 use crate::severity::Severity;
 
-/// What items must be like. All that is set must match; of a list one entry is enough, but of blocks
-/// each must match.
+/// Properties that an item must have. All configured properties must match. A list matches if any
+/// entry does; repeated blocks must all match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct MatchBlock {
-    /// Whether texts are the same (`strict`), or patterns are found in them (`regexp`).
+    /// How strings are matched: `strict` for equality, or `regexp` for unanchored regular
+    /// expressions.
     #[attr]
     match_type: MatchType,
-    /// Bodies of log records.
+    /// Log bodies to match.
     #[attr(default)]
     log_bodies: Vec<String>,
-    /// Severities of log records, in the words of their source.
+    /// Log severity texts to match.
     #[attr(default)]
     log_severity_texts: Vec<String>,
-    /// Names of metrics.
+    /// Metric names to match.
     #[attr(default)]
     metric_names: Vec<String>,
-    /// The `service.name` of the resource, for spans.
+    /// Values of the resource's `service.name` to match. Applies to spans.
     #[attr(default)]
     services: Vec<String>,
-    /// Kinds of spans: `SPAN_KIND_INTERNAL`, `SPAN_KIND_SERVER`, `SPAN_KIND_CLIENT`,
-    /// `SPAN_KIND_PRODUCER`, `SPAN_KIND_CONSUMER`.
+    /// Span kinds to match: `SPAN_KIND_INTERNAL`, `SPAN_KIND_SERVER`, `SPAN_KIND_CLIENT`,
+    /// `SPAN_KIND_PRODUCER` or `SPAN_KIND_CONSUMER`.
     #[attr(default)]
     span_kinds: Vec<String>,
-    /// Names of spans.
+    /// Span names to match.
     #[attr(default)]
     span_names: Vec<String>,
-    /// Attributes of log records and spans.
+    /// An attribute that a log record or span must have.
     #[block(name = "attribute")]
     attributes: Vec<AttributeBlock>,
-    /// Instrumentation scopes of log records and spans.
+    /// An instrumentation scope to match, for log records and spans.
     #[block(name = "library")]
     libraries: Vec<LibraryBlock>,
-    /// Severities of log records by their number.
+    /// Matches log records by severity number.
     #[block]
     log_severity: Option<SeverityBlock>,
-    /// How results of patterns are remembered.
+    /// Configures the Collector's regular expression cache.
     #[block]
     regexp: Option<RegexpBlock>,
-    /// Attributes of the resource. For metrics they are not looked at, as in Alloy.
+    /// An attribute that the resource must have. As in Alloy, it is ignored for metrics.
     #[block(name = "resource")]
     resources: Vec<AttributeBlock>,
 }
 
-/// How texts are compared.
+/// How strings are matched.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MatchType {
-    /// They are the same.
+    /// By equality.
     #[keyword("strict")]
     Strict,
-    /// A pattern is found in them.
+    /// By unanchored regular expression.
     #[keyword("regexp")]
     Regexp,
 }
 
-/// An attribute that must be there.
+/// A required attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AttributeBlock {
-    /// Its key.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// Its value: a string, a number or a boolean, and a pattern with `match_type = "regexp"`. Any value
-    /// will do when it is not set.
+    /// Value to match: a string, number or boolean, or a regular expression with
+    /// `match_type = "regexp"`. If unset, any value matches.
     #[attr]
     value: Option<Value>,
 }
@@ -91,18 +92,18 @@ impl AttributeBlock {
     }
 }
 
-/// An instrumentation scope.
+/// An instrumentation scope to match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct LibraryBlock {
-    /// Its name.
+    /// Scope name.
     #[attr]
     name: String,
-    /// Its version. Any will do when it is not set, and none when it is empty.
+    /// Scope version. If unset, any version matches. If empty, only scopes without a version match.
     #[attr]
     version: Option<String>,
 }
 
-/// A range of severities.
+/// A minimum severity.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SeverityBlock {
     /// Whether log records without a severity match.
@@ -113,19 +114,19 @@ pub(super) struct SeverityBlock {
     min: Severity,
 }
 
-/// What the Collector remembers of patterns. Here they are matched anew each time, in a time that is
-/// proportional to the text and no longer than a look into a cache: the results are the same.
+/// The Collector's cache of match results. Corten has no such cache: matching takes linear time,
+/// like a cache lookup, and gives the same results.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RegexpBlock {
-    /// Without a meaning: nothing is remembered.
+    /// Has no effect: results are not cached.
     #[attr(default = false)]
     cache_enabled: bool,
-    /// Without a meaning.
+    /// Has no effect: results are not cached.
     #[attr(default = 0)]
     cache_max_num_entries: u64,
 }
 
-/// The kinds of spans by their numbers.
+/// Span kind names, indexed by number.
 const SPAN_KINDS: [&str; 6] = [
     "SPAN_KIND_UNSPECIFIED",
     "SPAN_KIND_INTERNAL",
@@ -135,7 +136,7 @@ const SPAN_KINDS: [&str; 6] = [
     "SPAN_KIND_CONSUMER",
 ];
 
-/// A value of the language as that of an attribute; none if attributes have no such values.
+/// Converts a configuration value to an attribute value. Returns `None` for unsupported types.
 pub(super) fn encode(value: &Value) -> Option<Encoded<'static>> {
     Some(match value {
         Value::Bool(value) => (*value).into(),
@@ -148,17 +149,17 @@ pub(super) fn encode(value: &Value) -> Option<Encoded<'static>> {
     })
 }
 
-/// What a resource without a name counts as.
+/// The service name of a resource that has none.
 const NO_SERVICE: &str = "<nil-service-name>";
 
-/// The items of one signal that are to be changed.
+/// Selects the items of one signal.
 #[derive(Debug)]
 pub(super) struct Selection {
     include: Option<Matcher>,
     exclude: Option<Matcher>,
 }
 
-/// What the resource or the scope of an item has decided.
+/// The match state after checking an item's resource or scope.
 #[derive(Clone, Copy)]
 pub(super) struct Open {
     /// Whether `include` can still match.
@@ -168,10 +169,10 @@ pub(super) struct Open {
 }
 
 impl Selection {
-    /// The selection for one signal.
+    /// Compiles the selection for one signal.
     ///
     /// # Errors
-    /// In which block something is wrong or of no use for the signal, and what.
+    /// Fails if a block is invalid or does not apply to the signal.
     pub(super) fn new(
         signal: Signal,
         include: Option<&MatchBlock>,
@@ -188,7 +189,7 @@ impl Selection {
         })
     }
 
-    /// What is open behind a resource; none if nothing in it is selected.
+    /// Checks a resource. Returns `None` if none of its items can be selected.
     pub(super) fn resource(&self, resource: Resource<'_>) -> Option<Open> {
         let all = Open {
             include: true,
@@ -197,7 +198,7 @@ impl Selection {
         self.narrow(all, |matcher| matcher.has_resource(resource))
     }
 
-    /// What is open behind a scope.
+    /// Checks a scope. Returns `None` if none of its items can be selected.
     pub(super) fn scope(&self, open: Open, scope: Scope<'_>) -> Option<Open> {
         self.narrow(open, |matcher| matcher.has_scope(scope))
     }
@@ -217,7 +218,7 @@ impl Selection {
     }
 }
 
-/// One of the blocks, compiled for a signal.
+/// A match block, compiled for a signal.
 #[derive(Debug)]
 struct Matcher {
     services: Option<Texts>,
@@ -226,7 +227,7 @@ struct Matcher {
     item: Item,
 }
 
-/// What is wanted of a log record, a span or a metric itself.
+/// The conditions on the log record, span or metric itself.
 #[derive(Debug)]
 enum Item {
     Log {
@@ -244,7 +245,7 @@ enum Item {
 }
 
 impl Matcher {
-    /// None if the block does not narrow anything down for the signal.
+    /// Returns `None` if the block has no conditions for the signal.
     fn new(signal: Signal, block: &MatchBlock) -> Result<Option<Self>, String> {
         block.check_arguments(signal)?;
         let by = block.match_type;
@@ -368,7 +369,7 @@ impl SeverityBlock {
 }
 
 impl MatchBlock {
-    /// Refuses what the signal does not have, and a block that names nothing that it has.
+    /// Checks that the block has at least one property, and only properties of this signal.
     fn check_arguments(&self, signal: Signal) -> Result<(), String> {
         use Signal::{Logs, Metrics, Traces};
         let arguments: [(&str, bool, &[Signal]); 10] = [
@@ -400,7 +401,7 @@ impl MatchBlock {
                 .iter()
                 .filter(|(.., signals)| signals.contains(&signal));
             let known: Vec<&str> = known.map(|(name, ..)| *name).collect();
-            return Err(format!("it needs one of {}", known.join(", ")));
+            return Err(format!("it requires one of {}", known.join(", ")));
         }
         if let Some((name, ..)) = given.find(|(.., signals)| !signals.contains(&signal)) {
             return Err(format!("{signal} have no {name}"));
@@ -417,7 +418,7 @@ impl MatchBlock {
     }
 }
 
-/// Texts of which one must match.
+/// Matches a string against a list of alternatives.
 #[derive(Debug)]
 pub(super) enum Texts {
     Same(Vec<String>),
@@ -444,7 +445,7 @@ impl Texts {
     }
 }
 
-/// An attribute that must be there, with its value if one is asked for.
+/// A required attribute with an optional value.
 #[derive(Debug)]
 struct Wanted {
     key: String,
@@ -469,7 +470,7 @@ impl Wanted {
             (MatchType::Regexp, Some(_)) => {
                 let key = &block.key;
                 return Err(format!(
-                    "the value of {key:?} is no pattern but a number or boolean"
+                    "the value of {key:?} must be a regular expression, not a number or boolean"
                 ));
             }
         };
@@ -491,7 +492,7 @@ impl Wanted {
                 _ => false,
             },
             Some(WantedValue::Found(pattern)) => match value {
-                // Unlike as a text, a number never has an exponent here.
+                // Unlike `to_text`, this never uses an exponent.
                 Double(number) if number.is_finite() => pattern.is_match(&number.to_string()),
                 Text(_) | Bool(_) | Int(_) | Double(_) => pattern.is_match(&value.to_text()),
                 _ => false,

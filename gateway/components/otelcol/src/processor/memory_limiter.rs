@@ -1,7 +1,7 @@
-//! Refuses batches, so that their clients come back later, while too much memory is in use.
+//! Refuses data with a retryable error while memory usage is above a limit.
 //!
-//! Corten reserves memory before it reads a request, so what is in use is known at every moment:
-//! there is nothing to check at intervals, and no garbage to collect.
+//! Corten reserves memory before it reads a request, so usage is always known. There is no periodic
+//! check and no garbage collection.
 //!
 //! ```alloy
 //! otelcol.processor.memory_limiter "default" {
@@ -32,46 +32,46 @@ use syntax::ByteSize;
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, output::Outputs};
 
-/// Unit in which the Collector counts memory; what is less is cut off.
+/// The Collector rounds memory limits down to this unit.
 const MEBIBYTE: u64 = 1 << 20;
 
-/// Limits of memory in use.
+/// Arguments of `otelcol.processor.memory_limiter`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How often memory is looked at, in the Collector. Here it is looked at for each batch, and
-    /// this is how long a refused client is told to wait, though at least a second.
+    /// How long a refused client is told to wait before retrying, at least one second. Unlike the
+    /// Collector, Corten checks memory for every batch.
     #[attr]
     check_interval: Duration,
-    /// Memory that may be in use.
+    /// Hard limit on memory usage.
     #[attr(default = "0MiB")]
     limit: ByteSize,
-    /// The same in per cent of the process's memory budget.
+    /// Hard limit as a percentage of the process's memory budget.
     #[attr(default = 0)]
     limit_percentage: u32,
-    /// Without a meaning: there is no garbage collector. Accepted, because nothing then differs.
+    /// Has no effect: Corten has no garbage collector.
     #[attr(default = "30s")]
     max_gc_interval_when_hard_limited: Duration,
-    /// Without a meaning: there is no garbage collector.
+    /// Has no effect: Corten has no garbage collector.
     #[attr(default = "30s")]
     max_gc_interval_when_soft_limited: Duration,
-    /// Without a meaning: there is no garbage collector.
+    /// Has no effect: Corten has no garbage collector.
     #[attr(default = "0s")]
     min_gc_interval_when_hard_limited: Duration,
-    /// Without a meaning: there is no garbage collector.
+    /// Has no effect: Corten has no garbage collector.
     #[attr(default = "10s")]
     min_gc_interval_when_soft_limited: Duration,
-    /// Memory kept free of `limit`: batches are refused from `limit` less this on. A fifth of
-    /// `limit` when zero.
+    /// Headroom below `limit`. Data is refused when usage exceeds `limit` minus `spike_limit`. 0
+    /// means 20% of `limit`.
     #[attr(default = "0MiB")]
     spike_limit: ByteSize,
-    /// The same in per cent of the process's memory budget, for use with `limit_percentage`.
+    /// Headroom below `limit_percentage`, as a percentage of the process's memory budget.
     #[attr(default = 0)]
     spike_limit_percentage: u32,
-    /// Where the batches go.
+    /// Where to send the data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -80,39 +80,41 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         let refuse = |field, reason: &str| Err((field, reason.to_owned()));
         if self.check_interval.is_zero() {
-            return refuse("check_interval", "must be above zero");
+            return refuse("check_interval", "must be greater than 0");
         }
         let (limit, spike) = (self.limit.bytes(), self.spike_limit.bytes());
         if limit > 0 && self.limit_percentage > 0 {
-            return refuse("limit_percentage", "must not be set beside limit");
+            return refuse(
+                "limit_percentage",
+                "and limit are mutually exclusive; set only one",
+            );
         }
         if limit > 0 {
             if limit < MEBIBYTE {
                 return refuse("limit", "must be at least 1MiB");
             }
             return if spike >= limit {
-                refuse("spike_limit", "must be below limit")
+                refuse("spike_limit", "must be less than limit")
             } else {
                 self.check_intervals()
             };
         }
         if self.limit_percentage == 0 {
-            return refuse("limit", "must be above zero, or limit_percentage must be");
+            return refuse("limit", "or limit_percentage must be greater than 0");
         }
         if self.limit_percentage > 100 {
-            return refuse("limit_percentage", "must be from 1 to 100");
+            return refuse("limit_percentage", "must be between 1 and 100");
         }
         if !(1..self.limit_percentage).contains(&self.spike_limit_percentage) {
             return refuse(
                 "spike_limit_percentage",
-                "must be above 0 and below limit_percentage",
+                "must be greater than 0 and less than limit_percentage",
             );
         }
         self.check_intervals()
     }
 
-    /// The intervals of garbage collection, held to Alloy's rules so that a file that passes here
-    /// passes there.
+    /// Validates the garbage collection intervals like Alloy, so that configurations stay portable.
     fn check_intervals(&self) -> Result<(), (&'static str, String)> {
         for (floor, ceiling, name) in [
             (
@@ -128,7 +130,7 @@ impl Arguments {
         ] {
             if ceiling < floor {
                 let hard = name.replace("soft", "hard");
-                return Err((name, format!("must not be below {hard}")));
+                return Err((name, format!("must not be less than {hard}")));
             }
         }
         for (floor, ceiling, name) in [
@@ -145,13 +147,13 @@ impl Arguments {
         ] {
             if !ceiling.is_zero() && ceiling < floor {
                 let min = name.replace("max", "min");
-                return Err((name, format!("must not be below {min}")));
+                return Err((name, format!("must not be less than {min}")));
             }
         }
         Ok(())
     }
 
-    /// Bytes in use from which on batches are refused.
+    /// The soft limit in bytes, above which batches are refused.
     fn threshold(&self, budget: u64) -> u64 {
         let whole = |size: ByteSize| size.bytes() / MEBIBYTE * MEBIBYTE;
         if self.limit.bytes() > 0 {
@@ -164,15 +166,15 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Compares and hands on.
+/// The `otelcol.processor.memory_limiter` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -215,14 +217,14 @@ impl Consumer for Component {
     }
 }
 
-/// Whether a batch that holds `own` bytes of what is in use may go on.
+/// Admits or refuses a batch that accounts for `own` bytes of the current usage.
 fn admit(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), Refusal> {
     let (used, threshold) = (memory.used(), arguments.threshold(memory.limit()));
     if used <= threshold {
         return Ok(());
     }
     if own > threshold {
-        // Alone it is over the limit already: its client would come back for ever.
+        // The batch alone exceeds the limit, so a retry could never succeed.
         let message = format!("memory limit: {own} bytes in one request, {threshold} allowed");
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_fit_together_or_are_refused() {
+    fn limits_are_validated() {
         let mib = MEBIBYTE;
         for (arguments, field) in [
             (arguments(10 * mib, 0, (0, 0)), ""),
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_are_those_of_the_collector() {
+    fn thresholds_match_the_collector() {
         let mib = MEBIBYTE;
         assert_eq!(arguments(10 * mib, 0, (0, 0)).threshold(0), 8 * mib);
         assert_eq!(arguments(10 * mib, 4 * mib, (0, 0)).threshold(0), 6 * mib);
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_back_when_memory_is_free_again() {
+    fn refusal_is_retryable_until_memory_is_freed() {
         let memory = MemoryBudget::new(1000);
         let arguments = arguments(0, 0, (80, 20));
         let mut held = memory.reserve(601).unwrap();
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_never_fits_is_not_waited_for() {
+    fn oversized_batch_is_refused_permanently() {
         let memory = MemoryBudget::new(1000);
         let arguments = arguments(0, 0, (80, 20));
         let _held = memory.reserve(601).unwrap();

@@ -1,7 +1,6 @@
-//! Says of totals since when they count, where their senders do not.
+//! Sets the start time of cumulative data points that have none.
 //!
-//! When each series has begun is in memory: it outlives a change of the component, and not the process. After that
-//! they begin anew.
+//! Start times are kept in memory. They survive a reload but not a restart.
 //!
 //! ```alloy
 //! otelcol.processor.metric_start_time "default" {
@@ -39,40 +38,41 @@ use super::{
     series::{Tenants, convert, forward, lock},
 };
 
-/// How it is found out when series have begun. Points that say it themselves stay as they are, and so do metrics that
-/// can fall or say what has come since the last time.
+/// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time,
+/// non-monotonic metrics and delta metrics are left unchanged.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// `true_reset_point` counts from the first point that has come. `subtract_initial_point` does so, too, but
-    /// does not send that point, and takes it off the others. `start_time_metric` believes the metric
-    /// `process_start_time_seconds` in the same request, or counts since Corten has begun.
+    /// How to determine the start time. `true_reset_point` uses the time of a series' first data
+    /// point. `subtract_initial_point` does too, but drops that point and subtracts its value from
+    /// later ones. `start_time_metric` uses `process_start_time_seconds` from the same request, or
+    /// else Corten's start time.
     #[attr(default = Strategy::TrueResetPoint)]
     strategy: Strategy,
-    /// How long a series is remembered of which nothing comes.
+    /// How long a series is tracked after its last data point.
     #[attr(default = "10m")]
     gc_interval: Duration,
-    /// A pattern for the name of the metric that `start_time_metric` believes.
+    /// Regular expression for the name of the metric that the `start_time_metric` strategy reads.
     #[attr(default)]
     start_time_metric_regex: String,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// How it is found out when series have begun.
+/// How the start time of a series is determined.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// With their first point.
+    /// From its first data point.
     #[keyword("true_reset_point")]
     TrueResetPoint,
-    /// With their first point, which is taken off the others.
+    /// From its first data point, whose value is subtracted from later ones.
     #[keyword("subtract_initial_point")]
     SubtractInitialPoint,
-    /// A metric says it.
+    /// From a metric in the same request.
     #[keyword("start_time_metric")]
     StartTimeMetric,
 }
@@ -83,35 +83,30 @@ impl Arguments {
             return Err(("gc_interval", "must be greater than 0".to_owned()));
         }
         let pattern = search(&self.start_time_metric_regex).map(drop);
-        pattern.map_err(|error| {
-            (
-                "start_time_metric_regex",
-                format!("cannot be used: {error}"),
-            )
-        })
+        pattern.map_err(|error| ("start_time_metric_regex", format!("is invalid: {error}")))
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Completes metrics and hands them on.
+/// The `otelcol.processor.metric_start_time` component.
 pub struct Component {
     ctx: ComponentContext,
     gc_interval: Duration,
     strategy: Strategy,
-    /// The name of the metric that says when its sender has begun.
+    /// Matches the name of the start time metric.
     name: Arc<Regex>,
     tenants: Arc<Tenants<Starts>>,
     output: Arc<dyn Consumer>,
 }
 
-/// When the first component of this kind was made, in nanoseconds since 1970.
+/// When the first such component was built, as Unix time in nanoseconds.
 static BEGUN: LazyLock<u64> = LazyLock::new(clock::nanoseconds);
 
 impl graph::Component for Component {
@@ -169,7 +164,7 @@ impl Component {
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
-        // What was remembered stays so if the request is refused: when it comes again, it is recognised.
+        // No rollback is needed if the request is refused: a retry gets the same start times.
         let converted = convert(&self.ctx, &batch, move |body| {
             let begin = match strategy {
                 Strategy::TrueResetPoint => Begin::AtFirst,
@@ -183,7 +178,7 @@ impl Component {
     }
 }
 
-/// When the sender of a request has begun, in nanoseconds since 1970, as a metric in it says in seconds.
+/// Reads the sender's start time from a metric in the request, as Unix time in nanoseconds.
 fn stated(body: &[u8], name: &Regex) -> Option<u64> {
     let scopes = resources(body).flat_map(Resource::scopes);
     let mut metrics = scopes.flat_map(Scope::entries).map(Metric::new);

@@ -1,4 +1,4 @@
-//! Components that change batches, or decide about them, on their way.
+//! The `otelcol.processor.*` components.
 
 pub mod attributes;
 pub mod batch;

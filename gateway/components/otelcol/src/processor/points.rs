@@ -1,4 +1,4 @@
-//! Sums and gauges for tests, and an output that shows them.
+//! Test helpers that build sums and gauges and record output.
 
 use std::sync::{
     Mutex,
@@ -21,7 +21,7 @@ use protos::{
 pub(super) const CUMULATIVE: i32 = 2;
 pub(super) const DELTA: i32 = 1;
 
-/// What came, a line for each request.
+/// Records one line per request.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) is_full: AtomicBool,
@@ -41,7 +41,7 @@ impl Consumer for Output {
     }
 }
 
-/// `name{attribute}=value@time` for each point, with a plus before the value if it is no total.
+/// Formats each data point as `name{attribute}=value@time`, with `+` before delta values.
 pub(super) fn shown(body: &[u8]) -> String {
     let request = ExportMetricsServiceRequest::decode(body).unwrap();
     let scopes = request

@@ -1,9 +1,9 @@
-//! Keeps a share of the spans and log records, and drops the others.
+//! Keeps a percentage of spans and log records and drops the rest.
 //!
-//! Which ones is decided by a random number that all spans of a trace have in common, so that a trace is
-//! kept whole, and the same one by every gateway. What is kept says how likely that was, in its
-//! `tracestate` or its attributes, so that backends can count what it stands for. What is dropped is
-//! counted by reason in `corten_ledger_items_total`.
+//! The decision is based on randomness that all spans of a trace share, so every gateway keeps the
+//! same, complete traces. Kept items record their sampling probability in `tracestate` or in
+//! attributes, so that backends can compute adjusted counts. Dropped items are counted by reason in
+//! `corten_ledger_items_total`.
 //!
 //! ```alloy
 //! otelcol.processor.probabilistic_sampler "tenth" {
@@ -45,64 +45,64 @@ use super::{
     edited::{Edited, rewrite},
 };
 
-/// Attributes in which a log record says how it was sampled so far.
+/// The attributes that hold a log record's sampling state.
 const THRESHOLD: &str = "sampling.threshold";
 const RANDOMNESS: &str = "sampling.randomness";
 
-/// The attribute by which a span asks to be kept, or not to be.
+/// The attribute with which a span overrides the sampling decision.
 const PRIORITY: &str = "sampling.priority";
 
-/// The field of a span that holds its trace state.
+/// The field number of a span's trace state.
 const TRACE_STATE: u32 = 3;
 
-/// How much is kept, and by what it is decided.
+/// Arguments of `otelcol.processor.probabilistic_sampler`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether log records are told apart by their trace's id (`traceID`) or by `from_attribute` alone
-    /// (`record`), with `mode = "hash_seed"`.
+    /// Source of randomness for log records in `hash_seed` mode: `traceID`, or `record` to use only
+    /// `from_attribute`.
     #[attr(default = AttributeSource::TraceId)]
     attribute_source: AttributeSource,
-    /// Whether items are dropped of which it cannot be decided: those without a random number, with a
-    /// broken `tracestate`, or that were sampled before in a way that `mode` does not go on with.
-    /// Otherwise they are kept.
+    /// Whether to drop items that cannot be sampled: those without randomness, with an invalid
+    /// `tracestate`, or sampled earlier in a way that is incompatible with `mode`. If `false`, they
+    /// are kept.
     #[attr(default = true)]
     fail_closed: bool,
-    /// The attribute by which log records without a trace are told apart, with `mode = "hash_seed"`.
+    /// Attribute to hash for log records without a trace ID, in `hash_seed` mode.
     #[attr(default)]
     from_attribute: String,
-    /// What is hashed with each trace's id. Gateways that are to keep the same traces need the same
-    /// number, and one behind the other that are to keep a share each need different ones.
+    /// Seed for hashing trace IDs. Gateways that must keep the same traces need the same seed.
+    /// Successive sampling tiers need different seeds.
     #[attr(default = 0)]
     hash_seed: u32,
-    /// `hash_seed` decides by a hash of the trace's id, `proportional` and `equalizing` by the random
-    /// number in it, as OpenTelemetry's samplers do: `proportional` keeps the stated share of what comes,
-    /// `equalizing` the stated share of what there was before anybody sampled. (Alloy's page names
-    /// another default; its code has this one.)
+    /// Sampling mode. `hash_seed` hashes the trace ID. `proportional` and `equalizing` use the
+    /// trace's randomness, like OpenTelemetry SDK samplers: `proportional` keeps the percentage of
+    /// the incoming items, and `equalizing` the percentage of the original, unsampled items. The
+    /// default matches Alloy's behavior rather than its documentation.
     #[attr(default = Mode::HashSeed)]
     mode: Mode,
-    /// The share that is kept, in per cent; from 100 on everything is.
+    /// Percentage of items to keep. 100 or more keeps everything.
     #[attr(default = 0.0)]
     sampling_percentage: f32,
-    /// Hexadecimal digits of the thresholds that items carry, from 1 to 14.
+    /// Number of hexadecimal digits used to encode sampling thresholds, from 1 to 14.
     #[attr(default = 4)]
     sampling_precision: u32,
-    /// The attribute in which log records state a share of their own, in per cent up to 100. Other values
-    /// do not count.
+    /// Log record attribute that overrides the sampling percentage for that record. Values outside
+    /// the range up to 100 are ignored.
     #[attr(default)]
     sampling_priority: String,
-    /// Where spans and log records go. Metrics are refused: there is no sampling of them.
+    /// Where to send spans and log records. Metrics cannot be sampled and are refused.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// By what log records are told apart.
+/// The source of randomness for log records.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttributeSource {
-    /// Their trace's id, if they have one.
+    /// The trace ID, if there is one.
     #[keyword("traceID")]
     TraceId,
     /// An attribute.
@@ -110,16 +110,16 @@ pub enum AttributeSource {
     Record,
 }
 
-/// How it is decided.
+/// A sampling mode.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// By a hash.
+    /// Hashes the trace ID with a seed.
     #[keyword("hash_seed", "")]
     HashSeed,
-    /// By the random number of the trace, as a share of what there was at first.
+    /// Samples to a fraction of the original, unsampled items.
     #[keyword("equalizing")]
     Equalizing,
-    /// By the random number of the trace, as a share of what comes.
+    /// Samples a fraction of the incoming items.
     #[keyword("proportional")]
     Proportional,
 }
@@ -128,28 +128,28 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         let share = f64::from(self.sampling_percentage) / 100.0;
         if !share.is_finite() || share < 0.0 {
-            return Err(("sampling_percentage", "must be 0 or more".to_owned()));
+            return Err(("sampling_percentage", "must not be negative".to_owned()));
         }
         if share > 0.0 && share < PROBABILITY_MIN {
-            let reason = "is too small to be stated with 14 hexadecimal digits";
+            let reason = "is too small to encode in 14 hexadecimal digits";
             return Err(("sampling_percentage", reason.to_owned()));
         }
         match (1..=DIGITS).contains(&self.sampling_precision) {
             true => Ok(()),
-            false => Err(("sampling_precision", "must be from 1 to 14".to_owned())),
+            false => Err(("sampling_precision", "must be between 1 and 14".to_owned())),
         }
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs and traces.
+    /// Accepts logs and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Decides and hands on what is kept.
+/// The `otelcol.processor.probabilistic_sampler` component.
 pub type Component = Processing<Sampler>;
 
 impl Processor for Sampler {
@@ -178,7 +178,7 @@ impl Processor for Sampler {
     ) -> Result<(), Refusal> {
         let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
         if signal == Signal::Metrics {
-            let message = "metrics cannot be sampled: lead them past the probabilistic_sampler";
+            let message = "metrics cannot be sampled; route them around the probabilistic_sampler";
             return Err(Refusal::invalid("not_sampled", message));
         }
         let mut dropped = Dropped::default();
@@ -198,11 +198,11 @@ impl Processor for Sampler {
 /// Why an item is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
-    /// Its random number does not reach the threshold.
+    /// Its randomness is below the threshold.
     Sampled,
-    /// It asks for it.
+    /// Its priority attribute requests it.
     Priority,
-    /// It cannot be decided.
+    /// No decision is possible.
     Undecided,
 }
 
@@ -214,16 +214,16 @@ impl Reason {
     ];
 }
 
-/// Items that were dropped, by reason.
+/// Number of dropped items per reason.
 type Dropped = [u64; Reason::ALL.len()];
 
-/// The rules, ready to be applied.
+/// The compiled sampling settings.
 #[derive(Debug)]
 pub struct Sampler {
     method: Method,
     fail_closed: bool,
     precision: u32,
-    /// Whether log records are told apart by their trace.
+    /// Whether log records are sampled by trace ID.
     by_trace: bool,
     from_attribute: String,
     priority: String,
@@ -237,31 +237,31 @@ enum Method {
     Proportional(f64),
 }
 
-/// How an item says that it was sampled so far.
+/// The sampling state that an item carries from earlier samplers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Past {
     threshold: Option<Threshold>,
     randomness: Option<Randomness>,
 }
 
-/// What is known of an item.
+/// The sampling inputs of an item.
 #[derive(Default)]
 struct Item<'a> {
-    /// None if it cannot be read.
+    /// `None` if it is invalid.
     past: Option<Past>,
     trace_id: Option<&'a [u8; 16]>,
-    /// What else tells it from others.
+    /// The value to hash if there is no trace ID.
     attribute: Option<Cow<'a, [u8]>>,
-    /// The threshold that it asks for.
+    /// The threshold from its priority attribute.
     wish: Option<Threshold>,
 }
 
-/// What becomes of an item: it is kept with this past, or as it is, or dropped.
+/// The decision for an item: keep it with a new sampling state, keep it unchanged, or drop it.
 type Fate = Result<Option<Past>, Reason>;
 
 impl Sampler {
     fn of(arguments: &Arguments) -> Self {
-        // A share above everything is everything.
+        // Percentages above 100 keep everything.
         let percentage = arguments.sampling_percentage.min(100.0);
         let share = f64::from(percentage) / 100.0;
         let method = match arguments.mode {
@@ -273,7 +273,7 @@ impl Sampler {
             Mode::Proportional => Method::Proportional(share),
             Mode::HashSeed => {
                 const BUCKETS: u16 = 1 << 14;
-                // In single precision and cut off, as the Collector has always done it.
+                // Use single precision and truncate, to match the Collector.
                 let kept = (percentage * (f32::from(BUCKETS) / 100.0)) as u64;
                 match kept {
                     0 => Method::Never,
@@ -294,7 +294,7 @@ impl Sampler {
         }
     }
 
-    /// What is kept of a request, or none if it stays as it is.
+    /// Returns the sampled request, or `None` if nothing changes.
     fn edit(&self, signal: Signal, body: &[u8], dropped: &mut Dropped) -> Option<Vec<u8>> {
         edit(signal, body, |resource| {
             resource.each(&mut |scope| {
@@ -374,13 +374,13 @@ impl Sampler {
         matches!(self.method, Method::Hash { .. })
     }
 
-    /// Decides, in the steps of the Collector's sampler. A span says by which number it was decided even
-    /// if it had none.
+    /// Decides with the same steps as the Collector's sampler. A span records the randomness used
+    /// even if it had none.
     fn decide(&self, item: &Item<'_>, is_span: bool) -> Fate {
         let (mut past, randomness) = self.randomness(item, is_span);
         let mut is_decidable = randomness.is_some() && item.past.is_some();
         if self.hashes() {
-            // Who sampled before by another method would be counted wrong.
+            // Hashing on top of another sampler would give wrong adjusted counts.
             is_decidable &= item.past == Some(Past::default());
         }
         let number = randomness.unwrap_or(Randomness::KEPT);
@@ -390,7 +390,7 @@ impl Sampler {
                 .threshold
                 .is_some_and(|threshold| !threshold.keeps(number))
         {
-            // It should have been dropped before: its threshold is a lie.
+            // The threshold is inconsistent: it should already have dropped the item.
             past.threshold = None;
             is_decidable = false;
         }
@@ -408,13 +408,13 @@ impl Sampler {
             });
         }
         Ok(past.map(|past| Past {
-            // What was left out before cannot come back.
+            // The threshold can only increase.
             threshold: past.threshold.max(Some(threshold)),
             ..past
         }))
     }
 
-    /// The random number of an item, and its past as it is to be gone on with, if it is.
+    /// Returns the sampling state to update, if any, and the item's randomness.
     fn randomness(&self, item: &Item<'_>, is_span: bool) -> (Option<Past>, Option<Randomness>) {
         let past = item.past;
         let seed = match self.method {
@@ -439,7 +439,7 @@ impl Sampler {
         (past, hashed)
     }
 
-    /// The threshold for an item with this past.
+    /// Returns the threshold for an item with the given sampling state.
     fn threshold(&self, past: Past) -> Threshold {
         match self.method {
             Method::Never => Threshold::NEVER,
@@ -453,7 +453,7 @@ impl Sampler {
         }
     }
 
-    /// The threshold for the share that a log record asks for.
+    /// Converts a log record's priority percentage to a threshold.
     fn share(&self, value: &AttributeValue<'_>) -> Option<Threshold> {
         let percentage = match value {
             AttributeValue::Int(value) => *value as f64,
@@ -464,13 +464,13 @@ impl Sampler {
     }
 }
 
-/// The id of a trace, if it is one.
+/// Returns the trace ID if it is valid.
 fn trace_id(bytes: &[u8]) -> Option<&[u8; 16]> {
     let id: Option<&[u8; 16]> = bytes.try_into().ok();
     id.filter(|id| **id != [0; 16])
 }
 
-/// Whether a span asks to be kept or dropped. Who sent it may have lost the type.
+/// Interprets a span's `sampling.priority`. Some senders encode it as a string.
 fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
     let number = match value {
         AttributeValue::Int(value) => *value as f64,
@@ -485,7 +485,7 @@ fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
     }
 }
 
-/// How a log record says that it was sampled; none if it says something broken.
+/// Parses a log record's sampling attributes. Returns `None` if they are invalid.
 fn past(
     threshold: Option<AttributeValue<'_>>,
     randomness: Option<AttributeValue<'_>>,
@@ -505,7 +505,7 @@ fn past(
     }
 }
 
-/// What of an attribute is hashed.
+/// Returns the bytes of an attribute to hash.
 fn bytes<'a>(value: &AttributeValue<'a>) -> Option<Cow<'a, [u8]>> {
     let bytes = match value {
         AttributeValue::Bytes(bytes) => Cow::Borrowed(*bytes),

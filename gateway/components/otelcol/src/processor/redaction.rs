@@ -1,5 +1,5 @@
-//! Removes attributes that are not allowed, and masks what must not be seen in the others and in the bodies of log
-//! records.
+//! Removes attributes that are not on an allowlist, and masks sensitive values in attributes and
+//! log bodies.
 //!
 //! ```alloy
 //! otelcol.processor.redaction "default" {
@@ -30,10 +30,11 @@
 //! }
 //! ```
 //!
-//! The sanitizers take ids out of URLs and literals out of statements, so that spans of the same kind have the same name.
-//! The body of a log record does not say what it is: it is taken for a statement of each database that is enabled, so
-//! numbers and texts in quotes go. Other logs should go another way. (The Collector takes it for a URL, too, and leaves a
-//! `*` of most lines.)
+//! The sanitizers remove IDs from URLs and literals from database statements, which reduces the
+//! cardinality of span names. A log body has no type information, so it is treated as a statement
+//! of every enabled database and loses its numbers and quoted strings. Route other logs around this
+//! processor. The Collector also treats bodies as URLs, which reduces most lines to `*`; Corten
+//! does not.
 
 mod mask;
 mod rules;
@@ -58,54 +59,56 @@ use super::{
     edited::{Edited, replace, request},
 };
 
-/// What may be seen: of resources, scopes, log records, spans with their events and links, and data points.
+/// Arguments of `otelcol.processor.redaction`. They apply to the attributes of resources, scopes,
+/// log records, spans, span events, span links and data points.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether attributes with any key stay.
+    /// Whether to keep all attributes, disabling the allowlist.
     #[attr(default = false)]
     allow_all_keys: bool,
-    /// The keys of attributes that stay. Without any, and without `allow_all_keys`, none does.
+    /// Attribute keys to keep. If this is empty and `allow_all_keys` is `false`, all attributes are
+    /// removed.
     #[attr(default)]
     allowed_keys: Vec<String>,
-    /// Keys of attributes that stay as they are, whatever is in them.
+    /// Attribute keys that are never removed or masked.
     #[attr(default)]
     ignored_keys: Vec<String>,
-    /// Patterns that are found in such keys.
+    /// Regular expressions for attribute keys that are never removed or masked.
     #[attr(default)]
     ignored_key_patterns: Vec<String>,
-    /// Patterns that are found in the keys of attributes whose values are masked.
+    /// Regular expressions for attribute keys whose whole values are masked.
     #[attr(default)]
     blocked_key_patterns: Vec<String>,
-    /// Patterns that are found in values which stay as they are.
+    /// Regular expressions for values that are never masked.
     #[attr(default)]
     allowed_values: Vec<String>,
-    /// Patterns of what is masked in values.
+    /// Regular expressions for the parts of values to mask.
     #[attr(default)]
     blocked_values: Vec<String>,
-    /// What stands in the place of what is masked: its digest by `md5`, `sha1`, `sha3`, `hmac-sha256` or
-    /// `hmac-sha512`, and `****` without it.
+    /// Hash that replaces masked text: `md5`, `sha1`, `sha3`, `hmac-sha256` or `hmac-sha512`. If
+    /// empty, the replacement is `****`.
     #[attr(default)]
     hash_function: String,
-    /// The key for `hmac-sha256`, of 32 bytes at least, or for `hmac-sha512`, of 64.
+    /// HMAC key. It must have at least 32 bytes for `hmac-sha256` and 64 for `hmac-sha512`.
     #[attr]
     hmac_key: Option<Secret>,
-    /// Whether attributes are looked at that are no text. Where something is masked they become one.
+    /// Whether to also check non-string attributes. A masked attribute becomes a string.
     #[attr(default = false)]
     redact_all_types: bool,
-    /// Which attributes say what was done.
+    /// Level of detail of the attributes that summarize the redaction.
     #[attr(default = Summary::None)]
     summary: Summary,
-    /// What is done with URLs; without this block nothing.
+    /// Configures URL sanitization, which is off by default.
     #[block]
     url_sanitizer: Option<UrlSanitizer>,
-    /// What is done with statements of databases; without this block nothing.
+    /// Configures database statement sanitization, which is off by default.
     #[block]
     db_sanitizer: Option<DbSanitizer>,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -116,18 +119,18 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Redacts requests and hands them on.
+/// The `otelcol.processor.redaction` component.
 pub type Component = Processing<Redactor>;
 
-/// The rules, which large requests take to another thread.
+/// Holds the rules in an `Arc`, because large requests are redacted on a blocking thread.
 #[derive(Debug)]
 pub struct Redactor {
     rules: Arc<Rules>,
@@ -165,7 +168,7 @@ impl Processor for Redactor {
         let rules = self.rules.clone();
         let work = offload(body.len(), move || rules.apply(signal, &body));
         let edited = work.await.map_err(|error| {
-            let message = format!("nothing was redacted: {error}");
+            let message = format!("failed to redact request: {error}");
             Refusal::unavailable("not_redacted", message)
         })?;
         if let Some(body) = edited {

@@ -1,9 +1,8 @@
-//! Adds to the resource of everything that passes what is known of the machine: its name, its system, its
-//! place in a cloud.
+//! Adds attributes about the host, its operating system and its cloud environment to all resources.
 //!
-//! The machine is looked at once, when the component starts. What arrives meanwhile waits, as long as
-//! `timeout` at most. A detector that fails makes the component unhealthy; what the others found is added
-//! all the same.
+//! Detection runs once, when the component starts. Data that arrives in the meantime waits for up
+//! to `timeout`. If a detector fails, the component becomes unhealthy, but the other detectors'
+//! attributes are still added.
 //!
 //! ```alloy
 //! otelcol.processor.resourcedetection "default" {
@@ -51,45 +50,44 @@ use super::{
     edited::{Edited, rewrite},
 };
 
-/// The conventions by which attributes are named.
+/// The schema URL of the semantic conventions in use.
 const SCHEMA: &str = "https://opentelemetry.io/schemas/1.40.0";
 
-/// The field of a resource's entries that names them.
+/// The field number of a resource's schema URL.
 const SCHEMA_URL: u32 = 3;
 
-/// Who is asked, and what is done with the answers.
+/// Arguments of `otelcol.processor.resourcedetection`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Who is asked. Where two know the same attribute, the first is believed.
+    /// Detectors to run. If several detect the same attribute, the first one wins.
     #[attr(default = ["env"])]
     detectors: Vec<Detector>,
-    /// Whether it is a failure if a detector has nobody to ask, because the machine is not in its cloud.
-    /// Otherwise it has found nothing.
+    /// Whether an unreachable metadata service is an error. If `false`, the detector adds nothing.
     #[attr(default = false)]
     fail_on_missing_metadata: bool,
-    /// Whether attributes that a resource already has are replaced.
+    /// Whether to overwrite existing resource attributes.
     #[attr(default = true)]
     r#override: bool,
-    /// How long the detectors may take, all at the same time.
+    /// Timeout for the detectors, which run concurrently.
     #[attr(default = "5s")]
     timeout: Duration,
     #[squash]
     blocks: Blocks,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Who knows something of the machine.
+/// A resource detector.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detector {
     /// Akamai's metadata service.
     Akamai,
-    /// Azure's metadata service, in a cluster.
+    /// Azure's metadata service, on AKS.
     Aks,
     /// Alibaba Cloud's metadata service.
     AlibabaEcs,
@@ -99,17 +97,17 @@ pub enum Detector {
     Consul,
     /// DigitalOcean's metadata service.
     Digitalocean,
-    /// A Docker engine.
+    /// The Docker daemon.
     Docker,
-    /// A file of Dynatrace's agent.
+    /// The Dynatrace agent's metadata file.
     Dynatrace,
     /// The instance metadata service of EC2.
     Ec2,
     /// The task metadata endpoint of ECS.
     Ecs,
-    /// The cluster, if it is one of EKS.
+    /// The Kubernetes API, on EKS.
     Eks,
-    /// A file on machines of Elastic Beanstalk.
+    /// The X-Ray configuration file on Elastic Beanstalk.
     Elasticbeanstalk,
     /// `OTEL_RESOURCE_ATTRIBUTES`.
     Env,
@@ -119,15 +117,15 @@ pub enum Detector {
     Heroku,
     /// Hetzner's metadata service.
     Hetzner,
-    /// What kubeadm left in a cluster.
+    /// The kubeadm configuration in the cluster.
     Kubeadm,
-    /// The node, as its cluster knows it.
+    /// The Kubernetes node object.
     KubernetesNode,
     /// Lambda's environment variables.
     Lambda,
     /// OpenStack's metadata service.
     Nova,
-    /// Finds nothing: Corten does not speak with the API of OpenShift.
+    /// Detects nothing: the OpenShift API is not supported.
     Openshift,
     /// Oracle Cloud's metadata service.
     Oraclecloud,
@@ -146,35 +144,36 @@ pub enum Detector {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.detectors.is_empty() {
-            return Err(("detectors", "must have one at least".to_owned()));
+            return Err(("detectors", "must not be empty".to_owned()));
         }
         Ok(())
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "has openshift, which finds nothing: Corten does not speak with the API of OpenShift; set \
-                   what it would find in OTEL_RESOURCE_ATTRIBUTES and use env";
+        let why = "contains openshift, which detects nothing because the OpenShift API is not \
+             supported; set the attributes in OTEL_RESOURCE_ATTRIBUTES and use the env \
+             detector";
         let is_asked = self.detectors.contains(&Detector::Openshift);
         is_asked.then_some(("detectors", why))
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds what was found, and hands on.
+/// The `otelcol.processor.resourcedetection` component.
 pub type Component = Processing<Detection>;
 
-/// Where to look, and what was found.
+/// Runs the detectors and holds their result.
 pub struct Detection {
     arguments: Arguments,
     around: Around,
-    /// What was found, once it is; nothing if the component ended before.
+    /// The detected attributes. `None` if the component stopped first.
     found: SetOnce<Option<Found>>,
 }
 
@@ -207,7 +206,7 @@ impl Processor for Detection {
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let Some(found) = self.found.wait().await else {
-            let message = "the gateway stops before it knows where it runs";
+            let message = "component stopped before resource detection completed";
             return Err(Refusal::unavailable("detecting", message));
         };
         let items = batch.items();
@@ -229,7 +228,7 @@ impl Processor for Detection {
             }
             found
         });
-        // Fails only if it is set, which happens once.
+        // The cell is set only here, so this cannot fail.
         let _ = self.found.set(found);
         stop.cancelled().await;
         Ok(())
@@ -237,7 +236,7 @@ impl Processor for Detection {
 }
 
 impl Found {
-    /// The request with what was found in each of its resources, or none if all of them had it.
+    /// Adds the attributes to each resource. Returns `None` if nothing changes.
     fn add_to(&self, signal: Signal, body: &[u8], replaces: bool) -> Option<Vec<u8>> {
         edit(signal, body, |resource| {
             resource.attributes(|list| {

@@ -1,4 +1,4 @@
-//! What processors remember of the series of each tenant, to make totals of increments or the other way round.
+//! Per-tenant series state for the processors that convert temporality.
 
 use std::{
     collections::HashMap,
@@ -22,10 +22,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::edited::{Edited, replace, request};
 
-/// The longest pause between two looks for series that are to be forgotten.
+/// Maximum interval between sweeps for idle series.
 const SWEEP: Duration = Duration::from_secs(60);
 
-/// The series of each tenant.
+/// The series state of each tenant.
 #[derive(Debug)]
 pub(super) struct Tenants<S>(Mutex<HashMap<Tenant, Arc<Mutex<S>>>>);
 
@@ -44,7 +44,7 @@ impl<S: Remembered> Tenants<S> {
         }
     }
 
-    /// Forgets series of which nothing has come for so long, until told to stop.
+    /// Periodically evicts series that have been idle for `age`, until cancelled.
     pub(super) async fn sweep(&self, age: Duration, stop: CancellationToken) {
         let pause = age.clamp(Duration::from_secs(1), SWEEP);
         while stop.run_until_cancelled(sleep(pause)).await.is_some() {
@@ -58,7 +58,7 @@ impl<S: Remembered> Tenants<S> {
         for series in all {
             lock(&series).forget(before);
         }
-        // Who has asked for them just now may have some soon.
+        // Keep empty state that a request is currently using.
         lock(&self.0).retain(|_, series| Arc::strong_count(series) > 1 || !lock(series).is_empty());
     }
 
@@ -68,7 +68,8 @@ impl<S: Remembered> Tenants<S> {
     }
 }
 
-/// What a request has changed, which is taken back unless it arrives.
+/// A request's changes to the series state. They are rolled back on drop unless the request became
+/// durable.
 pub(super) struct Sending<S: Revocable> {
     series: Arc<Mutex<S>>,
     parts: S::Parts,
@@ -97,10 +98,10 @@ impl<S: Revocable> Drop for Sending<S> {
     }
 }
 
-/// Does work on the metrics of a batch, elsewhere if they are many.
+/// Runs `work` on a batch's metrics, on a blocking thread if they are large.
 ///
 /// # Errors
-/// If it has none, or the work fails.
+/// Fails if the batch is not metrics or `work` panics.
 pub(super) async fn convert<T: Send + 'static>(
     ctx: &ComponentContext,
     batch: &Batch,
@@ -108,17 +109,17 @@ pub(super) async fn convert<T: Send + 'static>(
 ) -> Result<T, Refusal> {
     let (signal, body) = request(batch)?;
     if signal != Signal::Metrics {
-        let message = format!("{} takes metrics, and no {signal}", ctx.id());
+        let message = format!("{} accepts only metrics, not {signal}", ctx.id());
         return Err(Refusal::invalid("unsupported", message));
     }
     let converted = offload(body.len(), move || work(body)).await;
     converted.map_err(|error| {
-        let message = format!("the metrics were not converted: {error}");
+        let message = format!("failed to convert metrics: {error}");
         Refusal::unavailable("not_converted", message)
     })
 }
 
-/// Hands on what a batch of metrics was converted to, and says what is left out.
+/// Forwards the converted metrics and counts the dropped data points.
 pub(super) async fn forward(
     ctx: &ComponentContext,
     output: &dyn Consumer,
@@ -142,6 +143,6 @@ pub(super) async fn forward(
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere leaves a series converted or not, and never half.
+    // A panic cannot leave a series half converted.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Renames spans, takes attributes out of their names, and sets their status.
+//! Renames spans, extracts attributes from their names, and sets their status.
 //!
 //! ```alloy
 //! otelcol.processor.span "routes" {
@@ -39,87 +39,85 @@ use super::{
     matching::{MatchBlock, Selection},
 };
 
-/// The fields of a span that are changed, beside its attributes.
+/// The field numbers of a span's name and status.
 const NAME: u32 = 5;
 const STATUS: u32 = 15;
 
-/// What is changed, and of which spans. The name comes first, then the status.
+/// Arguments of `otelcol.processor.span`. The name is changed before the status.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What spans must be like to be changed. All others go on as they are. A span that `exclude` matches
-    /// too is not changed.
+    /// Modifies only matching spans. `exclude` takes precedence.
     #[block]
     include: Option<MatchBlock>,
-    /// What spans are like that are not changed.
+    /// Leaves matching spans unchanged.
     #[block]
     exclude: Option<MatchBlock>,
-    /// How spans are called.
+    /// Configures how spans are renamed.
     #[block]
     name: Option<NameBlock>,
-    /// The status that spans get.
+    /// Sets the span status.
     #[block]
     status: Option<StatusBlock>,
-    /// Where spans go. Logs and metrics are refused.
+    /// Where to send the spans. Logs and metrics are refused.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// The name of a span, and what is in it.
+/// Configures how spans are renamed.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct NameBlock {
-    /// Attributes whose values make the new name. A span that misses one of them keeps its name.
+    /// Attributes whose values form the new name. A span that lacks any of them keeps its name.
     #[attr(default)]
     from_attributes: Vec<String>,
-    /// What stands between these values.
+    /// Separator between the attribute values.
     #[attr(default)]
     separator: String,
-    /// What is taken out of the name.
+    /// Extracts attributes from the span name.
     #[block]
     to_attributes: Option<ToAttributes>,
 }
 
-/// Attributes that are taken out of the name. In their place it gets their keys, in braces.
+/// Extracts attributes from the span name, and replaces each extracted part with `{key}`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ToAttributes {
-    /// Patterns that are looked for in the name, one after the other. What a named group finds becomes the
-    /// attribute of that name.
+    /// Regular expressions applied to the name, in order. Each named group becomes an attribute.
     #[attr]
     rules: Vec<String>,
-    /// Whether the first pattern that is found is the last one that is looked for.
+    /// Whether to stop after the first rule that matches.
     #[attr(default = false)]
     break_after_match: bool,
-    /// Whether the name stays as it is.
+    /// Whether to leave the name unchanged.
     #[attr(default = false)]
     keep_original_name: bool,
 }
 
-/// A status.
+/// The status to set.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StatusBlock {
-    /// `Ok`, `Error` or `Unset`.
+    /// Status code: `Ok`, `Error` or `Unset`.
     #[attr]
     code: Code,
-    /// What went wrong, with `Error` alone.
+    /// Status description. Allowed only with the code `Error`.
     #[attr(default)]
     description: String,
 }
 
-/// The codes of a status.
+/// A span status code.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// Nobody said.
+    /// No status.
     #[keyword("Unset")]
     Unset,
-    /// It went well.
+    /// Success.
     #[keyword("Ok")]
     Ok,
-    /// It failed.
+    /// Failure.
     #[keyword("Error")]
     Error,
 }
@@ -141,7 +139,7 @@ impl ToAttributes {
 impl StatusBlock {
     fn check(&self) -> Result<(), (&'static str, &'static str)> {
         match self.code != Code::Error && !self.description.is_empty() {
-            true => Err(("description", "is only for the code Error")),
+            true => Err(("description", "is allowed only with the code Error")),
             false => Ok(()),
         }
     }
@@ -169,7 +167,7 @@ impl Arguments {
         });
         if !has_name && self.status.is_none() {
             let reason =
-                "or status must say what is changed: from_attributes, to_attributes or a code";
+                "or status must specify a change: from_attributes, to_attributes or a code";
             return Err(("name", reason.to_owned()));
         }
         self.selection().map(drop)
@@ -180,15 +178,15 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes traces.
+    /// Accepts traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Changes spans and hands them on.
+/// The `otelcol.processor.span` component.
 pub type Component = Processing<Editor>;
 
 impl Processor for Editor {
@@ -216,7 +214,8 @@ impl Processor for Editor {
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         if batch.payload.otlp()?.signal() != Signal::Traces {
-            let message = "only traces have spans: lead logs and metrics past the processor";
+            let message =
+                "otelcol.processor.span accepts only traces; route logs and metrics around it";
             return Err(Refusal::invalid("no_spans", message));
         }
         let items = batch.items();
@@ -227,7 +226,7 @@ impl Processor for Editor {
     }
 }
 
-/// What is done to spans.
+/// The compiled span modifications.
 #[derive(Debug)]
 pub struct Editor {
     selection: Selection,
@@ -257,7 +256,7 @@ impl Editor {
         })
     }
 
-    /// The request with its spans changed, or none if it stays as it is.
+    /// Returns the edited request, or `None` if nothing changes.
     fn edit(&self, body: &[u8]) -> Option<Vec<u8>> {
         edit(Signal::Traces, body, |resource| {
             let Some(open) = self.selection.resource(Resource::new(resource.bytes())) else {
@@ -308,7 +307,7 @@ impl Editor {
         }
     }
 
-    /// The name that a span's attributes make, if it has them all.
+    /// Builds a name from a span's attributes, if it has all of them.
     fn name_of(&self, span: Span<'_>) -> Option<Cow<'static, str>> {
         if self.from_attributes.is_empty() {
             return None;
@@ -319,7 +318,7 @@ impl Editor {
                 AttributeValue::Bool(value) => value.to_string(),
                 AttributeValue::Int(number) => number.to_string(),
                 AttributeValue::Double(number) => number.to_string(),
-                // As the Collector calls it.
+                // Matches the Collector's placeholder.
                 _ => "<unknown-attribute-type>".to_owned(),
             })
         });
@@ -328,8 +327,8 @@ impl Editor {
     }
 }
 
-/// Gives what the named groups of a pattern find in a name to `take`, and the name with their names in its
-/// place, if the pattern is found.
+/// If `pattern` matches, passes each named group to `take` and returns the name with `{key}`
+/// placeholders.
 fn extract<'p>(
     pattern: &'p Regex,
     name: &str,
@@ -342,7 +341,7 @@ fn extract<'p>(
             continue;
         };
         take(key, found.as_str());
-        // A group in another one has no place of its own.
+        // A nested group gets no placeholder.
         if found.start() >= end {
             left.push_str(&name[end..found.start()]);
             left.push('{');
@@ -367,7 +366,7 @@ mod tests {
         decode(&format!("{text}\noutput {{ }}"))
     }
 
-    /// A span after it was changed.
+    /// Returns the span after processing.
     fn changed(text: &str, span: &Value) -> Value {
         let editor = Editor::compile(arguments(text).unwrap()).unwrap();
         let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
@@ -385,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_made_of_attributes() {
+    fn name_is_built_from_attributes() {
         let block = "name {\n from_attributes = [\"db\", \"n\", \"b\"]\n separator = \"::\"\n}";
         let attributes = json!([
             text("db", "users"),
@@ -399,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_taken_out_of_names() {
+    fn attributes_are_extracted_from_name() {
         let block = |more: &str| {
             format!(
                 "name {{\n to_attributes {{\n rules = [`^/api/v1/document/(?P<id>[^/]+)/(?P<what>.*)$`, `(?P<api>api)`]\n {more}\n}}\n}}"
@@ -424,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_set_where_spans_match() {
+    fn status_is_set_on_matching_spans() {
         let block = "include {\n match_type = \"strict\"\n span_names = [\"a\"]\n}\n\
             status {\n code = \"Error\"\n description = \"broken\"\n}";
         let status = json!({"message": "broken", "code": 2});
@@ -436,13 +435,13 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for (text, words) in [
-            ("", "must say what is changed"),
-            ("name { }", "must say what is changed"),
+            ("", "must specify a change"),
+            ("name { }", "must specify a change"),
             (
                 "status {\n code = \"Ok\"\n description = \"x\"\n}",
-                "only for the code Error",
+                "only with the code Error",
             ),
             ("status { code = \"Fine\" }", "Fine"),
             ("name {\n to_attributes { rules = [\"(\"] }\n}", "rules"),

@@ -1,7 +1,7 @@
-//! Samples whole traces, by what turns up in any of their spans.
+//! Samples complete traces by policies that consider all their spans.
 //!
-//! Spans wait in the log and not in memory: their sender is answered when they are on the disk there, and
-//! a process that is killed decides about the same traces when it is back.
+//! Pending spans are stored in the WAL instead of in memory. They are acknowledged once they are on
+//! disk, and after a crash the same traces are still decided.
 //!
 //! ```alloy
 //! otelcol.processor.tail_sampling "default" {
@@ -67,62 +67,63 @@ use super::super::{
     sharing::{Key, Keys, Sharing},
 };
 
-/// When traces are decided, and by whom.
+/// Arguments of `otelcol.processor.tail_sampling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How long after its first span a trace is decided. After a restart undecided traces wait that long
-    /// once more.
+    /// Time from a trace's first span to its sampling decision. After a restart, undecided traces
+    /// wait this long again.
     #[attr(default = "30s")]
     decision_wait: Duration,
-    /// How long after its root span a trace is decided, if that is sooner; `"0s"` is no matter.
+    /// Time from a trace's root span to its decision, if that is sooner. `"0s"` disables this.
     #[attr(default = "0s")]
     decision_wait_after_root_received: Duration,
-    /// Undecided traces at most, of all tenants together: about 700 bytes of memory each, however large
-    /// the traces are. It is also the number of decisions that are remembered where `decision_cache`
-    /// says nothing.
+    /// Maximum number of undecided traces across all tenants. Each takes about 700 bytes of memory,
+    /// regardless of its size. This is also the default size of the decision caches.
     #[attr(default = 50000)]
     num_traces: u64,
-    /// What happens when there are more. `true`: spans wait in the log, unread, until traces are decided.
-    /// `false`: the oldest are decided early, by the spans that have come. The Collector drops these.
+    /// What to do above `num_traces`. If `true`, further spans stay unread in the WAL until traces
+    /// are decided. If `false`, the oldest traces of the tenant with the most undecided traces are
+    /// decided early, based on the spans received so far. The Collector drops traces instead.
     #[attr(default = false)]
     block_on_overflow: bool,
-    /// Traces that are expected in a second.
-    #[attr(default = 0, unused = "memory is taken when traces come")]
+    /// Expected number of new traces per second.
+    #[attr(default = 0, unused = "memory is allocated on demand")]
     expected_new_traces_per_sec: u64,
-    /// Whether the first policy that samples a trace ends the matter. The others are not asked then, which
-    /// matters to those that limit a rate.
+    /// Whether to stop at the first policy that samples a trace. Later rate-limiting policies then
+    /// do not count the trace.
     #[attr(default = false)]
     sample_on_first_match: bool,
-    /// Whether undecided traces are dropped at the end of the process instead of being decided by what has
-    /// come. Here neither happens: they are in the log, and decided after the restart.
+    /// Whether to drop undecided traces on shutdown instead of deciding them early. Corten does
+    /// neither: they stay in the WAL and are decided after the restart.
     #[attr(default = false)]
     drop_pending_traces_on_shutdown: bool,
-    /// Bytes above which a trace is not sampled, whatever the policies say; 0 is no bound.
+    /// Traces larger than this many bytes are not sampled, regardless of the policies. 0 means no
+    /// limit.
     #[attr(default = 0)]
     maximum_trace_size_bytes: u64,
-    /// How many decisions are remembered for spans that come after them: `sampled_cache_size` and
-    /// `non_sampled_cache_size`. 0, or nothing, is `num_traces`. They are in the log, too.
+    /// Number of decisions to cache for late spans, with the keys `sampled_cache_size` and
+    /// `non_sampled_cache_size`. Unset or 0 means `num_traces`. Cached decisions survive a restart.
     #[attr(default)]
     decision_cache: BTreeMap<String, u64>,
-    /// A policy.
+    /// A sampling policy.
     #[block(name = "policy", min = 1)]
     policies: Vec<arguments::Policy>,
-    /// Whether spans go to the node that owns their trace. Corten's own block.
+    /// Routes spans to the cluster node that owns their trace. This block is specific to Corten.
     #[block]
     clustering: Option<Clustering>,
-    /// Where the spans of sampled traces go.
+    /// Where to send the spans of sampled traces.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// How traces are shared out in the cluster.
+/// Configures sharding of traces in a cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Clustering {
-    /// Whether they are. Without a cluster all of them are decided here.
+    /// Whether to shard traces by trace ID. Without a cluster, all traces are decided locally.
     #[attr]
     enabled: bool,
 }
@@ -134,20 +135,22 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         let refuse = |argument, why: &str| Err((argument, why.to_owned()));
         if self.decision_wait < Duration::from_millis(1) {
-            return refuse("decision_wait", "must be greater than zero");
+            return refuse("decision_wait", "must be greater than 0");
         }
         if self.num_traces == 0 {
-            return refuse("num_traces", "must be greater than zero");
+            return refuse("num_traces", "must be greater than 0");
         }
         let strange = |key: &&String| ![SAMPLED_CACHE, NOT_SAMPLED_CACHE].contains(&key.as_str());
         if let Some(key) = self.decision_cache.keys().find(strange) {
-            let why = format!("has {SAMPLED_CACHE} and {NOT_SAMPLED_CACHE}, but no {key}");
+            let why = format!(
+                "has the unknown key {key}, expected {SAMPLED_CACHE} or {NOT_SAMPLED_CACHE}"
+            );
             return Err(("decision_cache", why));
         }
         Ok(())
     }
 
-    /// How many decisions of a kind are remembered.
+    /// Returns the size of a decision cache.
     fn cache(&self, key: &str) -> usize {
         let size = self
             .decision_cache
@@ -189,15 +192,16 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes traces.
+    /// Accepts traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Keeps spans in the log, with a worker for each tenant that decides about them.
+/// The `otelcol.processor.tail_sampling` component. It queues spans in the WAL and runs one worker
+/// per tenant.
 pub struct Component {
     ctx: ComponentContext,
     backlog: Arc<Backlog>,
@@ -230,7 +234,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        // A run that failed may have left its count.
+        // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
         let tier = self.ctx.services().tier();
@@ -244,7 +248,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// A component that hands the spans of sampled traces to `output`.
+    /// Creates a component that forwards sampled traces to `output`.
     fn new(
         arguments: &Arguments,
         ctx: ComponentContext,
@@ -293,7 +297,11 @@ impl Component {
 
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let message = format!("{} takes traces, and no {}", self.ctx.id(), batch.signal());
+            let message = format!(
+                "{} accepts only traces, not {}",
+                self.ctx.id(),
+                batch.signal()
+            );
             return Err(Refusal::invalid("unsupported", message));
         }
         let Some(sharing) = &self.common.sharing else {

@@ -1,7 +1,7 @@
-//! Changes telemetry by statements of the OpenTelemetry Transformation Language (OTTL).
+//! Modifies telemetry with OpenTelemetry Transformation Language (OTTL) statements.
 //!
-//! Statements are read once, when the configuration loads. A request in which they change nothing goes on
-//! as it came, compressed if it was; in another one only what they change is written anew.
+//! Statements are compiled when the configuration loads. Only the modified parts of a request are
+//! re-encoded, and an unchanged request is forwarded as received, without recompression.
 //!
 //! ```alloy
 //! otelcol.processor.transform "tidy" {
@@ -46,64 +46,65 @@ use super::{
     edited::{Edited, replace, request},
 };
 
-/// The statements, by what they are about. They run in the order of their blocks, those of `statements`
-/// last, and each sees what the ones before it have done.
+/// Arguments of `otelcol.processor.transform`. Blocks run in order, with the `statements` block
+/// last. Each statement sees the changes of the earlier ones.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// What happens when a statement fails for an item: `ignore` goes on with the next one and logs the
-    /// failure, `silent` does not log it, and `propagate` refuses the whole request.
+    /// What to do if a statement fails for an item: `ignore` logs the error and continues, `silent`
+    /// continues without logging, and `propagate` refuses the whole request.
     #[attr(default = ErrorMode::Ignore)]
     error_mode: ErrorMode,
-    /// Statements about traces.
+    /// Statements for traces.
     #[block(name = "trace_statements")]
     trace_statements: Vec<StatementBlock<TRACES>>,
-    /// Statements about metrics.
+    /// Statements for metrics.
     #[block(name = "metric_statements")]
     metric_statements: Vec<StatementBlock<METRICS>>,
-    /// Statements about logs.
+    /// Statements for logs.
     #[block(name = "log_statements")]
     log_statements: Vec<StatementBlock<LOGS>>,
-    /// Statements that say with their paths what they are about.
+    /// Statements whose context is inferred from their paths.
     #[block]
     statements: Option<PlainStatements>,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Statements about items of one kind.
+/// A group of statements with one context.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StatementBlock<const SIGNAL: usize> {
-    /// What the paths are about: `resource` or `scope`, or `log`, `span`, `spanevent`, `metric` or
-    /// `datapoint`. Without it every path begins with its context, as `span.name` does.
+    /// OTTL context of the statements: `resource`, `scope`, `log`, `span`, `spanevent`, `metric` or
+    /// `datapoint`. If unset, every path must start with its context, as in `span.name`.
     #[attr]
     context: Option<StatementContext>,
-    /// The statements, in their order.
+    /// OTTL statements, applied in order.
     #[attr]
     statements: Vec<String>,
-    /// If there are any, the statements apply only to items that meet one of these.
+    /// OTTL conditions. If there are any, the statements apply only to items that meet at least
+    /// one.
     #[attr(default)]
     conditions: Vec<String>,
-    /// The same as the component's, for these statements alone.
+    /// Overrides the component's `error_mode` for this block.
     #[attr]
     error_mode: Option<ErrorMode>,
 }
 
-/// Statements whose paths begin with their context, as `span.name` does.
+/// Statements whose paths start with their context, as in `span.name`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct PlainStatements {
-    /// Statements about traces.
+    /// Statements for traces.
     #[attr(default)]
     trace: Vec<String>,
-    /// Statements about metrics.
+    /// Statements for metrics.
     #[attr(default)]
     metric: Vec<String>,
-    /// Statements about logs.
+    /// Statements for logs.
     #[attr(default)]
     log: Vec<String>,
 }
@@ -160,18 +161,18 @@ fn compile_plain(
     Statements::new(signal, None, statements, none, mode.into(), pattern).map(Some)
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Applies the statements and hands batches on.
+/// The `otelcol.processor.transform` component.
 pub type Component = Processing<Transformer>;
 
-/// The statements, which large requests take to another thread.
+/// Holds the program in an `Arc`, because large requests are transformed on a blocking thread.
 #[derive(Debug)]
 pub struct Transformer {
     program: Arc<Program>,
@@ -214,7 +215,7 @@ impl Processor for Transformer {
         let (program, client) = (self.program.clone(), client(&batch.context));
         let work = offload(body.len(), move || program.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {
-            let message = format!("the statements were not applied: {error}");
+            let message = format!("failed to apply statements: {error}");
             Refusal::unavailable("not_transformed", message)
         })?;
         let changed =
@@ -227,7 +228,7 @@ impl Processor for Transformer {
     }
 }
 
-/// All statements of a component.
+/// The compiled statements of a component.
 #[derive(Debug)]
 struct Program {
     component: String,
@@ -265,7 +266,7 @@ impl Program {
         groups.map(|(_, statements)| statements)
     }
 
-    /// The request as the statements leave it, or none if it stays as it is.
+    /// Returns the transformed request, or `None` if nothing changes.
     fn apply(
         &self,
         signal: Signal,

@@ -1,4 +1,4 @@
-//! The component around an [`Aggregation`]: what differs between connectors are their arguments.
+//! A generic component around an [`Aggregation`]. Connectors differ only in their arguments.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -15,32 +15,32 @@ use super::{
     Aggregation,
 };
 
-/// Arguments of a connector that counts spans.
+/// Arguments of a connector that aggregates spans.
 pub trait AggregationArguments:
     syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
 {
-    /// What counts.
+    /// The aggregator.
     type Aggregate: Aggregate;
 
-    /// What it is told.
+    /// Returns the aggregator's settings.
     fn settings(&self, ctx: &ComponentContext) -> <Self::Aggregate as Aggregate>::Settings;
 
-    /// How often metrics are handed on; zero is whenever spans come.
+    /// The flush interval. Zero flushes after every batch of spans.
     fn interval(&self) -> Duration;
 
-    /// Where they go.
+    /// Where to send the metrics.
     fn output(&self) -> &Output;
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes traces.
+    /// Accepts traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Counts, and hands on at intervals.
+/// Aggregates spans and flushes metrics at an interval.
 pub struct Component<A: AggregationArguments> {
     ctx: ComponentContext,
     aggregation: Aggregation<A::Aggregate>,

@@ -1,4 +1,4 @@
-//! Spans on their way to metrics, with a connector that only counts requests.
+//! Tests of the aggregation machinery, with a connector that only counts requests.
 
 use std::sync::{
     atomic::{AtomicBool, Ordering},
@@ -28,7 +28,7 @@ use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Counts requests since the last time, under the name that it is given.
+/// Counts the requests since the last flush, in a metric with a configurable name.
 struct Requests {
     name: Arc<String>,
     count: i64,
@@ -73,7 +73,7 @@ impl Aggregate for Requests {
     }
 }
 
-/// Remembers what it is handed: tenant, headers, name and count.
+/// Records the tenant, headers, metric name and count of each batch.
 #[derive(Default)]
 struct Output {
     is_full: AtomicBool,
@@ -112,7 +112,7 @@ impl Consumer for Output {
 }
 
 impl Output {
-    /// What came since the last time, in the order of tenants.
+    /// Returns the batches received since the last call, sorted by tenant.
     fn taken(&self) -> Vec<String> {
         let mut taken = mem::take(&mut *self.taken.lock().unwrap());
         taken.sort();
@@ -120,7 +120,7 @@ impl Output {
     }
 }
 
-/// A place in the graph, where one instance follows the other.
+/// A component context that successive instances share.
 struct Rig {
     ctx: ComponentContext,
     output: Arc<Output>,
@@ -137,7 +137,7 @@ impl Rig {
         }
     }
 
-    /// The process ends without a word, and another one begins.
+    /// Simulates a crash and restart.
     async fn crash(&mut self, instance: Instance) {
         instance.running.abort();
         assert!(instance.running.await.unwrap_err().is_cancelled());
@@ -145,9 +145,9 @@ impl Rig {
         self.ctx = ctx(&self.folder);
     }
 
-    /// Goes on to when metrics are handed on, and waits until they are.
+    /// Advances the clock until the next flush.
     async fn until_due(&self) {
-        // What is durable is counted first.
+        // Give the worker time to aggregate durable spans first.
         while self.output.came.notified().now_or_never().is_none() {
             tokio::time::advance(INTERVAL / 4).await;
             spawn_blocking(|| std::thread::sleep(Duration::from_millis(5)))
@@ -217,7 +217,7 @@ fn batch(tenant: &str, headers: &[(&str, &str)]) -> Batch {
 }
 
 impl Instance {
-    /// Takes a request that becomes durable.
+    /// Submits a request and waits until it is durable.
     async fn count(&self, tenant: &str, headers: &[(&str, &str)]) {
         let taken = self.intake.submit(&self.input, batch(tenant, headers));
         taken.await.unwrap();
@@ -230,10 +230,10 @@ impl Instance {
 }
 
 #[tokio::test]
-async fn only_what_is_durable_counts_and_is_handed_on_at_the_end() {
+async fn only_durable_spans_are_counted_and_flushed_on_stop() {
     let rig = Rig::new();
     let instance = rig.instance("requests");
-    // Refused elsewhere, or there already.
+    // A batch that is staged but never committed.
     drop(instance.input.consume(batch("a", &[])).await.unwrap());
     instance.count("a", &[]).await;
     instance.count("b", &[("x-one", "1"), ("x-two", "2")]).await;
@@ -243,9 +243,9 @@ async fn only_what_is_durable_counts_and_is_handed_on_at_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metrics_that_cannot_be_taken_wait() {
+async fn refused_metrics_are_retried() {
     let rig = Rig::new();
-    // As long as something blocks, the clock does not go on by itself.
+    // A blocking task stops the paused clock from auto-advancing.
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
     let instance = rig.instance("requests");
@@ -260,7 +260,7 @@ async fn metrics_that_cannot_be_taken_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_loses_no_span_and_counts_none_twice() {
+async fn crash_neither_loses_nor_double_counts_spans() {
     let mut rig = Rig::new();
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
@@ -280,11 +280,11 @@ async fn a_crash_loses_no_span_and_counts_none_twice() {
 }
 
 #[tokio::test]
-async fn a_change_loses_nothing() {
+async fn reload_loses_no_metrics() {
     let rig = Rig::new();
     let before = rig.instance("old");
     before.count("", &[]).await;
-    // The metrics cannot be taken, and the one that comes next sends them.
+    // The output refuses the metrics, so the next instance sends them.
     rig.output.is_full.store(true, Ordering::Relaxed);
     before.stop().await;
     assert_eq!(rig.output.taken(), [""; 0]);
@@ -293,7 +293,7 @@ async fn a_change_loses_nothing() {
     assert_eq!(rig.output.taken(), ["||old=1"]);
     let after = rig.instance_with("new", Duration::ZERO);
     after.count("", &[]).await;
-    // What came before has left a notice.
+    // The notification may be left over from an earlier batch.
     while rig.output.taken.lock().unwrap().is_empty() {
         rig.output.came.notified().await;
     }
@@ -302,7 +302,7 @@ async fn a_change_loses_nothing() {
 }
 
 #[tokio::test]
-async fn without_an_interval_metrics_follow_their_spans() {
+async fn zero_interval_flushes_after_every_batch() {
     let rig = Rig::new();
     let instance = rig.instance_with("requests", Duration::ZERO);
     for _ in 0..2 {

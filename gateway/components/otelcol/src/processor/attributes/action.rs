@@ -1,4 +1,4 @@
-//! What is done to the attributes of an item, one action after the other.
+//! The `action` block: one modification of an item's attributes.
 
 use engine::{batch::Context, relabel::search};
 use protos::{
@@ -13,37 +13,39 @@ use syntax::Value;
 use super::super::matching::encode;
 use crate::handler::attribute_key;
 
-/// A change to the attributes.
+/// An action that modifies attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct ActionBlock {
-    /// What is done: `insert` sets an attribute that is not there, `update` one that is there, `upsert`
-    /// both; `delete` removes it; `hash` replaces its value by the SHA-256 of it, in hexadecimal;
-    /// `extract` sets what the named groups of `pattern` find in it; `convert` changes its type.
+    /// Action to perform. `insert` adds a missing attribute, `update` changes an existing one, and
+    /// `upsert` does both. `delete` removes it. `hash` replaces its value with the hex-encoded
+    /// SHA-256. `extract` creates attributes from the named groups of `pattern`. `convert` changes
+    /// its type.
     #[attr]
     action: String,
-    /// The type that `convert` gives a value: `string`, `int` or `double`. What cannot be converted
-    /// stays as it is.
+    /// Target type for `convert`: `string`, `int` or `double`. Values that cannot be converted are
+    /// left unchanged.
     #[attr(default)]
     converted_type: String,
-    /// The attribute that `insert`, `update` and `upsert` copy. Nothing is done where it is missing.
+    /// Attribute to copy the value from, for `insert`, `update` and `upsert`. If it is missing, the
+    /// action is skipped.
     #[attr(default)]
     from_attribute: String,
-    /// What `insert`, `update` and `upsert` take from the client's request: `metadata.` and the name of
-    /// a header that the receiver kept (`include_metadata`), `auth.` and what the receiver's
-    /// authentication found out, or `client.address`. Several values are joined with `;`. Nothing is
-    /// done where there is none.
+    /// Request context to take the value from, for `insert`, `update` and `upsert`:
+    /// `metadata.<header>` (requires `include_metadata` in the receiver), `auth.<attribute>` or
+    /// `client.address`. Multiple values are joined with `;`. If there is no value, the action is
+    /// skipped.
     #[attr(default)]
     from_context: String,
-    /// The attribute. Only `delete` and `hash` can do without it, if they have a `pattern`.
+    /// Attribute to act on. Optional only for `delete` and `hash` with a `pattern`.
     #[attr(default)]
     key: String,
-    /// For `extract` what its value must match, with a name for each group; for `delete` and `hash` the
-    /// attributes whose keys match, beside `key`.
+    /// Regular expression. For `extract`, it is matched against the value and all groups must be
+    /// named. For `delete` and `hash`, it selects attributes by key, in addition to `key`.
     #[attr(default)]
     pattern: String,
-    /// The value that `insert`, `update` and `upsert` set: a string, a number or a boolean. A secret is
-    /// sent as it is, and never shown here.
+    /// Value for `insert`, `update` and `upsert`: a string, number or boolean. A secret is sent in
+    /// plain text, but Corten never displays it.
     #[attr]
     value: Option<Value>,
 }
@@ -55,15 +57,15 @@ impl ActionBlock {
         self.compile().map(drop)
     }
 
-    /// The action, ready to be done.
+    /// Compiles the action.
     ///
     /// # Errors
-    /// Which argument is missing, of no use or wrong.
+    /// Fails if an argument is missing, invalid or not used by the action.
     pub(super) fn compile(&self) -> Result<Action, Wrong> {
         let name = self.action.to_ascii_lowercase();
         let has_pattern = !self.pattern.is_empty();
         if self.key.is_empty() && !(has_pattern && matches!(&*name, "delete" | "hash")) {
-            return Err(("key", format!("is missing, {name} needs it")));
+            return Err(("key", format!("is required for action {name}")));
         }
         let sources = [
             ("value", self.value.is_some()),
@@ -73,7 +75,7 @@ impl ActionBlock {
         let given = sources.into_iter().filter(|(_, is_given)| *is_given);
         let given: Vec<&str> = given.map(|(argument, _)| argument).collect();
         let takes_value = matches!(&*name, "insert" | "update" | "upsert");
-        let useless = |argument| Err((argument, format!("is of no use to {name}")));
+        let useless = |argument| Err((argument, format!("is not used by action {name}")));
         match *given {
             [argument, ..] if !takes_value => return useless(argument),
             [] if takes_value => {
@@ -81,7 +83,7 @@ impl ActionBlock {
                 return Err(("value", reason.to_owned()));
             }
             [_, second, ..] => {
-                return Err((second, format!("and {} exclude each other", given[0])));
+                return Err((second, format!("and {} are mutually exclusive", given[0])));
             }
             _ => {}
         }
@@ -94,7 +96,7 @@ impl ActionBlock {
         let pattern = || match has_pattern {
             true => search(&self.pattern)
                 .map(Some)
-                .map_err(|error| ("pattern", format!("is wrong: {error}"))),
+                .map_err(|error| ("pattern", format!("is invalid: {error}"))),
             false => Ok(None),
         };
         let what = match &*name {
@@ -104,7 +106,7 @@ impl ActionBlock {
             "delete" => What::Delete(pattern()?),
             "hash" => What::Hash(pattern()?),
             "extract" => {
-                let missing = || ("pattern", "is missing, extract needs it".to_owned());
+                let missing = || ("pattern", "is required for action extract".to_owned());
                 What::Extract(Extraction::new(pattern()?.ok_or_else(missing)?)?)
             }
             "convert" => What::Convert(match &*self.converted_type {
@@ -151,7 +153,7 @@ impl ActionBlock {
     }
 }
 
-/// An action.
+/// A compiled action.
 #[derive(Debug)]
 pub(super) struct Action {
     key: String,
@@ -169,20 +171,20 @@ enum What {
     Convert(Type),
 }
 
-/// Where a value comes from.
+/// The source of a value.
 #[derive(Debug)]
 enum Source {
     Value(Encoded<'static>),
     Attribute(String),
     Metadata(String),
-    /// That of the client.
+    /// The client's IP address.
     Address,
 }
 
 #[derive(Debug)]
 struct Extraction {
     regex: Regex,
-    /// The names of the groups from the first on.
+    /// The names of the capture groups, in order.
     keys: Vec<String>,
 }
 
@@ -194,7 +196,7 @@ enum Type {
 }
 
 impl Action {
-    /// The action for the items of one batch: what comes from its client is looked up once.
+    /// Resolves the request context once for all items of a batch.
     pub(super) fn bind(&self, context: &Context) -> Bound<'_> {
         let (What::Insert(source) | What::Update(source) | What::Upsert(source)) = &self.what
         else {
@@ -222,15 +224,15 @@ impl Action {
     }
 }
 
-/// An action on the items of one batch.
+/// An action bound to one batch.
 pub(super) struct Bound<'a> {
     action: &'a Action,
-    /// The value that it sets, if that is the same for all items.
+    /// The value to set, if it is the same for all items.
     value: Option<Encoded<'a>>,
 }
 
 impl Bound<'_> {
-    /// Changes the attributes of an item.
+    /// Applies the action to an item's attributes.
     pub(super) fn apply<'a>(&'a self, list: &mut AttributeList<'a>) {
         let key = &*self.action.key;
         match &self.action.what {
@@ -280,7 +282,8 @@ impl Extraction {
         match keys {
             Some(keys) if !keys.is_empty() => Ok(Self { regex, keys }),
             _ => {
-                let reason = "must have groups, each with a name: (?P<name>...)";
+                let reason =
+                    "must have at least one group, and all groups must be named: (?P<name>...)";
                 Err(("pattern", reason.to_owned()))
             }
         }
@@ -300,7 +303,7 @@ impl Extraction {
     }
 }
 
-/// The hash of a value as the Collector has it. Values with parts have none, and become empty.
+/// Hashes a value like the Collector. Composite values become an empty string.
 fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
     let sum = match value {
         AttributeValue::Text(text) => Sha256::digest(text),
@@ -313,7 +316,7 @@ fn hash(value: &AttributeValue<'_>) -> Encoded<'static> {
 }
 
 impl Type {
-    /// The value in this type, if that is another one than it has, and it can be converted.
+    /// Converts a value. Returns `None` if it already has this type or cannot be converted.
     fn of(self, value: &AttributeValue<'_>) -> Option<Encoded<'static>> {
         use AttributeValue::{Bool, Double, Int, Text};
         match (self, value) {

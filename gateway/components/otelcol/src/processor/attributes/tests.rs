@@ -73,7 +73,7 @@ fn logs(records: Vec<LogRecord>) -> ExportLogsServiceRequest {
     }
 }
 
-/// What an action makes of the attributes of a log record.
+/// Applies an action to a log record's attributes.
 fn acted(action: &str, attributes: Vec<KeyValue>, context: &Context) -> Vec<KeyValue> {
     let editor = editor(Signal::Logs, &format!("action {{\n{action}\n}}"));
     let body = logs(vec![record(attributes.clone())]).encode_to_vec();
@@ -93,7 +93,7 @@ fn acted(action: &str, attributes: Vec<KeyValue>, context: &Context) -> Vec<KeyV
 }
 
 #[test]
-fn actions_do_what_the_collectors_do() {
+fn actions_match_the_collector() {
     let sha = |hex: &str| text("a", hex);
     let table = [
         (
@@ -146,7 +146,7 @@ fn actions_do_what_the_collectors_do() {
             vec![int("a", 2), int("b1", 3), int("cb", 4)],
             vec![int("cb", 4)],
         ),
-        // The values of `printf 'x' | sha256sum` and the like.
+        // Expected values come from commands such as `printf 'x' | sha256sum`.
         (
             "key = \"a\"\naction = \"hash\"",
             vec![text("a", "x")],
@@ -225,7 +225,7 @@ fn actions_do_what_the_collectors_do() {
 }
 
 #[test]
-fn values_come_from_the_clients_request() {
+fn from_context_reads_request_metadata() {
     let pairs = [("x-team", "a"), ("X-Team", "b"), (":auth.username", "bob")];
     let metadata = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let context = Context {
@@ -248,7 +248,7 @@ fn values_come_from_the_clients_request() {
 }
 
 #[test]
-fn arguments_that_are_of_no_use_or_missing_are_named() {
+fn errors_name_missing_and_unused_arguments() {
     for (action, named) in [
         ("action = \"insert\"\nvalue = 1", "key"),
         ("action = \"delete\"", "key"),
@@ -296,7 +296,7 @@ fn arguments_that_are_of_no_use_or_missing_are_named() {
     }
 }
 
-/// The names of the records that a block lets through to an action.
+/// Returns the names of the records that a match block selects.
 fn selected(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
     let editor = editor(
         Signal::Logs,
@@ -313,7 +313,7 @@ fn selected(block: &str, records: &[(&str, LogRecord)]) -> Vec<String> {
 }
 
 #[test]
-fn log_records_are_chosen_as_the_collector_chooses() {
+fn log_selection_matches_the_collector() {
     let with = |severity_number, severity_text: &str, body: Value, attributes| LogRecord {
         severity_number,
         severity_text: severity_text.to_owned(),
@@ -421,7 +421,7 @@ fn log_records_are_chosen_as_the_collector_chooses() {
 }
 
 #[test]
-fn spans_are_chosen_by_service_name_and_kind() {
+fn spans_are_selected_by_service_name_and_kind() {
     let span = |name: &str, kind| Span {
         name: name.to_owned(),
         kind,
@@ -478,7 +478,7 @@ fn spans_are_chosen_by_service_name_and_kind() {
 }
 
 #[test]
-fn data_points_of_chosen_metrics_are_changed() {
+fn only_selected_metrics_are_modified() {
     let metric = |name: &str, data| Metric {
         name: name.to_owned(),
         data: Some(data),
@@ -514,7 +514,7 @@ fn data_points_of_chosen_metrics_are_changed() {
             "exclude {\nmatch_type = \"regexp\"\nmetric_names = [\"^u\"]\n}",
             [0, 1],
         ),
-        // Resources alone choose nothing, as in the Collector.
+        // As in the Collector, a resource condition alone selects nothing.
         (
             "exclude {\nmatch_type = \"strict\"\nresource {\nkey = \"a\"\n}\n}",
             [2, 1],
@@ -537,7 +537,7 @@ fn data_points_of_chosen_metrics_are_changed() {
                     .iter()
                     .map(|p| p.attributes.len())
                     .collect(),
-                _ => panic!("no such metric"),
+                _ => panic!("unexpected metric type"),
             };
             attributes.iter().sum::<usize>()
         };
@@ -549,7 +549,7 @@ fn data_points_of_chosen_metrics_are_changed() {
 }
 
 #[test]
-fn a_signal_must_have_what_it_is_chosen_by() {
+fn match_properties_must_fit_the_signal() {
     for (signal, block, said) in [
         (
             Signal::Logs,
@@ -569,7 +569,7 @@ fn a_signal_must_have_what_it_is_chosen_by() {
         (
             Signal::Metrics,
             "",
-            "it needs one of metric_names, resource",
+            "it requires one of metric_names, resource",
         ),
         (
             Signal::Traces,
@@ -585,7 +585,7 @@ fn a_signal_must_have_what_it_is_chosen_by() {
 }
 
 #[test]
-fn what_no_action_changes_goes_on_as_it_came() {
+fn unchanged_request_is_not_reencoded() {
     let editor = editor(
         Signal::Logs,
         "action {\nkey = \"absent\"\naction = \"delete\"\n}",

@@ -1,7 +1,7 @@
-//! The last totals of each tenant, in a queue of its own in the log.
+//! Persists each tenant's last cumulative values in a dedicated WAL queue.
 //!
-//! The totals of a request go there in the very commit with which its increments are durable, so that after a crash
-//! nothing is counted twice and nothing is left out. From time to time all that is there becomes one record.
+//! A request's cumulative values are written in the same commit as its deltas, so a crash neither
+//! double-counts nor loses an increase. The queue is periodically compacted into one record.
 
 use std::{
     collections::HashMap,
@@ -25,33 +25,34 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::series::lock;
 
-/// How often the records of a journal become one.
+/// How often a journal is compacted.
 const MERGE: Duration = Duration::from_secs(60);
 
-/// How long a series is kept of which nothing comes, if no other time is set: what is silent for longer has mostly ended.
+/// Default retention of an idle series. A series that is idle for longer has usually ended.
 const AGE: Duration = Duration::from_secs(3600);
 
-/// How long to wait for a record before it is looked whether it still is to come: it may be damaged.
+/// How long to wait for a record before rechecking the record count, because a corrupt record never
+/// arrives.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The journals of all tenants, each opened when the first metrics come.
+/// The journals of all tenants, opened on first use.
 #[derive(Default)]
 pub(super) struct Journals(Mutex<HashMap<Tenant, Arc<OnceCell<Journal>>>>);
 
-/// The totals of a tenant.
+/// The journal of one tenant.
 #[derive(Clone, Debug)]
 pub(super) struct Journal {
     key: QueueKey,
     queue: wal::Queue,
-    /// When it was first opened, in nanoseconds since 1970.
+    /// When the journal was created, as Unix time in nanoseconds.
     begun: u64,
 }
 
 impl Journals {
-    /// The journal of a tenant. What is in it is remembered first.
+    /// Returns a tenant's journal. On first use, its values are loaded into `deltas`.
     ///
     /// # Errors
-    /// If the log cannot give it out now.
+    /// Fails if the WAL is unavailable.
     pub(super) async fn of(
         &self,
         ctx: &ComponentContext,
@@ -69,7 +70,7 @@ impl Journals {
         journal.map_err(|error: String| Refusal::unavailable("log_unavailable", error))
     }
 
-    /// Makes one record of those of each journal at intervals, until told to stop.
+    /// Compacts all journals periodically until cancelled.
     pub(super) async fn merge(
         &self,
         ctx: &ComponentContext,
@@ -83,7 +84,7 @@ impl Journals {
                 let before = clock::nanoseconds().saturating_sub(age);
                 if let Err(error) = journal.merge(ctx.services().log(), before).await {
                     let component = ctx.id();
-                    tracing::warn!(%component, "the totals in the WAL take more room than they need: {error}");
+                    tracing::warn!(%component, "failed to compact the cumulative values in the WAL: {error}");
                 }
             }
         }
@@ -97,7 +98,7 @@ impl Journal {
             tenant: tenant.clone(),
         };
         let (log, name) = (ctx.services().log().clone(), key.journal_name(ctx.id()));
-        // A new queue is a synced write.
+        // Creating a queue does an fsync.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
             Ok::<_, wal::Error>((queue, log.tally(&name)?))
@@ -114,12 +115,12 @@ impl Journal {
         })
     }
 
-    /// Since when the increments of all series are counted.
+    /// The time since which all series have been tracked.
     pub(super) fn begun(&self) -> u64 {
         self.begun
     }
 
-    /// What is to be written for totals to be remembered.
+    /// Stages the record that persists `totals`.
     pub(super) fn note(&self, tenant: &Tenant, totals: Bytes) -> Staged {
         if totals.is_empty() {
             return Staged::nothing();
@@ -127,7 +128,7 @@ impl Journal {
         Staged::append(self.queue.clone(), record(tenant, totals))
     }
 
-    /// The last point of each series, and the records that they are in.
+    /// Returns the last data point of each series, and the positions of all records.
     async fn read(&self) -> Result<(Latest, Vec<wal::Position>), String> {
         let (mut latest, mut records) = (Latest::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
@@ -143,7 +144,7 @@ impl Journal {
         Ok((latest, records))
     }
 
-    /// Makes one record of all, without points from before then.
+    /// Compacts all records into one, dropping data points older than `before`.
     async fn merge(&self, log: &wal::Log, before: u64) -> Result<(), String> {
         if self.queue.owed_records() < 2 {
             return Ok(());
@@ -166,7 +167,7 @@ impl Journal {
     }
 }
 
-/// It counts as nothing: its points are in what was handed on.
+/// The record has an item count of 0, because its data points are counted in the output.
 fn record(tenant: &Tenant, totals: Bytes) -> wal::Record {
     let context = Context {
         tenant: tenant.clone(),
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_records_become_one_with_the_last_totals() {
+    async fn compaction_keeps_last_value_per_series() {
         let folder = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
@@ -232,6 +233,6 @@ mod tests {
         log.commit(vec![append]).await.unwrap();
         journal.merge(log, 2).await.unwrap();
         let (latest, _) = journal.read().await.unwrap();
-        assert_eq!(shown(&latest.encode()), "a{}=4@4", "b is silent");
+        assert_eq!(shown(&latest.encode()), "a{}=4@4", "b has expired");
     }
 }

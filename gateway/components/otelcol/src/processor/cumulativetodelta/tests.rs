@@ -1,4 +1,4 @@
-//! Totals on their way to an output that has no room at times.
+//! Tests with an output that is sometimes full.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,7 @@ use super::{
     *,
 };
 
-/// A component with these arguments and its output, and the folder of its log.
+/// A component with its output and WAL directory.
 struct Scene {
     ctx: ComponentContext,
     output: Arc<Output>,
@@ -41,7 +41,7 @@ impl Scene {
         }
     }
 
-    /// The same in the next process.
+    /// Simulates a restart.
     fn again(self, arguments: &str) -> Self {
         self.ctx.services().log().clone().close();
         Self::over(self.folder, arguments)
@@ -69,7 +69,7 @@ fn total(name: &str, value: i64, time: u64) -> Batch {
 }
 
 #[tokio::test]
-async fn what_is_refused_comes_with_the_next_request() {
+async fn refused_increase_is_included_in_next_delta() {
     let mut scene = Scene::new("");
     assert_eq!(scene.send(total("a", 3, 1)).await.unwrap(), "");
     assert_eq!(scene.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
@@ -77,14 +77,14 @@ async fn what_is_refused_comes_with_the_next_request() {
     scene.send(total("a", 9, 3)).await.unwrap_err();
     scene.output.is_full.store(false, Ordering::Relaxed);
     assert_eq!(scene.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
-    // Another tenant has totals of its own.
+    // Tenants have separate baselines.
     let mut other = total("a", 20, 5);
     other.context = Context {
         tenant: Tenant::new("other").unwrap(),
         ..Context::default()
     };
     assert_eq!(scene.send(other).await.unwrap(), "");
-    // They outlive a change of the component, until they are forgotten.
+    // Baselines survive a reload, until they expire.
     scene.component = build("initial_value = \"keep\"", &scene.ctx, &scene.output);
     assert_eq!(scene.send(total("a", 11, 6)).await.unwrap(), "a{}=+1@6");
     scene.component.kept.tenants.forget(7);
@@ -93,17 +93,17 @@ async fn what_is_refused_comes_with_the_next_request() {
 }
 
 #[tokio::test]
-async fn nothing_is_lost_or_counted_twice_between_two_processes() {
+async fn restart_neither_loses_nor_double_counts() {
     let scene = Scene::new("");
     assert_eq!(scene.send(total("a", 3, 1)).await.unwrap(), "");
     let scene = scene.again("");
     assert_eq!(scene.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
-    // What was refused has not arrived.
+    // A refused value does not become the baseline.
     scene.output.is_full.store(true, Ordering::Relaxed);
     scene.send(total("a", 9, 3)).await.unwrap_err();
     let scene = scene.again("");
     assert_eq!(scene.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
-    // A series that has begun meanwhile was counted by nobody.
+    // A series that started later cannot have been counted before.
     let begun = clock::nanoseconds();
     let scene = scene.again("");
     let mut first = point(&[], 7, begun + 1);
@@ -116,7 +116,7 @@ async fn nothing_is_lost_or_counted_twice_between_two_processes() {
 }
 
 #[tokio::test]
-async fn only_what_is_chosen_is_converted() {
+async fn only_selected_metrics_are_converted() {
     let names = "metrics = [\"^a\"]\nmatch_type = \"regexp\"";
     for (arguments, expected) in [
         (String::new(), "a{}=+1@1 b{}=+2@1"),
@@ -145,7 +145,7 @@ async fn only_what_is_chosen_is_converted() {
 }
 
 #[test]
-fn wrong_arguments_are_explained() {
+fn invalid_arguments_are_rejected() {
     for (arguments, expected) in [
         ("include { metrics = [\"a\"] }", "match_type must be set"),
         ("include { match_type = \"strict\" }", "metrics must be set"),

@@ -1,4 +1,4 @@
-//! Increments on their way to an output that has no room at times.
+//! Tests with an output that is sometimes full.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use super::{
 };
 
 #[tokio::test]
-async fn increments_become_totals() {
+async fn deltas_are_accumulated() {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("otelcol.processor.deltatocumulative.x", services);
     let output = Arc::<Output>::default();
@@ -31,19 +31,19 @@ async fn increments_become_totals() {
     assert_eq!(send(&first, &[("a", 3, 1)]).await.unwrap(), "a{}=3@1");
     let both = [("b", 1, 2), ("a", 2, 2)];
     assert_eq!(send(&first, &both).await.unwrap(), "a{}=5@2");
-    // The same comes twice if it is refused, and counts once.
+    // A refused delta that is retried counts once.
     output.is_full.store(true, Ordering::Relaxed);
     send(&first, &[("a", 4, 3)]).await.unwrap_err();
     output.is_full.store(false, Ordering::Relaxed);
     assert_eq!(send(&first, &[("a", 4, 3)]).await.unwrap(), "a{}=9@3");
-    // The totals outlive a change of the component, until they are forgotten.
+    // Totals survive a reload, until they expire.
     let second = component("max_streams = 0");
     let both = [("b", 1, 4), ("a", 1, 4)];
     assert_eq!(send(&second, &both).await.unwrap(), "b{}=1@4 a{}=10@4");
     second.tenants.forget(u64::MAX);
     assert!(second.tenants.is_empty());
     assert_eq!(send(&second, &[("a", 1, 5)]).await.unwrap(), "a{}=1@5");
-    // What is no increment stays as it is.
+    // Other metrics pass through unchanged.
     let others = metrics(vec![
         sum("total", CUMULATIVE, true, vec![point(&[], 3, 1)]),
         gauge("now", vec![point(&[], 5, 1)]),
@@ -54,7 +54,7 @@ async fn increments_become_totals() {
 }
 
 #[test]
-fn series_cannot_be_forgotten_at_once() {
+fn zero_max_stale_is_rejected() {
     let wrong = decode::<Arguments>("max_stale = \"0s\"\noutput { }").unwrap_err();
     assert!(
         wrong.contains("max_stale must be greater than 0"),

@@ -8,7 +8,7 @@ fn arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
-/// What is left of a request; none if all of it is.
+/// Returns the filtered request, or `None` if nothing is dropped.
 fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
     let rules = Rules::new(&arguments(text).unwrap(), "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
@@ -19,7 +19,7 @@ fn left(text: &str, signal: Signal, request: &Value) -> Option<Value> {
     })
 }
 
-/// The values of a field of every object in a request, in their order.
+/// Collects the values of `field` from every object in a request, in order.
 fn all<'v>(value: &'v Value, field: &str, found: &mut Vec<&'v Value>) {
     match value {
         Value::Array(elements) => elements
@@ -57,7 +57,7 @@ fn traces() -> Value {
 }
 
 #[test]
-fn old_and_new_conditions_drop_the_same() {
+fn deprecated_and_current_blocks_are_equivalent() {
     for (text, expected) in [
         (
             "traces { span = [`kind == SPAN_KIND_SERVER`] }",
@@ -75,7 +75,7 @@ fn old_and_new_conditions_drop_the_same() {
             "traces { spanevent = [`name == \"e1\"`] }",
             vec!["a", "e2", "b", "c"],
         ),
-        // A span stays without its events.
+        // A span is kept when all its events are dropped.
         (
             "trace_conditions { conditions = [`IsMatch(spanevent.name, \"e.\")`] }",
             vec!["a", "b", "c"],
@@ -94,7 +94,7 @@ fn old_and_new_conditions_drop_the_same() {
 }
 
 #[test]
-fn a_metric_goes_with_its_last_data_point() {
+fn metric_is_dropped_with_its_last_data_point() {
     let point = |value: i64| json!({"asInt": value.to_string(), "timeUnixNano": "1"});
     let request = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [
         {"name": "one", "gauge": {"dataPoints": [point(1)]}},
@@ -107,11 +107,11 @@ fn a_metric_goes_with_its_last_data_point() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_conditions_are_rejected() {
     for (text, words) in [
         (
             "traces { span = [`true`] }\n log_conditions { conditions = [`log.body == nil`] }",
-            "traces cannot be used beside",
+            "traces cannot be combined with",
         ),
         ("logs { log_record = [`nme == 1`] }", "nme"),
         (

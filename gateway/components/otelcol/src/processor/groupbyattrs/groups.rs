@@ -1,24 +1,21 @@
-//! A request in which items with the same resource and scope stand together.
+//! Regroups a request so that items with equal resource and scope are together.
 //!
-//! Items are moved as they are encoded; only those that lose attributes are written anew.
+//! Items are copied in encoded form. Only those that lose attributes are re-encoded.
 
 use std::{borrow::Cow, collections::HashMap};
 
 use protos::{Fields, Metric, MetricKind, Resource, Scope, Signal, resources, write};
 
-/// Fields that requests of all signals have at the same places: what a resource or scope is, what is in it,
-/// and its schema.
+/// Field numbers common to all signals: the resource or scope, its children, and its schema URL.
 const IDENTITY: u32 = 1;
 const INNER: u32 = 2;
 const SCHEMA_URL: u32 = 3;
-/// The field of a request with its resources, that of a `Resource` with its attributes, and that of each
-/// kind of metric with its data points.
+/// Field numbers of a request's resources, a `Resource`'s attributes, and a metric's data points.
 const RESOURCES: u32 = 1;
 const ATTRIBUTES: u32 = 1;
 const POINTS: u32 = 1;
 
-/// The request with the attributes `keys` moved from its items to their resources, or none if it stays as it
-/// is.
+/// Moves the attributes `keys` from items to their resources. Returns `None` if nothing changes.
 pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Vec<u8>> {
     let mut groups = Groups::default();
     for resource in resources(body) {
@@ -42,7 +39,7 @@ pub(super) fn regroup(signal: Signal, body: &[u8], keys: &[String]) -> Option<Ve
     Some(groups.encode()).filter(|regrouped| regrouped != body)
 }
 
-/// The attributes of an item that `keys` name, in their order, and the item without them.
+/// Splits an item into the attributes named by `keys`, in that order, and the rest.
 fn take<'a>(item: &'a [u8], field: u32, keys: &[String]) -> (Vec<&'a [u8]>, Cow<'a, [u8]>) {
     let attributes = || messages(item, field);
     let find = |key: &String| attributes().find(|attribute| key_of(attribute) == key.as_bytes());
@@ -78,13 +75,13 @@ fn has_key(attributes: &[&[u8]], key: &[u8]) -> bool {
 #[derive(Default)]
 struct Groups<'a> {
     list: Vec<Group<'a>>,
-    /// The groups by their attributes and schemas.
+    /// Group index by attributes and schema URL.
     places: HashMap<Vec<u8>, usize>,
-    /// Where items of the present resource belong, by the attributes that moved.
+    /// Group index by moved attributes, cached for the current resource.
     recent: HashMap<Vec<&'a [u8]>, usize>,
 }
 
-/// A resource with what belongs to it.
+/// A resource and its scopes.
 struct Group<'a> {
     identity: Vec<u8>,
     schema_url: &'a str,
@@ -92,16 +89,16 @@ struct Group<'a> {
     places: HashMap<(&'a [u8], &'a str), usize>,
 }
 
-/// A scope with what belongs to it.
+/// A scope and its items.
 struct ScopeGroup<'a> {
     scope: Scope<'a>,
-    /// Encoded items, each with its field.
+    /// Encoded items, including their field tags.
     entries: Vec<u8>,
     metrics: Vec<MetricGroup>,
     places: HashMap<(u32, Vec<u8>, Vec<u8>), usize>,
 }
 
-/// A metric with its data points.
+/// A metric and its data points.
 struct MetricGroup {
     head: Vec<u8>,
     field: u32,
@@ -109,7 +106,7 @@ struct MetricGroup {
 }
 
 impl<'a> Groups<'a> {
-    /// The group of an item of a resource that has lost these attributes to it.
+    /// Returns the group for an item of `resource` from which the attributes `moved` were taken.
     fn of(&mut self, resource: Resource<'a>, moved: Vec<&'a [u8]>) -> &mut Group<'a> {
         let place = match self.recent.get(&moved) {
             Some(place) => *place,
@@ -153,7 +150,7 @@ impl<'a> Groups<'a> {
         })
     }
 
-    /// Adds the data points of a metric, each where it belongs.
+    /// Distributes a metric's data points to their groups.
     fn add_metric(
         &mut self,
         resource: Resource<'a>,
@@ -275,7 +272,7 @@ mod tests {
         pairs.iter().map(pair).collect()
     }
 
-    /// The attributes of each resource, and how many items it has, as `host=a:2`.
+    /// Describes each resource by its attributes and item count, as in `host=a:2`.
     fn resources_of(request: &Value, lists: [&str; 3]) -> Vec<String> {
         let [resources, scopes, items] = lists;
         let describe = |resource: &Value| {
@@ -314,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn items_move_to_the_resource_that_they_name() {
+    fn items_move_to_the_resource_with_their_attributes() {
         let request = json!({"resourceLogs": [
             log_group(&[("host", "a")], &[&[("host", "b"), ("n", "1")], &[("n", "2")]]),
             log_group(&[("host", "b")], &[&[("n", "3")], &[("host", "a")], &[("zone", "z")]])
@@ -329,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn without_keys_the_same_resources_become_one() {
+    fn without_keys_equal_resources_are_merged() {
         let same = || log_group(&[("a", "1"), ("b", "2")], &[&[]]);
         let turned = log_group(&[("b", "2"), ("a", "1")], &[&[], &[]]);
         let request = json!({"resourceLogs": [same(), log_group(&[], &[&[]]), turned, same()]});
@@ -358,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_order_stays() {
+    fn grouped_request_is_unchanged() {
         let request = json!({"resourceLogs": [log_group(&[("a", "1")], &[&[("b", "2")]])]});
         let request = request.to_string();
         let body = json::to_protobuf(Signal::Logs, request.as_bytes(), &Budget::default());

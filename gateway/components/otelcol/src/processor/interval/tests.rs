@@ -1,4 +1,4 @@
-//! Metrics on their way into the log and out of it.
+//! Tests of `otelcol.processor.interval` with a real WAL.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use super::{
     *,
 };
 
-/// A component that runs until it is told to stop.
+/// A running component.
 struct Scene {
     output: Arc<Output>,
     intake: Intake,
@@ -40,7 +40,7 @@ impl Scene {
         self.intake.submit(&*self.component, batch).await.unwrap();
     }
 
-    /// What has arrived since the last time, as soon as there is something.
+    /// Waits for output and returns everything received since the last call.
     async fn arrived(&self) -> Vec<String> {
         loop {
             let taken = std::mem::take(&mut *self.output.taken.lock().unwrap());
@@ -65,7 +65,7 @@ fn services(folder: &tempfile::TempDir) -> Services {
 }
 
 #[tokio::test]
-async fn only_the_latest_values_go_on_and_none_is_lost() {
+async fn forwards_latest_points_across_restart() {
     let folder = tempfile::tempdir().unwrap();
     let services = services(&folder);
     let output = Arc::<Output>::default();
@@ -84,13 +84,13 @@ async fn only_the_latest_values_go_on_and_none_is_lost() {
             sum("part", DELTA, true, vec![point(&[], 7, 4)]),
         ]))
         .await;
-    // What is no total goes on at once.
+    // Delta metrics pass through immediately.
     assert_eq!(scene.arrived().await, ["part{}=+7@4"]);
     scene
         .send(metrics(vec![total(&["b", "a"], 8, 3), total(&["a"], 1, 2)]))
         .await;
     scene.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
-    // Nobody can take it when the component ends: it is in the log.
+    // The output is full on shutdown, so the data stays in the WAL.
     output.is_full.store(true, Ordering::Relaxed);
     scene.end().await;
     assert!(output.taken.lock().unwrap().is_empty());
@@ -109,7 +109,7 @@ async fn only_the_latest_values_go_on_and_none_is_lost() {
 }
 
 #[test]
-fn what_can_wait_is_chosen() {
+fn passthrough_selects_held_metrics() {
     let all = metrics(vec![
         gauge("gauge", vec![point(&[], 1, 1)]),
         sum("total", CUMULATIVE, true, vec![point(&[], 1, 1)]),

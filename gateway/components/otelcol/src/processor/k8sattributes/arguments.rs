@@ -1,4 +1,4 @@
-//! What is extracted, which pods are looked at, and how they are recognised.
+//! The `extract`, `filter`, `pod_association` and `exclude` blocks.
 
 use std::net::Ipv6Addr;
 
@@ -19,35 +19,35 @@ use super::{
 
 type Wrong = (&'static str, String);
 
-/// Sources of an association that Alloy takes.
+/// Maximum number of sources per association. Matches Alloy.
 const SOURCES_MAX: usize = 4;
 
-/// What a pod is told of its API server.
+/// The environment variables with the API server's address in a pod.
 const HOST: &str = "KUBERNETES_SERVICE_HOST";
 const PORT: &str = "KUBERNETES_SERVICE_PORT";
 
-/// How the API server is asked.
+/// How to authenticate to the API server.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthType {
-    /// As the pod that Corten runs in.
+    /// With the service account of Corten's pod.
     #[keyword("serviceAccount", "")]
     ServiceAccount,
-    /// As the user's kubeconfig says.
+    /// With the user's kubeconfig file.
     #[keyword("kubeConfig")]
     KubeConfig,
-    /// Without credentials, and whoever answers is believed.
+    /// Without credentials, and without verifying the server certificate.
     #[keyword("none")]
     None,
-    /// As a service account: nothing says which certificate.
+    /// Treated as `serviceAccount`, because no certificate can be configured.
     #[keyword("tls")]
     Tls,
 }
 
 impl AuthType {
-    /// The way to the API server.
+    /// Returns the connection settings for the API server.
     ///
     /// # Errors
-    /// If the machine does not know one.
+    /// Fails if the required environment variables are not set.
     pub(super) fn access(self) -> Result<Access, String> {
         if self == Self::KubeConfig {
             return Ok(Access::File(kubeconfig()?));
@@ -56,8 +56,8 @@ impl AuthType {
             let value = System.variable(name).filter(|value| !value.is_empty());
             value.ok_or_else(|| {
                 format!(
-                    "Corten does not run in a pod, for {name} is not set: set auth_type = \"kubeConfig\", or \
-                     passthrough = true"
+                    "Corten is not running in a pod ({name} is not set); set auth_type = \
+                     \"kubeConfig\" or passthrough = true"
                 )
             })
         };
@@ -80,7 +80,7 @@ impl AuthType {
     }
 }
 
-/// The first file that `KUBECONFIG` names, or the one where the user's is.
+/// Returns the first file in `KUBECONFIG`, or `~/.kube/config`.
 fn kubeconfig() -> Result<String, String> {
     let variable = |name: &str| System.variable(name).filter(|value| !value.is_empty());
     if let Some(files) = variable("KUBECONFIG") {
@@ -91,61 +91,63 @@ fn kubeconfig() -> Result<String, String> {
     Ok(format!("{home}/.kube/config"))
 }
 
-/// What is added to resources.
+/// Selects the metadata to add to resources.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub(super) struct Extract {
-    /// Attributes by their names, in the namespaces `k8s`, `container` and `service`.
+    /// Names of the `k8s.*`, `container.*` and `service.*` attributes to add.
     #[attr(default = [
         "container.image.name", "container.image.tag", "k8s.deployment.name", "k8s.namespace.name",
         "k8s.node.name", "k8s.pod.name", "k8s.pod.start_time", "k8s.pod.uid",
     ])]
     pub(super) metadata: Vec<Metadata>,
-    /// Annotations that become attributes.
+    /// Extracts annotations as attributes.
     #[block(name = "annotation")]
     pub(super) annotations: Vec<Field>,
-    /// Labels that become attributes.
+    /// Extracts labels as attributes.
     #[block(name = "label")]
     pub(super) labels: Vec<Field>,
-    /// Whether an annotation `resource.opentelemetry.io/NAME` of a pod becomes the attribute `NAME`.
+    /// Whether to turn each pod annotation `resource.opentelemetry.io/NAME` into the attribute
+    /// `NAME`.
     #[attr(default = false)]
     pub(super) otel_annotations: bool,
-    /// Whether the name of a deployment is that of the replica set without its end. Otherwise replica sets
-    /// are watched, which the account must be allowed to.
+    /// Whether to derive the Deployment name by stripping the hash from the ReplicaSet name. If
+    /// `false`, ReplicaSets are watched, which needs RBAC permission.
     #[attr(default = true)]
     pub(super) deployment_name_from_replicaset: bool,
 }
 
 impl Extract {
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "has container.image.tags, which is not added, as in Alloy: the tag is in container.image.tag";
+        let why = "contains container.image.tags, which is ignored as in Alloy; use \
+             container.image.tag";
         let has_tags = self.metadata.contains(&Metadata::ContainerImageTags);
         has_tags.then_some(("metadata", why))
     }
 }
 
-/// Which labels or annotations become attributes, and how these are called.
+/// Extracts labels or annotations as attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub(super) struct Field {
-    /// Whose they are: `pod`, `namespace`, `node`, `deployment`, `replicaset`, `statefulset`, `daemonset` or
-    /// `job`.
+    /// Object to extract from: `pod`, `namespace`, `node`, `deployment`, `replicaset`,
+    /// `statefulset`, `daemonset` or `job`.
     #[attr(default = Kind::Pod)]
     pub(super) from: Kind,
-    /// The name of one.
+    /// Key of the label or annotation.
     #[attr(default)]
     pub(super) key: String,
-    /// A pattern for the whole names of several.
+    /// Regular expression that selects keys. It must match the whole key.
     #[attr(default)]
     pub(super) key_regex: String,
-    /// The name of the attribute. With `key_regex`, `$1` is what its first group has found. If it is empty,
-    /// the attribute is called like `k8s.pod.labels.KEY`.
+    /// Name of the attribute. With `key_regex`, `$1` refers to the first capture group. Defaults to
+    /// a name such as `k8s.pod.labels.KEY`.
     #[attr(default)]
     pub(super) tag_name: String,
 }
 
 impl Field {
-    /// What `otel_annotations` stands for.
+    /// The rule that `otel_annotations` enables.
     pub(super) fn otel() -> Self {
         Self {
             from: Kind::Pod,
@@ -155,10 +157,10 @@ impl Field {
         }
     }
 
-    /// The pattern, if there is one.
+    /// Compiles `key_regex` if it is set.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if it is invalid.
     pub(super) fn pattern(&self) -> Result<Option<Regex>, String> {
         if self.key_regex.is_empty() {
             return Ok(None);
@@ -171,10 +173,15 @@ impl Field {
         if !self.key.is_empty() && !self.key_regex.is_empty() {
             return Err((
                 "key_regex",
-                "cannot stand beside key: set one of them".to_owned(),
+                "and key are mutually exclusive; set only one".to_owned(),
             ));
         }
-        let wrong = |why| ("key_regex", format!("is no pattern: {why}"));
+        let wrong = |why| {
+            (
+                "key_regex",
+                format!("is not a valid regular expression: {why}"),
+            )
+        };
         self.pattern().map(drop).map_err(wrong)
     }
 
@@ -182,47 +189,47 @@ impl Field {
         if self.key.is_empty() && self.key_regex.is_empty() {
             return Some((
                 "key",
-                "and key_regex are empty, so that nothing is extracted",
+                "and key_regex are both empty, so nothing is extracted",
             ));
         }
         let pattern = self.pattern().ok().flatten()?;
-        let why = "has no effect: it needs a group in key_regex";
+        let why = "has no effect without a capture group in key_regex";
         (pattern.captures_len() == 1 && !self.tag_name.is_empty()).then_some(("tag_name", why))
     }
 }
 
-/// Which pods are looked at.
+/// Restricts which pods are watched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Filter {
-    /// The name of the node that they are on.
+    /// Watches only pods on this node.
     #[attr(default)]
     node: String,
-    /// The environment variable that has the name of the node.
+    /// Environment variable that contains the node name.
     #[attr(default)]
     node_from_env_var: String,
-    /// The namespace that they are in.
+    /// Watches only pods in this namespace.
     #[attr(default)]
     namespace: String,
-    /// Fields that they have.
+    /// A field selector for pods.
     #[block(name = "field")]
     having: Vec<FieldFilter>,
-    /// Labels that they have.
+    /// A label selector for pods.
     #[block(name = "label")]
     labelled: Vec<LabelFilter>,
 }
 
 impl Filter {
-    /// What is asked for.
+    /// Returns the scope of the watches.
     ///
     /// # Errors
-    /// If nothing says on which node.
+    /// Fails if the variable in `node_from_env_var` is not set.
     pub(super) fn sight(&self, auth_type: AuthType) -> Result<Sight, String> {
         let node = match self.node_from_env_var.as_str() {
             "" => self.node.clone(),
             name => {
                 let node = System.variable(name).filter(|node| !node.is_empty());
                 node.ok_or_else(|| {
-                    format!("filter: {name} is not set, which node_from_env_var names")
+                    format!("filter: node_from_env_var refers to {name}, which is not set")
                 })?
             }
         };
@@ -241,16 +248,16 @@ impl Filter {
     }
 }
 
-/// A field that pods have.
+/// A field selector for pods.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct FieldFilter {
-    /// Its path, such as `status.phase`.
+    /// Field path, such as `status.phase`.
     #[attr]
     key: String,
-    /// Its value.
+    /// Value to compare with.
     #[attr]
     value: String,
-    /// Whether it has the value, `equals`, or another one, `not-equals`.
+    /// Comparison: `equals` or `not-equals`.
     #[attr(default = FieldOperation::Equals)]
     op: FieldOperation,
 }
@@ -267,7 +274,7 @@ pub(super) enum FieldOperation {
 impl FieldFilter {
     fn text(&self) -> String {
         let Self { key, value, op } = self;
-        // These stand between fields.
+        // Escape the selector's separators.
         let value = value
             .replace('\\', r"\\")
             .replace(',', r"\,")
@@ -279,16 +286,17 @@ impl FieldFilter {
     }
 }
 
-/// A label that pods have.
+/// A label selector for pods.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct LabelFilter {
-    /// Its name.
+    /// Label key.
     #[attr]
     key: String,
-    /// Its value.
+    /// Value to compare with.
     #[attr]
     value: String,
-    /// `equals`, `not-equals`, or without regard to the value `exists` and `does-not-exist`.
+    /// Comparison: `equals`, `not-equals`, `exists` or `does-not-exist`. The last two ignore
+    /// `value`.
     #[attr(default = LabelOperation::Equals)]
     op: LabelOperation,
 }
@@ -318,29 +326,30 @@ impl LabelFilter {
     }
 }
 
-/// What a resource and its pod have in common: all of it.
+/// A rule that matches a resource to a pod. All of its sources must match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct PodAssociation {
-    /// What they have in common, up to four things.
+    /// A value to match. Up to four are allowed.
     #[block(name = "source", min = 1)]
     sources: Vec<SourceBlock>,
 }
 
-/// One thing that a resource and its pod have in common.
+/// A value that identifies a pod.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct SourceBlock {
-    /// `connection` for the address of the client, which is the pod's, or `resource_attribute`.
+    /// Source of the value: `connection` for the client's IP address, or `resource_attribute`.
     #[attr]
     from: Origin,
-    /// The name of the attribute: `k8s.pod.ip`, `k8s.pod.uid`, `k8s.pod.name`, `k8s.namespace.name`,
-    /// `k8s.container.name`, `container.id`, `host.name`, or one that is extracted.
+    /// Resource attribute to match: `k8s.pod.ip`, `k8s.pod.uid`, `k8s.pod.name`,
+    /// `k8s.namespace.name`, `k8s.container.name`, `container.id`, `host.name` or an extracted
+    /// attribute.
     #[attr(default)]
     name: String,
 }
 
-/// Where something is that a resource and its pod have in common.
+/// The source of a value that identifies a pod.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     #[keyword("connection")]
@@ -355,12 +364,12 @@ impl PodAssociation {
             0..=SOURCES_MAX => Ok(()),
             many => Err((
                 "source",
-                format!("stands here {many} times: {SOURCES_MAX} are allowed"),
+                format!("appears {many} times, but at most {SOURCES_MAX} are allowed"),
             )),
         }
     }
 
-    /// All of them, as they are looked at.
+    /// Compiles all association blocks.
     pub(super) fn all(blocks: &[Self]) -> Associations {
         let sources = |block: &Self| block.sources.iter().map(SourceBlock::source).collect();
         Associations(blocks.iter().map(sources).collect())
@@ -370,9 +379,10 @@ impl PodAssociation {
 impl SourceBlock {
     fn check(&self) -> Result<(), Wrong> {
         match (self.from, self.name.as_str()) {
-            (Origin::ResourceAttribute, "") => {
-                Err(("name", "is missing: say which attribute".to_owned()))
-            }
+            (Origin::ResourceAttribute, "") => Err((
+                "name",
+                "is required when from is \"resource_attribute\"".to_owned(),
+            )),
             _ => Ok(()),
         }
     }
@@ -385,35 +395,40 @@ impl SourceBlock {
     }
 }
 
-/// Pods to whose telemetry nothing is added.
+/// Pods whose telemetry is not enriched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Exclude {
-    /// Pods by their names.
+    /// Excludes pods by name.
     #[block(name = "pod")]
     pods: Vec<ExcludedPod>,
 }
 
-/// Pods by their names.
+/// Excludes pods by name.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct ExcludedPod {
-    /// A pattern for a part of the name.
+    /// Unanchored regular expression for the pod name.
     #[attr]
     name: String,
 }
 
 impl ExcludedPod {
     fn check(&self) -> Result<(), Wrong> {
-        let wrong = |error| ("name", format!("is no pattern: {error}"));
+        let wrong = |error| {
+            (
+                "name",
+                format!("is not a valid regular expression: {error}"),
+            )
+        };
         search(&self.name).map(drop).map_err(wrong)
     }
 }
 
 impl Exclude {
-    /// Patterns for the names of pods.
+    /// Compiles the pod name expressions.
     ///
     /// # Errors
-    /// If one is no pattern.
+    /// Fails if one is invalid.
     pub(super) fn patterns(&self) -> Result<Vec<Regex>, String> {
         let mut names: Vec<&str> = self.pods.iter().map(|pod| &*pod.name).collect();
         if names.is_empty() {

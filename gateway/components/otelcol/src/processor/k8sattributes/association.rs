@@ -1,4 +1,4 @@
-//! By what a resource is recognised as that of a pod.
+//! Matches resources to pods.
 
 use std::net::IpAddr;
 
@@ -6,15 +6,15 @@ use protos::Resource;
 
 use super::object::Pod;
 
-/// Attributes that hold the address of a pod.
+/// Attributes that hold a pod's IP address.
 const ADDRESSES: [&str; 2] = ["k8s.pod.ip", "host.name"];
 
-/// Where a value comes from that a resource and its pod have in common.
+/// The source of a value that identifies a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Source {
-    /// The address that the client has.
+    /// The client's IP address.
     Connection,
-    /// An attribute of the resource.
+    /// A resource attribute.
     Attribute(String),
 }
 
@@ -27,28 +27,28 @@ impl Source {
     }
 }
 
-/// What makes a resource one of a pod: the first association all of whose values are there.
+/// The association rules. The first rule whose values are all present is used.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Associations(pub(super) Vec<Vec<Source>>);
 
-/// What a resource says of its pod.
+/// The pod identity of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
-    /// The same that [`Associations::of_pod`] gives for the pod.
+    /// The lookup key, as [`Associations::of_pod`] computes it for the pod.
     pub(super) key: Box<str>,
-    /// The address, where it was found by the address of the client.
+    /// The IP address, if the match used the client's address.
     pub(super) address: Option<String>,
 }
 
 impl Associations {
-    /// Whether pods are found by this attribute.
+    /// Whether any rule uses this attribute.
     pub(super) fn name(&self, attribute: &str) -> bool {
         let is_it =
             |source: &Source| matches!(source, Source::Attribute(name) if name == attribute);
         self.0.iter().flatten().any(is_it)
     }
 
-    /// What a resource says. Nothing, if none of the associations has all of its values.
+    /// Returns a resource's identity, or `None` if no rule has all of its values.
     pub(super) fn of_resource(
         &self,
         resource: Resource<'_>,
@@ -85,7 +85,7 @@ impl Associations {
         })
     }
 
-    /// All that a resource may say if it is this pod's. `attribute` has the attributes that are extracted.
+    /// Returns all lookup keys of a pod. `attribute` returns the extracted attributes.
     pub(super) fn of_pod(
         &self,
         pod: &Pod,
@@ -98,7 +98,7 @@ impl Associations {
         };
         let mut keys = Vec::new();
         for (number, sources) in associations.iter().enumerate() {
-            // All pods on the host's network have the address of the node.
+            // All pods on the host network share the node's address.
             if pod.is_on_host_network && sources.iter().all(Source::is_address) {
                 continue;
             }
@@ -119,7 +119,7 @@ impl Associations {
     }
 }
 
-/// What a resource of a pod may have at a place.
+/// Returns the values that a source can have for a pod.
 fn values(pod: &Pod, source: &Source, attribute: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let object = &pod.object;
     let values: Vec<String> = match source {

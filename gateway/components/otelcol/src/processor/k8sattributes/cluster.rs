@@ -1,7 +1,8 @@
-//! What is known of a cluster, once for all who look at it through the same filter.
+//! The watches and object cache shared by all components with the same filter.
 //!
-//! Of an object is kept what one of them wants at least; if somebody comes who wants more, all is listed again.
-//! Other components that look at the same objects share the watch, and keep what they need themselves.
+//! The cache keeps the union of the fields that its users need. If a new user needs more, all
+//! objects are listed again. Other components that watch the same objects share the watch but have
+//! their own caches.
 
 use std::{
     collections::HashSet,
@@ -35,21 +36,21 @@ use super::{
     view::{SYSTEM, View},
 };
 
-/// How the cluster is asked, and for which pods.
+/// The credentials and filter of a set of watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sight {
     pub(super) auth_type: AuthType,
-    /// Empty for all of them.
+    /// Empty means all namespaces.
     pub(super) namespace: String,
-    /// Empty for all of them.
+    /// Empty means all nodes.
     pub(super) node: String,
     pub(super) selector: Selector,
 }
 
-/// Clusters that are looked at.
+/// The active caches.
 static CLUSTERS: Mutex<Vec<Weak<Cluster>>> = Mutex::new(Vec::new());
 
-/// The watches of a cluster. They end with the last one who looks at it.
+/// A set of watches and their cache. The watches stop when the last user drops it.
 #[derive(Debug)]
 pub(super) struct Cluster {
     sight: Sight,
@@ -64,7 +65,7 @@ struct Work {
 }
 
 impl Cluster {
-    /// The cluster that somebody sees like this already, or a new one.
+    /// Returns the existing cache for this scope, or creates one.
     pub(super) fn seen(sight: &Sight) -> Arc<Self> {
         let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
         clusters.retain(|cluster| cluster.strong_count() > 0);
@@ -81,20 +82,20 @@ impl Cluster {
         cluster
     }
 
-    /// What is known of it.
+    /// The cached objects.
     pub(super) fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// Tells a table of all pods from now on, and sees to it that this much is known of them.
+    /// Subscribes a table to pod changes, and makes sure that the cache has the fields it needs.
     ///
     /// # Errors
-    /// If nobody can be asked.
+    /// Fails if the API client cannot be created.
     pub(super) async fn show(&self, table: &Arc<Table>, wanted: &Wanted) -> Result<(), String> {
         if self.work().wanted.clone().merge(wanted) {
             let connection = Connection::to(&self.sight.auth_type.access()?).await?;
             let mut work = self.work();
-            // Somebody else may have come first.
+            // Another component may have done this in the meantime.
             if work.wanted.merge(wanted) {
                 work.tasks = self.watch(&connection, &Arc::new(work.wanted.clone()));
             }
@@ -103,7 +104,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Begins to watch all that is wanted.
+    /// Starts a watch for each required kind.
     fn watch(&self, connection: &Arc<Connection>, wanted: &Arc<Wanted>) -> JoinSet<()> {
         let (view, sight) = (&self.view, &self.sight);
         let (board, mut tasks) = (Arc::<WatchStatus>::default(), JoinSet::new());
@@ -122,7 +123,7 @@ impl Cluster {
         for (kind, keys) in &wanted.kinds {
             match kind {
                 Kind::Pod => watches.within::<PodObject>(*kind, &sight.selector, put_pod),
-                // Its UID is that of the cluster.
+                // The UID of `kube-system` serves as the cluster's UID.
                 Kind::Namespace if keys.are_empty() => {
                     watches.everywhere::<Namespace>(*kind, &named(SYSTEM));
                 }
@@ -150,7 +151,7 @@ impl Cluster {
     }
 }
 
-/// Selects the object of this name, or all if it is empty.
+/// Selects the object with this name, or all objects if it is empty.
 fn named(name: &str) -> Selector {
     let field = match name {
         "" => String::new(),
@@ -170,7 +171,7 @@ struct Watches<'a> {
     namespace: Option<&'a str>,
 }
 
-/// Of objects that are no pods nothing is asked for but their metadata.
+/// For objects other than pods, only the metadata is requested.
 type Metadata<K> = PartialObjectMeta<K>;
 
 impl Watches<'_> {
@@ -208,7 +209,7 @@ impl Watches<'_> {
     }
 }
 
-/// Puts what is wanted of an object where it is looked for.
+/// Stores the required fields of an object in the cache.
 type Put<K> = fn(&View, Kind, &K, &Wanted);
 
 pub(super) fn put_pod(view: &View, _: Kind, pod: &PodObject, wanted: &Wanted) {
@@ -219,13 +220,13 @@ pub(super) fn put_object<K: Resource>(view: &View, kind: Kind, object: &K, wante
     view.put(kind, Object::new(kind, object.meta(), wanted));
 }
 
-/// Keeps what is wanted of the objects of one kind.
+/// Mirrors the objects of one kind into the cache.
 struct Keeper<K> {
     view: Arc<View>,
     wanted: Arc<Wanted>,
     kind: Kind,
     put: Put<K>,
-    /// The UIDs of those that were listed, while they are.
+    /// The UIDs seen during the current list.
     listed: HashSet<String>,
 }
 
@@ -249,7 +250,7 @@ impl<K: Watched> Taker<K> for Keeper<K> {
     }
 
     fn failed(&mut self, error: &Error) {
-        // Anything else may be over in a moment.
+        // Other errors may be transient.
         if is_refused(error) {
             self.view.settle(self.kind, false);
         }

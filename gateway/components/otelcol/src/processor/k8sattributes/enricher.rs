@@ -1,4 +1,4 @@
-//! Adds to each resource of a request what is known of the pod that it is of.
+//! Adds pod metadata to each resource of a request.
 
 use std::{
     net::IpAddr,
@@ -21,21 +21,21 @@ use super::{
     view::View,
 };
 
-/// What finds pods, and what says what is added.
+/// Looks up pods and applies the extraction rules.
 pub(super) struct Enricher {
-    /// Whether nothing is added but the address.
+    /// Whether only the IP address is added.
     is_passthrough: bool,
     associations: Associations,
     rules: Arc<Rules>,
     table: Arc<Table>,
     patience: Patience,
-    /// None as long as the cluster was not asked.
+    /// Unset until the watches have started.
     view: OnceLock<Arc<View>>,
-    /// Resources of no pod that is known.
+    /// Counts resources without a matching pod.
     misses: Counter,
 }
 
-/// What is added to a resource where it is missing, in this order.
+/// The attributes to add to a resource if they are missing, in this order.
 #[derive(Default)]
 struct Found {
     address: Option<Attribute>,
@@ -45,7 +45,7 @@ struct Found {
 
 impl Enricher {
     /// # Errors
-    /// If a pattern is none.
+    /// Fails if a regular expression is invalid.
     pub(super) fn new(arguments: &Arguments, misses: Counter) -> Result<Self, String> {
         let associations = PodAssociation::all(&arguments.pod_associations);
         let rules = Arc::new(Rules::new(&arguments.extract)?);
@@ -67,12 +67,12 @@ impl Enricher {
         })
     }
 
-    /// Where it looks for pods.
+    /// The pod lookup table.
     pub(super) fn table(&self) -> &Arc<Table> {
         &self.table
     }
 
-    /// What has to be known of the cluster.
+    /// The kinds and fields that must be cached.
     pub(super) fn wanted(&self) -> Wanted {
         let mut wanted = self.rules.wanted();
         let of_containers = ["container.id", "k8s.container.name"];
@@ -82,12 +82,12 @@ impl Enricher {
         wanted
     }
 
-    /// Looks there for what pods belong to.
+    /// Sets the cache in which owners, namespaces and nodes are looked up.
     pub(super) fn see(&self, view: &Arc<View>) {
         self.view.get_or_init(|| view.clone());
     }
 
-    /// The request with more attributes, or none if nothing is added.
+    /// Returns the enriched request, or `None` if nothing is added.
     pub(super) async fn enrich(
         &self,
         signal: Signal,
@@ -96,7 +96,7 @@ impl Enricher {
     ) -> Option<Vec<u8>> {
         let identify = |resource| self.associations.of_resource(resource, client);
         let identities: Vec<_> = resources(body).map(identify).collect();
-        // Where no pods can be listed there will be no news of them either.
+        // Waiting for a pod is pointless if pods cannot be listed.
         if self.view.get().is_some_and(|view| view.has_pods()) {
             let keys: Vec<&str> = identities
                 .iter()
@@ -158,7 +158,7 @@ impl Enricher {
                 more.extend(rules.of_container(pod, container, restarts(resource)));
             }
         }
-        // What is no pod's may say all the same where it is from.
+        // A resource without a pod may still name its namespace, node or owner.
         let above = |kind: Kind| -> Option<Arc<Object>> {
             let known = pod.as_ref().and_then(|entry| view.above(kind, &entry.pod));
             known.or_else(|| match kind {
@@ -197,7 +197,7 @@ impl Found {
     }
 }
 
-/// The container of a pod that has this name or ID. If nothing says which, it is the only one.
+/// Finds a pod's container by name or ID. Without either, returns the only container.
 fn container<'p>(pod: &'p Pod, name: Option<&str>, id: Option<&str>) -> Option<&'p Container> {
     let mut containers = pod.containers.iter();
     let has_run = |container: &&Container| container.run.is_some();
@@ -215,9 +215,9 @@ fn container<'p>(pod: &'p Pod, name: Option<&str>, id: Option<&str>) -> Option<&
     }
 }
 
-/// Which run of its container a resource is of, if it says so.
+/// Returns the resource's `k8s.container.restart_count`, if it has one.
 fn restarts(resource: Resource<'_>) -> Option<i64> {
-    // No run has this number.
+    // Matches no container instance.
     const UNCLEAR: i64 = -1;
     Some(match resource.attribute("k8s.container.restart_count")? {
         AttributeValue::Int(count) => count,

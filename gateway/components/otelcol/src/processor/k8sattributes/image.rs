@@ -1,23 +1,23 @@
-//! The name of an image, taken apart.
+//! Parses container image references.
 
-/// An image as a pod's template or a runtime names it.
+/// An image reference from a pod spec or container status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Image<'a> {
-    /// With the registry.
+    /// Includes the registry.
     pub(super) repository: &'a str,
     pub(super) tag: Option<&'a str>,
-    /// With its algorithm.
+    /// Includes the algorithm.
     pub(super) digest: Option<&'a str>,
 }
 
 impl<'a> Image<'a> {
-    /// None if it is no name of an image.
+    /// Returns `None` if the reference is invalid.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (name, digest) = match text.split_once('@') {
             Some((name, digest)) => (name, Some(digest)),
             None => (text, None),
         };
-        // A colon before the last slash is that of the registry's port.
+        // A colon before the last slash introduces the registry's port.
         let last = name.rfind('/').map_or(0, |slash| slash + 1);
         let (repository, tag) = match name[last..].split_once(':') {
             Some((end, tag)) => (&name[..last + end.len()], Some(tag)),
@@ -39,7 +39,7 @@ impl<'a> Image<'a> {
         })
     }
 
-    /// What tells it from other versions of the same image.
+    /// Returns the tag, the digest or both.
     pub(super) fn version(&self) -> Option<String> {
         match (self.tag, self.digest) {
             (Some(tag), Some(digest)) => Some(format!("{tag}@{digest}")),
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_images_are_taken_apart() {
+    fn parses_image_references() {
         let digest = "sha256:430ac608abaa332de4ce45d68534447c7a206edc5e98aaff9923ecc12f8a80d9";
         let with_digest = |name: &str| format!("{name}@{digest}");
         for (text, repository, tag, version) in [
@@ -98,7 +98,7 @@ mod tests {
         ] {
             assert_eq!(Image::parse(text), None, "{text}");
         }
-        // What a runtime says of an image that it built itself.
+        // Runtimes report locally built images by ID.
         assert!(Image::parse(digest).is_some_and(|image| image.digest.is_none()));
     }
 }

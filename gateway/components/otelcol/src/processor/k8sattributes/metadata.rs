@@ -1,6 +1,6 @@
-//! The attributes that can be asked for by name.
+//! The attributes that `extract.metadata` can select.
 
-/// An attribute that is known of a pod, its containers, its owners or its place.
+/// An attribute of a pod or of its containers, owners, node or cluster.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Metadata {
     #[keyword("container.id")]

@@ -1,4 +1,4 @@
-//! What is kept of the objects of a cluster: no more than somebody asks for.
+//! Cached Kubernetes objects, reduced to the fields that components need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use regex::Regex;
 
-/// Says of a pod that nothing is added to its telemetry.
+/// The annotation that excludes a pod from enrichment.
 const IGNORE: &str = "opentelemetry.io/k8s-processor/ignore";
 
-/// The UID that the kubelet gives a pod of its own files: its logs are under this one, while the API server
-/// has another.
+/// The annotation with the kubelet's UID of a static pod. Log paths use this UID, which differs
+/// from the API server's.
 const STATIC_UID: &str = "kubernetes.io/config.hash";
 
-/// What a deployment appends to its name for that of a replica set.
+/// The label with the suffix that a Deployment appends to its ReplicaSets' names.
 const TEMPLATE_HASH: &str = "pod-template-hash";
 
-/// A kind of objects.
+/// A Kubernetes object kind.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// Pods.
@@ -35,13 +35,13 @@ pub(super) enum Kind {
     /// Deployments.
     #[keyword("deployment")]
     Deployment,
-    /// Replica sets.
+    /// ReplicaSets.
     #[keyword("replicaset")]
     ReplicaSet,
-    /// Stateful sets.
+    /// StatefulSets.
     #[keyword("statefulset")]
     StatefulSet,
-    /// Daemon sets.
+    /// DaemonSets.
     #[keyword("daemonset")]
     DaemonSet,
     /// Jobs.
@@ -49,7 +49,7 @@ pub(super) enum Kind {
     Job,
 }
 
-/// Keys of labels or annotations.
+/// A set of label or annotation keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     names: BTreeSet<String>,
@@ -89,7 +89,7 @@ impl Keys {
     }
 }
 
-/// What is to be kept of the labels and annotations of objects.
+/// The label and annotation keys to cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MarkKeys {
     pub(super) labels: Keys,
@@ -106,17 +106,17 @@ impl MarkKeys {
     }
 }
 
-/// What is to be kept of a cluster.
+/// The kinds and fields to cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wanted {
-    /// The kinds of objects that are looked at.
+    /// The kinds to watch.
     pub(super) kinds: BTreeMap<Kind, MarkKeys>,
-    /// Whether it is known of which containers a pod consists.
+    /// Whether to cache each pod's containers.
     pub(super) containers: bool,
 }
 
 impl Wanted {
-    /// Adds what somebody else wants. Whether there is something new in it.
+    /// Adds another component's requirements. Returns whether any were new.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
         let size = |wanted: &Self| {
             let kinds = wanted.kinds.values().map(|keys| 1 + keys.size());
@@ -148,7 +148,7 @@ impl Marks {
     }
 }
 
-/// An object that another one belongs to.
+/// An owner reference.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) kind: Box<str>,
@@ -157,7 +157,7 @@ pub(super) struct Owner {
     pub(super) is_controller: bool,
 }
 
-/// What is known of objects of all kinds.
+/// The metadata common to all kinds.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Object {
     pub(super) namespace: Box<str>,
@@ -189,7 +189,7 @@ impl Object {
         }
     }
 
-    /// The owner of that kind who sees to it that there is such an object.
+    /// Returns the controlling owner of the given kind.
     pub(super) fn controller(&self, kind: &str) -> Option<&Owner> {
         let mut owners = self.owners.iter();
         owners.find(|owner| owner.is_controller && &*owner.kind == kind)
@@ -200,37 +200,37 @@ impl Object {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Container {
     pub(super) name: Box<str>,
-    /// As the pod's template names it.
+    /// The image in the pod spec.
     pub(super) image: Box<str>,
-    /// None before it has begun.
+    /// `None` until the container has started.
     pub(super) run: Option<Run>,
 }
 
-/// The present, or last, run of a container.
+/// The current or last instance of a container.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// Without the name of the runtime.
+    /// The container ID without the runtime prefix.
     pub(super) id: Box<str>,
-    /// The image as the runtime names it.
+    /// The image ID that the runtime reports.
     pub(super) image: Box<str>,
     pub(super) restarts: i32,
 }
 
-/// What is known of a pod.
+/// A cached pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pod {
     pub(super) object: Object,
     pub(super) static_uid: Option<Box<str>>,
-    /// Of each family that it has one of; the first is the main one.
+    /// One address per IP family, primary first.
     pub(super) addresses: Box<[Box<str>]>,
     pub(super) is_on_host_network: bool,
     pub(super) node: Box<str>,
     pub(super) hostname: Box<str>,
     pub(super) created: Option<Timestamp>,
     pub(super) started: Option<Timestamp>,
-    /// The name of its deployment, as that of its replica set says it.
+    /// The Deployment name, derived from the ReplicaSet name.
     pub(super) deployment: Option<Box<str>>,
-    /// Whether its annotations say that nothing is to be added.
+    /// Whether the pod has the ignore annotation.
     pub(super) is_ignored: bool,
     pub(super) containers: Box<[Container]>,
 }
@@ -277,8 +277,8 @@ fn addresses(status: &PodStatus) -> Box<[Box<str>]> {
     addresses.into()
 }
 
-/// The name of a replica set without the hash of the template that its deployment has appended. Pods of
-/// deployments have the hash as a label. For other controllers that do the same it is what looks like one.
+/// Strips the template hash from a ReplicaSet name. Pods of Deployments have the hash as a label.
+/// For other controllers, any suffix that looks like a hash is stripped.
 fn deployment<'a>(pod: &'a Object, hash: Option<&str>) -> Option<&'a str> {
     let set = pod
         .owners

@@ -1,4 +1,4 @@
-//! Telemetry can be quicker than the news of its pod: then it waits for the news, for a moment.
+//! Briefly delays telemetry that arrives before the watch event for its pod.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,30 +11,30 @@ use tokio::time::{Instant, timeout};
 
 use super::table::Table;
 
-/// How long: a kubelet says about once a second which addresses its pods have.
+/// Maximum wait. The kubelet reports pod addresses about once per second.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// What a client sends in this time after it has waited in vain does not wait, so that one who sends a lot
-/// that is no pod's is hardly slowed down.
+/// After a client's wait times out, its requests skip the wait for this long, so that clients with
+/// much non-pod data are barely slowed down.
 const PAUSE: Duration = Duration::from_secs(20);
 
-/// Strangers that are remembered. Above that all are forgotten, and then waited for once more.
+/// Maximum number of unmatched keys to remember. Above it, the cache is cleared.
 const STRANGERS_MAX: usize = 10_000;
 
-/// Who was waited for in vain.
+/// Remembers the keys and clients whose wait timed out.
 #[derive(Debug, Default)]
 pub(super) struct Patience(Mutex<Vain>);
 
 #[derive(Debug, Default)]
 struct Vain {
-    /// What resources say that are of no pod.
+    /// Lookup keys that matched no pod.
     strangers: HashSet<Box<str>>,
-    /// Clients who have waited, since when.
+    /// When each client's last wait timed out.
     clients: HashMap<Option<IpAddr>, Instant>,
 }
 
 impl Patience {
-    /// Waits until there is a pod for each key, if one may still come.
+    /// Waits until every key has a pod, unless a recent wait for it timed out.
     pub(super) async fn wait<'k>(
         &self,
         table: &Table,
@@ -57,7 +57,7 @@ impl Patience {
         let news = async {
             loop {
                 unknown = table.unknown(unknown.drain());
-                // An error means that there is no table any more.
+                // An error means that the table was dropped.
                 if unknown.is_empty() || changes.changed().await.is_err() {
                     return;
                 }

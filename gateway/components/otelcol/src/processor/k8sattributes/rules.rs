@@ -1,4 +1,4 @@
-//! Which attributes a pod gives to the resources that it sends.
+//! The rules that derive resource attributes from pods and related objects.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -14,10 +14,10 @@ use super::{
     view::{SYSTEM, View},
 };
 
-/// A name and a value.
+/// An attribute name and value.
 pub(super) type Attribute = (Cow<'static, str>, Encoded<'static>);
 
-/// Attributes in the making. Of two of the same name the last counts.
+/// Attributes being collected. For duplicate names, the last value wins.
 #[derive(Default)]
 pub(super) struct Texts(Vec<(Cow<'static, str>, String)>);
 
@@ -41,12 +41,12 @@ impl Texts {
     }
 }
 
-/// What labels or annotations become.
+/// Maps labels or annotations to attributes.
 #[derive(Debug)]
 struct Rule {
     kind: Kind,
     key: Key,
-    /// How the attribute is called; where that is not said, by the kind of the object and the key.
+    /// The attribute name. By default, it is derived from the object's kind and the key.
     name: Option<String>,
 }
 
@@ -56,21 +56,21 @@ enum Key {
     Pattern(Regex),
 }
 
-/// What is added.
+/// The compiled `extract` block.
 #[derive(Debug)]
 pub(super) struct Rules {
     metadata: Vec<Metadata>,
-    /// Whether the owner of a replica set is looked up.
+    /// Whether Deployments are found through the ReplicaSet's owner.
     asks_replica_sets: bool,
     labels: Vec<Rule>,
     annotations: Vec<Rule>,
-    /// The kinds of objects beside pods whose labels or annotations are of interest.
+    /// The kinds other than pods whose labels or annotations are extracted.
     pub(super) marked: Vec<Kind>,
 }
 
 impl Rules {
     /// # Errors
-    /// If a pattern is none.
+    /// Fails if a regular expression is invalid.
     pub(super) fn new(extract: &Extract) -> Result<Self, String> {
         let rules = |fields: &[Field]| fields.iter().map(Rule::new).collect::<Result<Vec<_>, _>>();
         let mut annotations = rules(&extract.annotations)?;
@@ -93,7 +93,7 @@ impl Rules {
         self.metadata.contains(&metadata)
     }
 
-    /// What has to be known of the cluster for them.
+    /// The kinds and fields that the rules need.
     pub(super) fn wanted(&self) -> Wanted {
         use Metadata as M;
         let mut wanted = Wanted::default();
@@ -138,7 +138,7 @@ impl Rules {
         wanted
     }
 
-    /// What a pod says by itself, whatever else is known.
+    /// Returns the attributes that depend only on the pod.
     pub(super) fn of_pod(&self, pod: &Pod) -> Texts {
         use Metadata as M;
         let mut found = Texts::default();
@@ -204,7 +204,7 @@ impl Rules {
         found
     }
 
-    /// What the owners of a pod say of theirs.
+    /// Returns the attributes that need the pod's owners.
     pub(super) fn of_owners(&self, pod: &Pod, view: &View) -> Vec<Attribute> {
         use Metadata as M;
         let mut found = Vec::new();
@@ -217,7 +217,7 @@ impl Rules {
             && let Some(set) = view.above(Kind::ReplicaSet, pod)
             && let Some(deployment) = set.controller("Deployment")
         {
-            // Otherwise the pod itself has said so.
+            // Otherwise the name was already derived from the pod.
             if self.asks_replica_sets {
                 add(M::DeploymentName, &deployment.name);
             }
@@ -237,7 +237,7 @@ impl Rules {
         found
     }
 
-    /// What a container says. `restarts` is which of its runs is meant, if that is known.
+    /// Returns a container's attributes. `restarts` identifies the instance, if known.
     pub(super) fn of_container(
         &self,
         pod: &Pod,
@@ -277,7 +277,7 @@ impl Rules {
         found
     }
 
-    /// What the labels and annotations of another object become.
+    /// Returns the attributes from the labels and annotations of an object other than a pod.
     pub(super) fn of_marks(&self, kind: Kind, object: &Object) -> Vec<Attribute> {
         let mut found = Texts::default();
         mark(&self.labels, kind, "label", &object.labels, &mut found);
@@ -292,23 +292,23 @@ impl Rules {
     }
 }
 
-/// Labels that say of which service a pod is: the last one that is there counts.
+/// Labels that determine the service attributes. The last one present wins.
 const SERVICE_LABELS: [(Metadata, &str); 3] = [
     (Metadata::ServiceName, "app.kubernetes.io/name"),
     (Metadata::ServiceName, "app.kubernetes.io/instance"),
     (Metadata::ServiceVersion, "app.kubernetes.io/version"),
 ];
 
-/// The name of a job without the time that its cron job has appended.
+/// Strips the CronJob's timestamp from a Job name.
 fn cron_job(job: &str) -> Option<&str> {
     let (name, time) = job.rsplit_once('-')?;
     let is_time = !time.is_empty() && time.bytes().all(|byte| byte.is_ascii_digit());
     is_time.then_some(name)
 }
 
-/// Adds what the labels or annotations of an object become.
+/// Adds the attributes from an object's labels or annotations.
 fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &Marks, found: &mut Texts) {
-    // The names that these had first are the Collector's defaults to this day.
+    // The Collector still uses the legacy plural names for these kinds.
     let plural = match kind {
         Kind::Pod | Kind::Namespace | Kind::Node => "s",
         _ => "",

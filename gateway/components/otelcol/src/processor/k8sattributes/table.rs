@@ -1,4 +1,4 @@
-//! The pods of a cluster by what resources say of them.
+//! Indexes pods by their association keys.
 
 use std::{
     cell::LazyCell,
@@ -16,59 +16,59 @@ use super::{
     rules::{Attribute, Rules},
 };
 
-/// A pod, and what is added to its telemetry.
+/// A pod and its attributes.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) pod: Arc<Pod>,
-    /// Whether somebody has said that nothing is to be added.
+    /// Whether the pod is excluded from enrichment.
     is_excluded: bool,
-    /// Made when the first telemetry of the pod comes.
+    /// Computed when the pod's first telemetry arrives.
     attributes: OnceLock<Vec<Attribute>>,
 }
 
 impl Entry {
-    /// What the pod says by itself.
+    /// The attributes that depend only on the pod.
     pub(super) fn attributes(&self, rules: &Rules) -> &[Attribute] {
         let make = || rules.of_pod(&self.pod).encode();
         self.attributes.get_or_init(make)
     }
 
-    /// The text of an attribute that is added.
+    /// Returns the string value of an extracted attribute.
     pub(super) fn text(&self, rules: &Rules, name: &str) -> Option<&str> {
         let mut all = self.attributes(rules).iter();
         all.find_map(|(found, value)| value.view().as_str().filter(|_| found == name))
     }
 }
 
-/// Pods that are looked for by what resources say.
+/// Maps association keys to pods.
 #[derive(Debug)]
 pub(super) struct Table {
     associations: Associations,
     rules: Arc<Rules>,
-    /// Patterns for the names of pods to whose telemetry nothing is added.
+    /// Matches the names of excluded pods.
     excluded: Vec<Regex>,
-    /// How long a pod that is gone is remembered.
+    /// How long a deleted pod stays in the table.
     grace: Duration,
     known: RwLock<Known>,
-    /// Told when there are others.
+    /// Signals every change.
     changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
     pods: HashMap<Box<str>, Arc<Entry>>,
-    /// What no longer holds, since when.
+    /// Obsolete entries, with the time at which they became obsolete.
     leaving: VecDeque<(Instant, Box<str>, Arc<Entry>)>,
 }
 
 impl Known {
-    /// Forgets what has not held for so long.
+    /// Evicts the entries that have been obsolete for longer than `grace`.
     fn forget(&mut self, grace: Duration) {
         while let Some((since, key, entry)) = self.leaving.front() {
             if since.elapsed() < grace {
                 break;
             }
-            // Meanwhile the address, say, may be another pod's.
+            // The key, such as an IP address, may belong to another pod by now.
             if self
                 .pods
                 .get(key)
@@ -98,7 +98,7 @@ impl Table {
         }
     }
 
-    /// A pod has changed, has come, or has gone.
+    /// Applies the creation, update or deletion of a pod.
     pub(super) fn replace(&self, old: Option<&Arc<Pod>>, new: Option<&Arc<Pod>>) {
         let keys = new.map(|pod| self.keys(pod)).unwrap_or_default();
         let mut known = self.write();
@@ -123,7 +123,7 @@ impl Table {
                 attributes: OnceLock::new(),
             });
             for key in keys {
-                // One that has ended keeps its address, which another may have by now.
+                // A completed pod keeps its address, which a newer pod may have reused.
                 let is_older = |known: &Arc<Entry>| pod.started < known.pod.started;
                 if !known.pods.get(&key).is_some_and(is_older) {
                     known.pods.insert(key, entry.clone());
@@ -135,20 +135,20 @@ impl Table {
         self.changed.send_replace(());
     }
 
-    /// Forgets what has not held for long enough. How many ways there are to a pod.
+    /// Evicts expired entries and returns the number of remaining keys.
     pub(super) fn tidy(&self) -> usize {
         let mut known = self.write();
         known.forget(self.grace);
         known.pods.len()
     }
 
-    /// The pod of a resource that says this. None if it is to be left alone.
+    /// Looks up a pod. Returns `None` if it is unknown or excluded.
     pub(super) fn get(&self, key: &str) -> Option<Arc<Entry>> {
         let entry = self.read().pods.get(key).cloned()?;
         (!entry.is_excluded).then_some(entry)
     }
 
-    /// Those of the keys that no pod has.
+    /// Returns the keys that match no pod.
     pub(super) fn unknown<'k>(&self, keys: impl IntoIterator<Item = &'k str>) -> HashSet<&'k str> {
         let known = self.read();
         let unknown = keys
@@ -157,13 +157,13 @@ impl Table {
         unknown.collect()
     }
 
-    /// Told when pods have changed.
+    /// Subscribes to changes.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
     fn keys(&self, pod: &Pod) -> Vec<Box<str>> {
-        // Few associations name what has to be extracted first.
+        // Extract lazily, because few associations use extracted attributes.
         let extracted = LazyCell::new(|| self.rules.of_pod(pod));
         let attribute = |name: &str| extracted.get(name).map(str::to_owned);
         self.associations.of_pod(pod, attribute)

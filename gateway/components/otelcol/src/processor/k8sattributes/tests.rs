@@ -1,4 +1,4 @@
-//! Pods and resources in, attributes out.
+//! Tests of enrichment with a fake object cache.
 
 use common::{
     kubernetes::pod_object::PodObject,
@@ -30,7 +30,7 @@ use super::{
     *,
 };
 
-/// A cluster, and the component that looks at it.
+/// An enricher and its object cache.
 struct Scene {
     enricher: Enricher,
     view: Arc<View>,
@@ -53,7 +53,7 @@ impl Scene {
         put_pod(&self.view, Kind::Pod, &pod, &self.enricher.wanted());
     }
 
-    /// What a resource has once it is through: `name=value` for each, sorted.
+    /// Enriches a resource and returns its attributes as sorted `name=value` pairs.
     async fn pass(&self, attributes: &[(&str, &str)], client: &str) -> String {
         let body = request(attributes);
         let client = client.parse().ok();
@@ -91,7 +91,7 @@ fn shown(body: &[u8]) -> String {
     texts.join(" ")
 }
 
-/// A pod of a deployment with a proxy beside its container.
+/// A pod of a Deployment, with a sidecar.
 fn shop() -> Value {
     json!({
         "metadata": {
@@ -119,7 +119,7 @@ fn shop() -> Value {
     })
 }
 
-/// The same with one thing changed.
+/// Returns the pod with one field changed.
 fn with(mut pod: Value, place: &str, value: Value) -> Value {
     let (above, name) = place.rsplit_once('/').unwrap();
     pod.pointer_mut(above).unwrap()[name] = value;
@@ -134,7 +134,7 @@ const DEFAULTS: &str = "k8s.deployment.name=shop k8s.namespace.name=prod k8s.nod
                         k8s.pod.name=shop-6c45f8d6f6-x k8s.pod.start_time=2026-01-02T03:04:05Z k8s.pod.uid=u1";
 
 #[tokio::test(start_paused = true)]
-async fn pods_are_recognised() {
+async fn associations_match_pods() {
     let source =
         |from: &str| format!("source {{\nfrom = \"resource_attribute\"\nname = \"{from}\"\n}}");
     let by = |names: &[&str]| {
@@ -184,9 +184,9 @@ async fn pods_are_recognised() {
             "",
             true,
         ),
-        // What is extracted can be looked for, too.
+        // Extracted attributes can be association sources too.
         (by(&["k8s.node.name"]), &[("k8s.node.name", "n1")], "", true),
-        // The first association counts of which all is there, and no other one.
+        // Only the first association whose sources are all present is used.
         (
             by(&["k8s.pod.uid"]) + "\n" + connection,
             &[],
@@ -212,7 +212,7 @@ async fn pods_are_recognised() {
 }
 
 #[tokio::test]
-async fn a_pod_says_what_is_asked_for() {
+async fn extracts_configured_pod_metadata() {
     let extract = |what: &str| format!("extract {{\n{what}\n}}");
     let metadata = |names: &[&str]| extract(&format!("metadata = {names:?}"));
     let only = |what: &str| extract(&format!("metadata = []\n{what}"));
@@ -260,7 +260,7 @@ async fn a_pod_says_what_is_asked_for() {
             owned("Job", "backup-x"),
             "",
         ),
-        // A hash can be shorter than ten characters. Without one there is no deployment.
+        // A hash may have fewer than ten characters. Without a hash there is no Deployment.
         (
             metadata(&["k8s.deployment.name"]),
             with(
@@ -275,7 +275,7 @@ async fn a_pod_says_what_is_asked_for() {
             owned("ReplicaSet", "a-b"),
             "",
         ),
-        // The Collector knows these by their form.
+        // The Collector recognizes these hashes by their form.
         (
             metadata(&["k8s.deployment.name"]),
             owned("ReplicaSet", "rollout-0123456789"),
@@ -336,7 +336,7 @@ async fn a_pod_says_what_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_container_is_told_by_its_name_or_id() {
+async fn container_is_identified_by_name_or_id() {
     let metadata = "extract {\nmetadata = [\"container.id\", \"container.image.name\", \"container.image.tag\", \
                     \"container.image.repo_digests\", \"k8s.container.name\", \"service.instance.id\", \
                     \"service.version\"]\n}";
@@ -355,7 +355,7 @@ async fn a_container_is_told_by_its_name_or_id() {
     ] {
         assert_eq!(scene.pass(attributes, "10.0.0.1").await, expected);
     }
-    // Another run of it had another ID and maybe another image.
+    // An earlier instance had a different ID and possibly a different image.
     let old = [
         ("k8s.container.name", "main"),
         ("k8s.container.restart_count", "1"),
@@ -365,7 +365,7 @@ async fn a_container_is_told_by_its_name_or_id() {
         !after.contains("container.id=") && after.contains("container.image.tag=1.2"),
         "{after}"
     );
-    // If there is only one it need not be named.
+    // A pod's only container need not be named.
     let alone = with(
         shop(),
         "/spec/containers",
@@ -380,7 +380,7 @@ async fn a_container_is_told_by_its_name_or_id() {
 }
 
 #[tokio::test]
-async fn owners_and_places_say_theirs() {
+async fn extracts_owner_namespace_and_node_metadata() {
     let scene = Scene::new(
         r#"extract {
             metadata = ["k8s.deployment.uid", "k8s.deployment.name", "k8s.cronjob.uid", "k8s.cluster.uid", "k8s.node.uid"]
@@ -435,18 +435,18 @@ async fn owners_and_places_say_theirs() {
     scene.put(&job);
     let expected = format!("k8s.cluster.uid=k1 k8s.cronjob.uid=o1 {places}");
     assert_eq!(scene.pass(&[], "10.0.0.1").await, expected);
-    // What is of no pod says itself where it is from.
+    // A resource without a pod can name its namespace and owner.
     let own = [("k8s.namespace.name", "prod"), ("k8s.deployment.uid", "o1")];
     let expected = "k8s.deployment.annotation.zone=shop k8s.deployment.uid=o1 k8s.namespace.labels.zone=prod \
                     k8s.namespace.name=prod";
     assert_eq!(scene.pass(&own, "").await, expected);
-    // An object that is gone is not found by its name either.
+    // A deleted object is not found by name either.
     scene.view.remove(Kind::Deployment, "o1");
     assert!(!scene.pass(&own, "").await.contains("annotation"));
 }
 
 #[tokio::test]
-async fn what_a_resource_has_stays_as_it_came() {
+async fn existing_attributes_are_not_overwritten() {
     let scene = Scene::new("");
     scene.put(&shop());
     let after = scene
@@ -466,11 +466,11 @@ async fn what_a_resource_has_stays_as_it_came() {
         .enricher
         .enrich(Signal::Logs, &request(&all), client)
         .await;
-    assert_eq!(after, None, "it has all of it");
+    assert_eq!(after, None, "nothing to add");
 }
 
 #[tokio::test(start_paused = true)]
-async fn some_pods_are_left_alone() {
+async fn excluded_pods_are_not_enriched() {
     let named = |name: &str| with(shop(), "/metadata/name", json!(name));
     let ignored = json!({ "opentelemetry.io/k8s-processor/ignore": "True " });
     let exclude = "exclude {\npod {\nname = \"^sh.p\"\n}\n}";
@@ -479,7 +479,7 @@ async fn some_pods_are_left_alone() {
         ("", with(shop(), "/metadata/annotations", ignored), false),
         (exclude, shop(), false),
         (exclude, named("jaeger-agent-x"), true),
-        // All pods on the host's network have its address.
+        // All pods on the host network share the node's address.
         ("", with(shop(), "/spec/hostNetwork", json!(true)), false),
     ] {
         let scene = Scene::new(arguments);
@@ -497,7 +497,7 @@ async fn some_pods_are_left_alone() {
             .await
             .contains("k8s.pod.name=")
     );
-    // The kubelet calls its own pods by other UIDs than the API server.
+    // Static pods have different UIDs in the kubelet and the API server.
     scene.put(&with(
         shop(),
         "/metadata/annotations",
@@ -512,7 +512,7 @@ async fn some_pods_are_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passing_through_adds_the_address_alone() {
+async fn passthrough_adds_only_the_address() {
     let scene = Scene::new("passthrough = true");
     scene.put(&shop());
     assert_eq!(scene.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
@@ -523,7 +523,7 @@ async fn passing_through_adds_the_address_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_is_remembered_for_a_while_and_its_address_can_be_anothers() {
+async fn deleted_pod_expires_and_its_address_is_reused() {
     let scene = Scene::new("pod_delete_grace_period = \"1m\"");
     let name = async || {
         let after = scene.pass(&[], "10.0.0.1").await;
@@ -543,7 +543,7 @@ async fn a_pod_is_remembered_for_a_while_and_its_address_can_be_anothers() {
     tokio::time::advance(Duration::from_secs(61)).await;
     scene.enricher.table().tidy();
     assert_eq!(name().await, "");
-    // A job that has ended keeps its address, and what is said of it later does not count.
+    // A completed pod keeps its address, but its later updates do not displace a newer pod.
     scene.put(&pod("two", "2026-01-02T00:00:00Z"));
     scene.put(&pod("three", "2026-01-03T00:00:00Z"));
     scene.put(&pod("two", "2026-01-02T00:00:00Z"));
@@ -552,14 +552,14 @@ async fn a_pod_is_remembered_for_a_while_and_its_address_can_be_anothers() {
     tokio::time::advance(Duration::from_secs(61)).await;
     scene.enricher.table().tidy();
     assert_eq!(name().await, "three");
-    // Nothing is left of pods that are gone.
+    // Deleted pods leave no entries behind.
     scene.view.retain(Kind::Pod, &Default::default());
     tokio::time::advance(Duration::from_secs(61)).await;
     assert_eq!(scene.enricher.table().tidy(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_quicker_than_the_news_of_its_pod_waits_for_it() {
+async fn telemetry_waits_for_its_pod_to_appear() {
     let scene = Scene::new("");
     let late = async {
         tokio::time::sleep(Duration::from_millis(700)).await;
@@ -567,7 +567,7 @@ async fn what_is_quicker_than_the_news_of_its_pod_waits_for_it() {
     };
     let (after, ()) = tokio::join!(scene.pass(&[], "10.0.0.1"), late);
     assert_eq!(after, DEFAULTS);
-    // Who is no pod waits once, and a client that sends for many such hardly ever.
+    // An unmatched key waits once, and a client with many such keys rarely waits.
     let waited = async |client: &str, ip: &str| {
         let before = Instant::now();
         let after = scene.pass(&[("k8s.pod.ip", ip)], client).await;
@@ -581,7 +581,7 @@ async fn what_is_quicker_than_the_news_of_its_pod_waits_for_it() {
 }
 
 #[test]
-fn the_api_server_is_asked_for_what_counts_only() {
+fn watches_only_the_required_objects() {
     let filter = r#"filter {
         node      = "n1"
         namespace = "prod"
@@ -607,8 +607,11 @@ fn the_api_server_is_asked_for_what_counts_only() {
     let unset = "filter {\nnode_from_env_var = \"CORTEN_NO_SUCH_NODE\"\n}\noutput { }";
     let arguments: Arguments = decode(unset).unwrap();
     let why = arguments.filter.sight(arguments.auth_type).unwrap_err();
-    assert!(why.contains("CORTEN_NO_SUCH_NODE is not set"), "{why}");
-    // Only what is extracted is kept, and only those kinds are asked for that are needed.
+    assert!(
+        why.contains("CORTEN_NO_SUCH_NODE, which is not set"),
+        "{why}"
+    );
+    // Only extracted fields are cached, and only the required kinds are watched.
     let scene = Scene::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
     let mut wanted = scene.enricher.wanted();
     assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&Kind::Pod]);
@@ -623,7 +626,7 @@ fn the_api_server_is_asked_for_what_counts_only() {
 }
 
 #[test]
-fn what_is_wrong_or_has_no_effect_is_named() {
+fn errors_and_warnings_name_the_argument() {
     let source = "source {\nfrom = \"connection\"\n}\n";
     for (arguments, named) in [
         ("auth_type = \"token\"", "serviceAccount"),
@@ -641,16 +644,19 @@ fn what_is_wrong_or_has_no_effect_is_named() {
         ),
         (
             "extract {\nannotation {\nkey_regex = \"(\"\n}\n}",
-            "key_regex is no pattern",
+            "key_regex is not a valid regular expression",
         ),
-        ("exclude {\npod {\nname = \"(\"\n}\n}", "name is no pattern"),
+        (
+            "exclude {\npod {\nname = \"(\"\n}\n}",
+            "name is not a valid regular expression",
+        ),
         (
             "filter {\nlabel {\nkey = \"a\"\nvalue = \"b\"\nop = \"in\"\n}\n}",
             "not-equals",
         ),
         (
             "pod_association {\nsource {\nfrom = \"resource_attribute\"\n}\n}",
-            "name is missing",
+            "name is required",
         ),
         (
             &format!("pod_association {{\n{}\n}}", source.repeat(5)),
@@ -663,7 +669,7 @@ fn what_is_wrong_or_has_no_effect_is_named() {
     for (arguments, said) in [
         (
             "auth_type = \"tls\"",
-            Some("auth_type is taken as serviceAccount"),
+            Some("auth_type is treated as serviceAccount"),
         ),
         ("auth_type = \"\"", None),
         (
@@ -677,7 +683,7 @@ fn what_is_wrong_or_has_no_effect_is_named() {
         ),
         (
             "extract {\nlabel {\nkey_regex = \"a.*\"\ntag_name = \"b\"\n}\n}",
-            Some("needs a group"),
+            Some("without a capture group"),
         ),
         ("extract {\nlabel { }\n}", Some("nothing is extracted")),
     ] {

@@ -1,4 +1,4 @@
-//! What is known of a cluster at this moment.
+//! The cache of watched Kubernetes objects.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -13,21 +13,21 @@ use super::{
     table::Table,
 };
 
-/// The namespace whose UID is that of the cluster.
+/// The namespace whose UID serves as the cluster's UID.
 pub(super) const SYSTEM: &str = "kube-system";
 
-/// How far it is known what there is.
+/// The sync state of the cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Status {
-    /// Kinds of objects that are neither listed yet, nor known to be out of reach.
+    /// Kinds whose initial list has neither completed nor been forbidden.
     pub(super) expected: BTreeSet<Kind>,
     /// Whether the pods have been listed.
     pub(super) has_pods: bool,
-    /// What is wrong with a watch, if something is.
+    /// The current watch error, if any.
     pub(super) problem: Option<String>,
 }
 
-/// Objects of a cluster.
+/// The cached objects.
 #[derive(Debug, Default)]
 pub(super) struct View {
     known: RwLock<Known>,
@@ -36,16 +36,16 @@ pub(super) struct View {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// By their UIDs.
+    /// Keyed by UID.
     pods: HashMap<Box<str>, Arc<Pod>>,
-    /// By their UIDs, and those that are looked for by their names by these, too.
+    /// Keyed by UID, and also by name for kinds that are looked up by name.
     objects: BTreeMap<Kind, HashMap<Box<str>, Arc<Object>>>,
-    /// Who is told of pods.
+    /// The tables that receive pod changes.
     tables: Vec<Weak<Table>>,
 }
 
 impl Known {
-    /// Puts a pod in the place of the one with this UID, and tells all who want to know.
+    /// Replaces or removes the pod with this UID, and updates all tables.
     fn replace(&mut self, uid: &str, pod: Option<Arc<Pod>>) {
         let old = match &pod {
             Some(pod) => self.pods.insert(uid.into(), pod.clone()),
@@ -59,14 +59,14 @@ impl Known {
     }
 }
 
-/// The name by which an object is looked for, if it is.
+/// Returns an object's name key, if its kind is looked up by name.
 fn alias(kind: Kind, object: &Object) -> Option<Box<str>> {
     let has_alias = matches!(kind, Kind::Namespace | Kind::Node | Kind::Deployment);
     has_alias.then(|| join(&object.namespace, &object.name).into())
 }
 
 impl View {
-    /// How far it is known, now and later.
+    /// Subscribes to the sync state.
     pub(super) fn status(&self) -> watch::Receiver<Status> {
         self.status.subscribe()
     }
@@ -76,7 +76,7 @@ impl View {
         self.status.borrow().has_pods
     }
 
-    /// These kinds are listed from now on.
+    /// Marks these kinds as waiting for their initial list.
     pub(super) fn expect(&self, kinds: impl Iterator<Item = Kind>) {
         self.status.send_modify(|status| {
             status.expected = kinds.collect();
@@ -84,7 +84,7 @@ impl View {
         });
     }
 
-    /// A kind is listed, or it has turned out that it cannot be now.
+    /// Records that a kind's initial list has completed or is forbidden.
     pub(super) fn settle(&self, kind: Kind, is_listed: bool) {
         self.status.send_if_modified(|status| {
             let has_more = kind == Kind::Pod && is_listed && !status.has_pods;
@@ -97,7 +97,7 @@ impl View {
         self.status.send_modify(|status| status.problem = problem);
     }
 
-    /// Tells a table of all pods, now and later.
+    /// Sends all current pods and future changes to a table.
     pub(super) fn follow(&self, table: &Arc<Table>) {
         let mut known = self.write();
         for pod in known.pods.values() {
@@ -108,7 +108,7 @@ impl View {
 
     pub(super) fn put_pod(&self, pod: Pod) {
         let mut known = self.write();
-        // Most changes of pods are about what is not kept.
+        // Most pod updates affect only fields that are not cached.
         let old = known.pods.get(&pod.object.uid);
         if old.is_none_or(|old| **old != pod) {
             let uid = pod.object.uid.clone();
@@ -126,14 +126,14 @@ impl View {
         objects.insert(object.uid.clone(), object);
     }
 
-    /// Forgets an object by its UID.
+    /// Removes an object by UID.
     pub(super) fn remove(&self, kind: Kind, uid: &str) {
         let mut known = self.write();
         if kind == Kind::Pod {
             return known.replace(uid, None);
         }
         let objects = known.objects.entry(kind).or_default();
-        // Another one may have the name by now.
+        // Another object may have taken the name.
         if let Some(object) = objects.remove(uid)
             && let Some(alias) = alias(kind, &object)
             && objects
@@ -144,7 +144,7 @@ impl View {
         }
     }
 
-    /// Forgets all of a kind but those with these UIDs.
+    /// Removes all objects of a kind except those with these UIDs.
     pub(super) fn retain(&self, kind: Kind, uids: &HashSet<String>) {
         let mut known = self.write();
         if kind == Kind::Pod {
@@ -158,12 +158,12 @@ impl View {
         }
     }
 
-    /// An object by its UID, or by its namespace and name where those are looked for.
+    /// Looks up an object by UID, or by namespace and name.
     pub(super) fn object(&self, kind: Kind, key: &str) -> Option<Arc<Object>> {
         self.read().objects.get(&kind)?.get(key).cloned()
     }
 
-    /// What a pod belongs to.
+    /// Returns the pod's namespace, node or owner of the given kind.
     pub(super) fn above(&self, kind: Kind, pod: &Pod) -> Option<Arc<Object>> {
         let place = &pod.object;
         let owner = |kind: &str| {

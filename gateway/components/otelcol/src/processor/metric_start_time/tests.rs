@@ -1,4 +1,4 @@
-//! Totals that do not say since when they count.
+//! Tests with cumulative sums that have no start time.
 
 use common::testing::decode;
 use engine::{
@@ -14,7 +14,7 @@ use super::{
 
 const SECOND: u64 = 1_000_000_000;
 
-/// What came of each sum: since when it counts, in seconds, and its value.
+/// Records the start time in seconds and the value of each sum.
 #[derive(Default)]
 struct Output(std::sync::Mutex<Vec<(u64, f64)>>);
 
@@ -38,14 +38,14 @@ impl Consumer for Output {
     }
 }
 
-/// What comes of a total of 10, 15 and 25 in the seconds 100, 200 and 300, beside a metric with the start.
+/// Sends the values 10, 15 and 25 at 100, 200 and 300 seconds, along with a start time metric.
 async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
     let ctx = ComponentContext::alone("otelcol.processor.metric_start_time.x", services);
     let output = Arc::<Output>::default();
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     for (value, second) in [(10, 100), (15, 200), (25, 300)] {
-        // Each time another instance, as if the arguments had changed.
+        // A new instance each time simulates a reload.
         let component = Component::new(&arguments, ctx.clone(), output.clone()).unwrap();
         let time = second * SECOND;
         let batch = metrics(vec![
@@ -58,7 +58,7 @@ async fn sent(arguments: &str, start: &str) -> Vec<(u64, f64)> {
 }
 
 #[tokio::test]
-async fn totals_begin_as_the_strategy_says() {
+async fn start_time_follows_the_strategy() {
     let name = "process_start_time_seconds";
     let all = [(100, 10.0), (100, 15.0), (100, 25.0)];
     assert_eq!(sent("", name).await, all);
@@ -69,17 +69,17 @@ async fn totals_begin_as_the_strategy_says() {
     assert_eq!(sent(by_metric, name).await, stated);
     let pattern = format!("{by_metric}\nstart_time_metric_regex = \"^begun_.*\"");
     assert_eq!(sent(&pattern, "begun_at").await, stated);
-    // Nobody says it, and these points are older than the process.
+    // No metric matches, and the points are older than the process.
     assert_eq!(sent(by_metric, "begun_at").await, all);
 }
 
 #[test]
-fn wrong_arguments_are_explained() {
+fn invalid_arguments_are_rejected() {
     for (arguments, expected) in [
         ("gc_interval = \"0s\"", "gc_interval must be greater than 0"),
         (
             "start_time_metric_regex = \"(\"",
-            "start_time_metric_regex cannot be used",
+            "start_time_metric_regex is invalid",
         ),
         ("strategy = \"none\"", "true_reset_point"),
     ] {

@@ -56,7 +56,7 @@ fn hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// The sampler of a row.
+/// Builds the sampler for a golden row.
 fn of_row(row: &Json) -> Sampler {
     let source = if row["record"] == true {
         "record"
@@ -71,7 +71,7 @@ fn of_row(row: &Json) -> Sampler {
     ))
 }
 
-/// What becomes of the span of a row: its trace state, or nothing.
+/// Samples a row's span. Returns its trace state, or null if it is dropped.
 fn span(row: &Json) -> Json {
     let text = |name: &str| row[name].as_str().unwrap().to_owned();
     let priority = Some(text("priority")).filter(|priority| !priority.is_empty());
@@ -90,7 +90,7 @@ fn span(row: &Json) -> Json {
     }
 }
 
-/// What becomes of the log record of a row: its attributes, or nothing.
+/// Samples a row's log record. Returns its attributes, or null if it is dropped.
 fn log_record(row: &Json) -> Json {
     let attributes = row["attributes"].as_object().unwrap().iter();
     let attributes = attributes.map(|(key, value)| {
@@ -120,17 +120,17 @@ fn log_record(row: &Json) -> Json {
         let value = match pair.value.unwrap().value.unwrap() {
             Value::StringValue(text) => json!(text),
             Value::IntValue(number) => json!(number),
-            other => panic!("{other:?} was not sent"),
+            other => panic!("unexpected value {other:?}"),
         };
         (pair.key, value)
     });
     Json::Object(attributes.collect::<Map<_, _>>())
 }
 
-/// `golden.json` holds what the Collector's own sampler, version 0.158.0, made of the same items: each two
-/// settings, and each of them with each outcome, are in a row together.
+/// `golden.json` holds the results of the Collector's sampler, version 0.158.0, for the same items.
+/// The rows cover every pair of settings, and every setting with every outcome.
 #[test]
-fn items_fare_as_with_the_collector() {
+fn decisions_match_the_collector() {
     let rows: Vec<Json> = serde_json::from_str(include_str!("golden.json")).unwrap();
     let wrong = rows.iter().filter_map(|row| {
         let after = match row["signal"].as_str() {
@@ -150,7 +150,7 @@ fn items_fare_as_with_the_collector() {
 }
 
 #[test]
-fn the_stated_share_is_kept_and_traces_stay_whole() {
+fn keeps_the_percentage_and_complete_traces() {
     const TRACES: u64 = 20_000;
     let spans = (0..2 * TRACES).map(|number| {
         let trace = number % TRACES + 1;
@@ -174,12 +174,12 @@ fn the_stated_share_is_kept_and_traces_stay_whole() {
         let (first, second) = kept.split_at(kept.len() / 2);
         let ids = |spans: &[Span]| spans.iter().map(|span| span.trace_id.clone()).collect();
         let (first, second): (Vec<_>, Vec<_>) = (ids(first), ids(second));
-        assert_eq!(first, second, "{mode} tears traces apart");
+        assert_eq!(first, second, "{mode} splits traces");
     }
 }
 
 #[test]
-fn what_is_dropped_is_counted_by_reason() {
+fn dropped_items_are_counted_by_reason() {
     let span = |trace_id: u8, priority: Option<i64>| Span {
         trace_id: vec![trace_id; 16],
         attributes: priority
@@ -202,7 +202,7 @@ fn what_is_dropped_is_counted_by_reason() {
 }
 
 #[test]
-fn shares_and_precisions_have_bounds() {
+fn percentage_and_precision_are_validated() {
     for (text, named) in [
         ("sampling_percentage = -1", "sampling_percentage"),
         (

@@ -1,20 +1,20 @@
-//! Consistent probability sampling: a 56-bit random number that belongs to an item, and a threshold that
-//! it must reach. Whoever decides by the same number keeps the same items.
+//! Consistent probability sampling. Each item has 56 bits of randomness and is kept if they reach a
+//! threshold, so all samplers agree on the same items.
 
-/// One more than the largest random number.
+/// The number of possible randomness values.
 const RANGE: u64 = 1 << 56;
 
-/// Hexadecimal digits of a random number.
+/// The number of hexadecimal digits in a randomness value.
 pub(super) const DIGITS: u32 = 14;
 
-/// The smallest probability that a threshold can state.
+/// The smallest probability that a threshold can encode.
 pub(super) const PROBABILITY_MIN: f64 = 1.0 / RANGE as f64;
 
-/// How many of all random numbers are left out.
+/// A rejection threshold: the number of randomness values that are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Threshold(u64);
 
-/// The random number of an item.
+/// The randomness of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Randomness(u64);
 
@@ -25,7 +25,8 @@ impl Threshold {
     /// Keeps nothing.
     pub(super) const NEVER: Self = Self(RANGE);
 
-    /// The threshold for a probability, with so many digits that matter; none if it is out of range.
+    /// Converts a probability to a threshold with `precision` significant digits. Returns `None` if
+    /// it is out of range.
     pub(super) fn of_probability(probability: f64, precision: u32) -> Option<Self> {
         if !(PROBABILITY_MIN..=1.0).contains(&probability) {
             return None;
@@ -33,8 +34,8 @@ impl Threshold {
         if probability == 1.0 {
             return Some(Self::ALWAYS);
         }
-        // Near the ends a threshold begins with digits that say nothing, `0` or `f`: as many more are
-        // kept.
+        // Near 0 and 1, the leading `0` or `f` digits are not significant, so keep as many extra
+        // digits.
         let empty = leading_zeros(probability).max(leading_zeros(1.0 - probability)) / 4;
         let cut = 4 * DIGITS.saturating_sub(precision + empty);
         let threshold = RANGE - (probability * RANGE as f64).round() as u64;
@@ -42,19 +43,19 @@ impl Threshold {
         Some(Self((threshold + half) >> cut << cut))
     }
 
-    /// The threshold of the sampling by hashes, which has 14 bits.
+    /// Converts a 14-bit threshold of the `hash_seed` mode.
     pub(super) fn of_14_bits(left_out: u64) -> Self {
         Self(left_out << 42)
     }
 
-    /// Reads a threshold as the attribute and the trace state have it, without the zeros at its end.
+    /// Parses a threshold from an attribute or trace state, where trailing zeros are omitted.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let digits = u32::try_from(text.len()).ok()?;
         let left = DIGITS.checked_sub(digits).filter(|_| digits > 0)?;
         hexadecimal(text).map(|value| Self(value << (4 * left)))
     }
 
-    /// The threshold as a text; empty if it keeps nothing.
+    /// Formats the threshold. The result is empty if it keeps nothing.
     pub(super) fn text(self) -> String {
         match self {
             Self::ALWAYS => "0".to_owned(),
@@ -63,7 +64,7 @@ impl Threshold {
         }
     }
 
-    /// The share of items that it keeps.
+    /// The fraction of items that it keeps.
     pub(super) fn probability(self) -> f64 {
         (RANGE - self.0) as f64 / RANGE as f64
     }
@@ -75,10 +76,10 @@ impl Threshold {
 }
 
 impl Randomness {
-    /// That which every threshold keeps that keeps anything.
+    /// The maximum value, which every threshold except `NEVER` keeps.
     pub(super) const KEPT: Self = Self(RANGE - 1);
 
-    /// The random number in a trace's id, by W3C's rules.
+    /// Extracts the randomness from a trace ID, as W3C Trace Context defines it.
     pub(super) fn of_trace(id: &[u8; 16]) -> Self {
         let (_, half) = id.split_at(8);
         let number = half
@@ -87,8 +88,8 @@ impl Randomness {
         Self(number % RANGE)
     }
 
-    /// A random number out of a hash. The Collector has always decided by its last 14 bits, upside down;
-    /// they come first here, so that every sampler behind decides alike.
+    /// Derives randomness from a hash. The Collector decides by the inverted low 14 bits, so they
+    /// become the high bits here and downstream samplers agree.
     pub(super) fn of_hash(bytes: &[u8], seed: u32) -> Self {
         const BITS: u32 = 14;
         let hash = fnv1a(seed.to_le_bytes().iter().chain(bytes));
@@ -99,19 +100,19 @@ impl Randomness {
         Self(first << 42 | middle << BITS | bucket)
     }
 
-    /// Reads a random number as the attribute and the trace state have it.
+    /// Parses randomness from an attribute or trace state.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let is_whole = text.len() == DIGITS as usize;
         hexadecimal(text).filter(|_| is_whole).map(Self)
     }
 
-    /// The number as a text.
+    /// Formats the value in hexadecimal.
     pub(super) fn text(self) -> String {
         format!("{:014x}", self.0)
     }
 }
 
-/// Binary zeros behind the point before the first one.
+/// The number of binary zeros after the point.
 fn leading_zeros(fraction: f64) -> u32 {
     const BIAS: u32 = 1022;
     BIAS.saturating_sub((fraction.to_bits() >> 52) as u32)

@@ -1,32 +1,32 @@
-//! W3C's `tracestate`, in which OpenTelemetry's member says how a span was sampled so far.
+//! The W3C `tracestate` header, whose `ot` member holds a span's sampling state.
 
 use std::fmt::Write;
 
 use super::threshold::{Randomness, Threshold};
 
-/// Bytes of a trace state, and of OpenTelemetry's member of it.
+/// Maximum size of a trace state and of its `ot` member.
 const LENGTH_MAX: usize = 1024;
 const MEMBER_MAX: usize = 256;
 
-/// Members from which on the Collector takes a trace state for broken.
+/// The Collector treats a trace state with this many members as invalid.
 const MEMBERS_MAX: usize = 32;
 
 /// The name of OpenTelemetry's member.
 const MEMBER: &str = "ot";
 
-/// A trace state, read.
+/// A parsed trace state.
 #[derive(Debug, Default)]
 pub(super) struct TraceState<'a> {
     pub(super) threshold: Option<Threshold>,
     pub(super) randomness: Option<Randomness>,
-    /// What else OpenTelemetry's member has.
+    /// The other fields of the `ot` member.
     fields: Vec<(&'a str, &'a str)>,
     /// Other members.
     members: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> TraceState<'a> {
-    /// Reads a trace state; none if it, or what OpenTelemetry's member says of sampling, is broken.
+    /// Parses a trace state. Returns `None` if it or its sampling fields are invalid.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let mut state = Self::default();
         if text.len() > LENGTH_MAX {
@@ -73,7 +73,7 @@ impl<'a> TraceState<'a> {
         Some(())
     }
 
-    /// The trace state as a text.
+    /// Formats the trace state.
     pub(super) fn text(&self) -> String {
         let mut own = String::new();
         let mut add = |name: &str, value: &str| {
@@ -99,7 +99,7 @@ impl<'a> TraceState<'a> {
     }
 }
 
-/// Whether a member can have this name: `vendor` or `tenant@vendor`.
+/// Whether a member name is valid: `vendor` or `tenant@vendor`.
 fn is_name(name: &str) -> bool {
     let all = |text: &str| {
         let other = |byte| matches!(byte, b'_' | b'-' | b'*' | b'/');
@@ -117,7 +117,7 @@ fn is_name(name: &str) -> bool {
     }
 }
 
-/// Whether a member can have this value: printable, without `,` and `=`, and no blank at its end.
+/// Whether a member value is valid: printable, without `,` or `=`, and without a trailing space.
 fn is_value(value: &str) -> bool {
     let allowed = |byte| matches!(byte, b' '..=b'~') && byte != b',' && byte != b'=';
     (1..=256).contains(&value.len()) && !value.ends_with(' ') && value.bytes().all(allowed)

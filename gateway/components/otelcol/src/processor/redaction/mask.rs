@@ -1,4 +1,4 @@
-//! What stands in the place of what must not be seen.
+//! The replacement for masked text.
 
 use std::sync::LazyLock;
 
@@ -10,9 +10,9 @@ use sha2::{Digest, Sha256, Sha512};
 use sha3::Sha3_256;
 use syntax::Secret;
 
-/// Each line of a text.
+/// Matches each line of a string.
 static LINES: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(".*").expect("it is a regular expression"));
+    LazyLock::new(|| Regex::new(".*").expect("the regular expression is valid"));
 
 #[derive(Clone, Debug)]
 pub(super) enum Mask {
@@ -25,14 +25,14 @@ pub(super) enum Mask {
 }
 
 impl Mask {
-    /// By the name of the digest, which may be in any case.
+    /// Selects the mask by its case-insensitive hash name.
     pub(super) fn new(
         function: &str,
         key: Option<&Secret>,
     ) -> Result<Self, (&'static str, String)> {
         let needs = |bytes: usize| {
             let key = key.filter(|key| key.expose().len() >= bytes);
-            let reason = || format!("must have {bytes} bytes at least for {function}");
+            let reason = || format!("must have at least {bytes} bytes for {function}");
             key.cloned().ok_or_else(|| ("hmac_key", reason()))
         };
         match &*function.to_ascii_lowercase() {
@@ -43,18 +43,18 @@ impl Mask {
             "hmac-sha256" => needs(32).map(Self::HmacSha256),
             "hmac-sha512" => needs(64).map(Self::HmacSha512),
             _ => {
-                let reason = "must be md5, sha1, sha3, hmac-sha256, hmac-sha512 or nothing";
+                let reason = "must be md5, sha1, sha3, hmac-sha256, hmac-sha512 or empty";
                 Err(("hash_function", reason.to_owned()))
             }
         }
     }
 
-    /// The text with the mask in the place of all of it.
+    /// Masks the whole text.
     pub(super) fn cover(&self, text: &str) -> String {
         self.cover_found(&LINES, text)
     }
 
-    /// The text with the mask wherever the pattern is found.
+    /// Masks every match of `pattern`.
     pub(super) fn cover_found(&self, pattern: &Regex, text: &str) -> String {
         let covered = pattern.replace_all(text, |found: &Captures<'_>| self.of(&found[0]));
         covered.into_owned()

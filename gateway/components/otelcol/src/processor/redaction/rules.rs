@@ -1,4 +1,4 @@
-//! What is removed and masked.
+//! The rules that remove and mask attributes.
 
 use std::{borrow::Cow, collections::HashSet};
 
@@ -17,19 +17,19 @@ use super::{
     summary::{ATTRIBUTES, BODY, Done, Summary},
 };
 
-/// The field of a log record that holds its body.
+/// The field number of a log record's body.
 const BODY_FIELD: u32 = 5;
 
-/// The field of a span that holds its name.
+/// The field number of a span's name.
 const NAME_FIELD: u32 = 5;
 
-/// The fields of a value that hold a list or attributes.
+/// The field numbers of an `AnyValue`'s array and map.
 const LIST: u32 = 5;
 const MAP: u32 = 6;
 
 #[derive(Debug)]
 pub(super) struct Rules {
-    /// None if all are.
+    /// `None` if all keys are allowed.
     allowed_keys: Option<HashSet<String>>,
     ignored_keys: HashSet<String>,
     ignored_key_patterns: Vec<Regex>,
@@ -42,19 +42,19 @@ pub(super) struct Rules {
     summary: Summary,
 }
 
-/// What is looked at in one go. Senders may write the fields of a message in any order, and a request is edited in
-/// that of its bytes.
+/// One pass over a request. Separate passes are needed because fields may be encoded in any order,
+/// and edits follow the byte order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Resources,
     Scopes,
     /// Log records, spans or data points.
     Items,
-    /// What happened during spans, and what they are linked with.
+    /// Span events and links.
     PartsOfSpans,
 }
 
-/// What becomes of a part of a value.
+/// The outcome for one element of an array or map.
 enum Part {
     Kept,
     Changed(Vec<u8>),
@@ -66,7 +66,7 @@ impl Rules {
         let patterns = |name: &'static str, list: &[String]| {
             let patterns = list.iter().map(|pattern| search(pattern));
             let patterns = patterns.collect::<Result<Vec<Regex>, _>>();
-            patterns.map_err(|error| (name, format!("cannot be used: {error}")))
+            patterns.map_err(|error| (name, format!("is invalid: {error}")))
         };
         let allowed_keys = arguments.allowed_keys.iter().cloned();
         let said = ATTRIBUTES.into_iter().chain(BODY);
@@ -95,7 +95,7 @@ impl Rules {
         })
     }
 
-    /// The request with nothing in it that must not be seen; none if it had nothing.
+    /// Returns the redacted request, or `None` if nothing changes.
     pub(super) fn apply(&self, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
         let mut edited = None;
         for step in [
@@ -192,7 +192,8 @@ impl Rules {
         }
     }
 
-    /// What stands in the place of a value in a body, if something does. Its path is empty for the body itself.
+    /// Returns the replacement for a value in a body, if it changes. `path` is empty for the body
+    /// itself.
     fn value(&self, path: &str, value: &[u8], done: &mut Done) -> Option<Vec<u8>> {
         match AttributeValue::new(value) {
             AttributeValue::Map(_) => rewrite(value, MAP, |pair| {
@@ -258,7 +259,7 @@ impl Rules {
         self.ignored_keys.contains(key) || has(&self.ignored_key_patterns, key)
     }
 
-    /// The text with masks in it and sanitized, if it needs that.
+    /// Masks and sanitizes a string. Returns `None` if it does not change.
     fn masked<'t>(
         &self,
         text: &'t str,
@@ -286,14 +287,14 @@ fn join(path: &str, part: &str) -> String {
     }
 }
 
-/// A text as an encoded value.
+/// Encodes a string as an `AnyValue`.
 fn text(text: &str) -> Vec<u8> {
     let mut value = Vec::new();
     write::bytes(&mut value, 1, text.as_bytes());
     value
 }
 
-/// An encoded value with other parts in the list that is in field `number`; none if they are the same.
+/// Rewrites the elements of the array or map in field `number`. Returns `None` if nothing changes.
 fn rewrite(value: &[u8], number: u32, mut change: impl FnMut(&[u8]) -> Part) -> Option<Vec<u8>> {
     let list = Fields::new(value).filter(|field| field.number == number);
     let list = list.last()?.value.bytes()?;

@@ -1,4 +1,4 @@
-//! URLs and statements of databases, of which ids and literals are left out.
+//! Removes IDs from URLs and literals from database statements.
 
 use std::{borrow::Cow, collections::HashSet};
 
@@ -10,7 +10,7 @@ const INTERNAL: i32 = 1;
 const SERVER: i32 = 2;
 const CLIENT: i32 = 3;
 
-/// Attributes that say that a span is of HTTP.
+/// Attributes that mark an HTTP span.
 const OF_HTTP: [&str; 9] = [
     "http.route",
     "http.request.method",
@@ -23,60 +23,60 @@ const OF_HTTP: [&str; 9] = [
     "http.url",
 ];
 
-/// Attributes that name the system of a database, the better one first.
+/// Attributes that name the database system, in order of priority.
 const SYSTEMS: [&str; 2] = ["db.system.name", "db.system"];
 
-/// URLs without their query, and with a `*` for each id in their path.
+/// Removes the query from URLs and replaces each ID in the path with `*`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct UrlSanitizer {
-    /// Whether this is done.
+    /// Whether to sanitize URLs.
     #[attr(default = false)]
     enabled: bool,
-    /// The attributes that hold URLs.
+    /// Attributes that contain URLs.
     #[attr(default)]
     attributes: Vec<String>,
-    /// Whether it is done with the names of spans of HTTP clients and servers.
+    /// Whether to also sanitize the names of HTTP client and server spans.
     #[attr(default = true)]
     sanitize_span_name: bool,
 }
 
-/// Statements and commands with a `?` for each literal or value.
+/// Replaces each literal in database statements and commands with `?`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct DbSanitizer {
-    /// Whether this is done with the names of spans that name their database.
+    /// Whether to also sanitize the names of spans that identify their database system.
     #[attr(default = true)]
     sanitize_span_name: bool,
-    /// Databases with SQL.
+    /// Configures sanitization for SQL databases.
     #[block(default)]
     sql: Database,
-    /// Redis.
+    /// Configures sanitization for Redis.
     #[block(default)]
     redis: Database,
-    /// Valkey.
+    /// Configures sanitization for Valkey.
     #[block(default)]
     valkey: Database,
-    /// Memcached.
+    /// Configures sanitization for Memcached.
     #[block(default)]
     memcached: Database,
-    /// MongoDB.
+    /// Configures sanitization for MongoDB.
     #[block(default)]
     mongo: Database,
-    /// OpenSearch.
+    /// Configures sanitization for OpenSearch.
     #[block(default)]
     opensearch: Database,
-    /// Elasticsearch.
+    /// Configures sanitization for Elasticsearch.
     #[block(default)]
     es: Database,
 }
 
-/// What is sanitized of a kind of databases.
+/// Sanitization settings for one type of database.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Database {
-    /// Whether this is done. Then it is done with the bodies of log records, too.
+    /// Whether to sanitize this database's statements. This also applies to log bodies.
     #[attr(default = false)]
     enabled: bool,
-    /// The attributes that hold its statements. They are looked at where `db.system.name` or `db.system` beside them
-    /// names such a database.
+    /// Attributes that contain statements. They are sanitized if the same item's `db.system.name`
+    /// or `db.system` names this type of database.
     #[attr(default)]
     attributes: Vec<String>,
 }
@@ -92,12 +92,12 @@ enum Kind {
     Elasticsearch,
 }
 
-/// What is to be sanitized.
+/// The compiled sanitizer settings.
 #[derive(Debug, Default)]
 pub(super) struct Sanitizers {
     /// Attributes with URLs.
     urls: Option<HashSet<String>>,
-    /// Whether names of spans are URLs or statements.
+    /// Whether span names are sanitized as URLs or as statements.
     url_names: bool,
     database_names: bool,
     /// Attributes with statements.
@@ -130,7 +130,7 @@ impl Sanitizers {
         }
     }
 
-    /// The system of the database that attributes name, if that matters.
+    /// Returns the database system that the attributes name, if any database sanitizer is enabled.
     pub(super) fn system<'a>(
         &self,
         get: impl Fn(&'static str) -> Option<AttributeValue<'a>>,
@@ -144,7 +144,7 @@ impl Sanitizers {
         })
     }
 
-    /// The value of an attribute, beside which this system is named.
+    /// Sanitizes an attribute of an item with the given database system.
     pub(super) fn attribute<'t>(
         &self,
         key: &str,
@@ -165,13 +165,13 @@ impl Sanitizers {
         }
     }
 
-    /// A text in the body of a log record. It does not say which database wrote it, so each may have.
+    /// Sanitizes a string in a log body. Its database is unknown, so all enabled sanitizers apply.
     pub(super) fn body<'t>(&self, text: Cow<'t, str>) -> Cow<'t, str> {
         let databases = self.databases.iter();
         databases.fold(text, |text, (kind, _)| kind.sanitize(&text, None).into())
     }
 
-    /// Another name for a span, if it needs one.
+    /// Returns a span's sanitized name, if it changes.
     pub(super) fn span_name(&self, span: Span<'_>) -> Option<String> {
         let (name, kind) = (span.name(), span.kind());
         let get = |wanted: &str| {
@@ -181,7 +181,7 @@ impl Sanitizers {
         let is_of_http = || name.contains('/') || OF_HTTP.into_iter().any(|key| get(key).is_some());
         if self.url_names && matches!(kind, CLIENT | SERVER) && is_of_http() {
             let sanitized = sanitize::url(name);
-            // A name of stars alone would say nothing.
+            // A name of only wildcards would be useless.
             let says_something = sanitized.split('/').any(|part| !matches!(part, "" | "*"));
             if sanitized != name && says_something {
                 return Some(sanitized);

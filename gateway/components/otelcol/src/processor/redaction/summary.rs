@@ -1,28 +1,28 @@
-//! Attributes that say what was done to others.
+//! The attributes that summarize a redaction.
 
 use protos::{AttributeValue, edit::AttributeList};
 
-/// Which attributes say what was done.
+/// The level of detail of the summary.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Summary {
-    /// None.
+    /// No summary.
     #[keyword("")]
     None,
-    /// None.
+    /// No summary.
     #[keyword("silent")]
     Silent,
-    /// Those that say to how many others.
+    /// The number of affected attributes.
     #[keyword("info")]
     Info,
-    /// Those that say to how many others, and to which.
+    /// The number and the keys of affected attributes.
     #[keyword("debug")]
     Debug,
 }
 
-/// The names of attributes for keys and for their number.
+/// The names of the attributes for a list of keys and its count.
 type Names = (Option<&'static str>, &'static str);
 
-/// Where it is said what was done to attributes.
+/// The summary attributes for redacted attributes.
 pub(super) const ATTRIBUTES: [Names; 4] = [
     (Some("redaction.redacted.keys"), "redaction.redacted.count"),
     (Some("redaction.masked.keys"), "redaction.masked.count"),
@@ -30,7 +30,7 @@ pub(super) const ATTRIBUTES: [Names; 4] = [
     (None, "redaction.ignored.count"),
 ];
 
-/// Where it is said what was done to the body of a log record.
+/// The summary attributes for a redacted log body.
 pub(super) const BODY: [Names; 4] = [
     (
         Some("redaction.body.redacted.keys"),
@@ -47,7 +47,7 @@ pub(super) const BODY: [Names; 4] = [
     (None, "redaction.body.ignored.count"),
 ];
 
-/// What was done: the keys that were removed, masked, allowed by their values, and ignored.
+/// The keys that were removed, masked, allowed by value, and ignored.
 #[derive(Debug)]
 pub(super) struct Done {
     summary: Summary,
@@ -60,7 +60,7 @@ pub(super) struct Done {
 #[derive(Debug, Default)]
 pub(super) struct Keys {
     count: i64,
-    /// None unless they are to be said.
+    /// `None` unless the summary lists keys.
     names: Option<Vec<String>>,
 }
 
@@ -88,7 +88,7 @@ impl Done {
         }
     }
 
-    /// Adds it to what an earlier component has said there.
+    /// Writes the summary, adding to that of any earlier processor.
     pub(super) fn say(self, list: &mut AttributeList<'_>, names: [Names; 4]) {
         if matches!(self.summary, Summary::None | Summary::Silent) {
             return;

@@ -1,4 +1,4 @@
-//! Attributes and bodies in, what may be seen of them out.
+//! Tests of redaction rules on attributes and log bodies.
 
 use common::testing::decode;
 use protos::{
@@ -40,7 +40,7 @@ fn text(key: &str, value: &str) -> KeyValue {
     pair(key, Value::StringValue(value.to_owned()))
 }
 
-/// `key=value` for each.
+/// Formats attributes as `key=value` pairs.
 fn shown(attributes: &[KeyValue]) -> String {
     let shown = |attribute: &KeyValue| {
         let encoded = attribute.encode_to_vec();
@@ -50,7 +50,7 @@ fn shown(attributes: &[KeyValue]) -> String {
     attributes.iter().map(shown).collect::<Vec<_>>().join(" ")
 }
 
-/// What is left of the attributes and of the body of a log record.
+/// Returns the redacted attributes and body of a log record.
 fn redacted(rules: &Rules, attributes: Vec<KeyValue>, body: Option<AnyValue>) -> (String, String) {
     let record = LogRecord {
         attributes,
@@ -129,7 +129,7 @@ fn attributes_are_removed_and_masked() {
 }
 
 #[test]
-fn bodies_are_looked_through() {
+fn nested_bodies_are_redacted() {
     let rules = rules(
         "allowed_keys = [\"user\", \"list\", \"token\"]
         ignored_keys = [\"safe\"]
@@ -177,7 +177,7 @@ fn bodies_are_looked_through() {
 }
 
 #[test]
-fn a_second_summary_is_added_to_the_first() {
+fn summaries_accumulate() {
     let first = rules("allowed_keys = [\"b\", \"c\"]\nsummary = \"debug\"").unwrap();
     let request = |attributes| ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
@@ -207,7 +207,7 @@ fn a_second_summary_is_added_to_the_first() {
 }
 
 #[test]
-fn nothing_of_a_span_is_forgotten() {
+fn all_parts_of_a_span_are_redacted() {
     let secret = || vec![text("secret", "s")];
     let request = ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
@@ -238,7 +238,7 @@ fn nothing_of_a_span_is_forgotten() {
         }],
     };
     let encoded = request.encode_to_vec();
-    // The same with the resource behind its spans.
+    // The same request with the resource encoded after its spans.
     let resource = Fields::new(&encoded).next().unwrap().value.bytes().unwrap();
     let mut fields: Vec<_> = Fields::new(resource).map(|field| field.raw).collect();
     fields.reverse();
@@ -256,7 +256,7 @@ fn nothing_of_a_span_is_forgotten() {
     }
 }
 
-/// The name and the attributes of a span of this kind.
+/// Returns the sanitized name and attributes of a span.
 fn sanitized(rules: &Rules, name: &str, kind: i32, attributes: &[(&str, &str)]) -> String {
     let span = Span {
         name: name.to_owned(),
@@ -284,7 +284,7 @@ fn sanitized(rules: &Rules, name: &str, kind: i32, attributes: &[(&str, &str)]) 
 }
 
 #[test]
-fn urls_and_statements_lose_what_differs() {
+fn urls_and_statements_are_sanitized() {
     let rules = rules(
         "allow_all_keys = true
         allowed_values = [\"^keep\"]
@@ -356,18 +356,18 @@ fn urls_and_statements_lose_what_differs() {
 }
 
 #[test]
-fn wrong_arguments_are_explained() {
+fn invalid_arguments_are_rejected() {
     for (arguments, expected) in [
         ("hash_function = \"crc\"", "hash_function must be md5, sha1"),
         (
             "hash_function = \"hmac-sha256\"\nhmac_key = \"short\"",
-            "hmac_key must have 32 bytes at least",
+            "hmac_key must have at least 32 bytes",
         ),
         (
             "hash_function = \"hmac-sha512\"",
-            "hmac_key must have 64 bytes",
+            "hmac_key must have at least 64 bytes",
         ),
-        ("blocked_values = [\"(\"]", "blocked_values cannot be used"),
+        ("blocked_values = [\"(\"]", "blocked_values is invalid"),
         ("summary = \"loud\"", "debug"),
     ] {
         let wrong = rules(arguments).unwrap_err();

@@ -1,5 +1,4 @@
-//! What a detector can ask: the environment, files, and services with fixed addresses that only answer
-//! the machines of their cloud.
+//! The detectors' access to environment variables, files and cloud metadata services.
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,27 +8,27 @@ use http::{Method, Request, Uri};
 use serde_json::Value as Json;
 use syntax::stdlib::{Environment, System};
 
-/// Bytes of an answer: what a cloud tells of a machine is some kilobytes.
+/// Maximum response size. Instance metadata is a few kilobytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The machine that Corten runs on, and what is around it.
+/// The host environment that detectors inspect.
 #[derive(Clone)]
 pub(super) struct Around {
     pub(super) environment: Arc<dyn Environment>,
-    /// Where the files of the system begin.
+    /// The root of the file system.
     pub(super) root: PathBuf,
     pub(super) client: HttpClient,
-    /// How long one question may take.
+    /// Timeout for each request.
     pub(super) limit: Duration,
-    /// `host:port` of who is asked in the place of every service: tests have one.
+    /// The `host:port` of a mock server that replaces all services in tests.
     pub(super) stand_in: Option<String>,
 }
 
 impl Around {
-    /// This machine.
+    /// Creates the real host environment.
     ///
     /// # Errors
-    /// If there cannot be an HTTP client.
+    /// Fails if the HTTP client cannot be created.
     pub(super) fn new(limit: Duration) -> Result<Self, String> {
         Ok(Self {
             environment: Arc::new(System),
@@ -40,21 +39,21 @@ impl Around {
         })
     }
 
-    /// An environment variable that is set and not empty.
+    /// Returns an environment variable unless it is unset or empty.
     pub(super) fn variable(&self, name: &str) -> Option<String> {
         let value = self.environment.variable(name);
         value.filter(|value| !value.is_empty())
     }
 
-    /// A file of the system, by its absolute path.
+    /// Reads a file by its absolute path.
     pub(super) fn file(&self, path: &str) -> io::Result<String> {
         std::fs::read_to_string(self.root.join(path.trim_start_matches('/')))
     }
 
-    /// Asks a service and gives back what it says, without blanks around it.
+    /// Sends a request and returns the trimmed response body.
     ///
     /// # Errors
-    /// If nobody answers, or not with success.
+    /// Fails if the request fails or the status is not a success.
     pub(super) async fn ask(
         &self,
         method: Method,
@@ -73,31 +72,31 @@ impl Around {
             .send_whole(request, self.limit, ANSWER_BYTES_MAX);
         let answer = answer.await?;
         if !answer.status().is_success() {
-            return Err(format!("{url} answered {}", answer.status()));
+            return Err(format!("{url} returned {}", answer.status()));
         }
         let text = String::from_utf8_lossy(answer.body());
         Ok(text.trim().to_owned())
     }
 
-    /// The same with GET.
+    /// Sends a GET request.
     ///
     /// # Errors
-    /// As [`Around::ask`].
+    /// See [`Around::ask`].
     pub(super) async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<String, String> {
         self.ask(Method::GET, url, headers).await
     }
 
-    /// The same for an answer in JSON.
+    /// Sends a GET request and parses the response as JSON.
     ///
     /// # Errors
-    /// As [`Around::ask`], or if it is none.
+    /// See [`Around::ask`]. Also fails on invalid JSON.
     pub(super) async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, String> {
         let text = self.get(url, headers).await?;
-        serde_json::from_str(&text).map_err(|error| format!("the answer of {url}: {error}"))
+        serde_json::from_str(&text).map_err(|error| format!("invalid JSON from {url}: {error}"))
     }
 
     fn place(&self, url: &str) -> Result<Uri, String> {
-        let wrong = |error: String| format!("{url:?} is no URL: {error}");
+        let wrong = |error: String| format!("{url:?} is not a valid URL: {error}");
         let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
         let Some(stand_in) = &self.stand_in else {
             return Ok(uri);

@@ -1,4 +1,4 @@
-//! Amazon's clouds.
+//! The AWS detectors.
 
 use std::time::Duration;
 
@@ -28,24 +28,24 @@ catalogue! {
         "cloud.region", "faas.instance", "faas.max_memory", "faas.name", "faas.version"] or [];
 }
 
-/// Where the instance metadata service answers, unless a variable says otherwise.
+/// Default address of the instance metadata service (IMDS).
 const METADATA: &str = "http://169.254.169.254";
 
-/// Pause before a question is asked for the second time; before further ones it doubles.
+/// Initial backoff between attempts. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(100);
 
 type Detected = Result<Found, Trouble>;
 
-/// How the instance metadata service is asked.
+/// The retry policy for IMDS requests.
 #[derive(Clone, Copy)]
 pub(super) struct Patience {
-    /// How often, at most.
+    /// Maximum number of attempts.
     pub(super) attempts: u32,
-    /// The longest pause between.
+    /// Maximum backoff.
     pub(super) backoff_max: Duration,
 }
 
-/// The instance metadata service, with a token if it gives one.
+/// An IMDS client, with an IMDSv2 token if one is available.
 struct Instance<'a> {
     around: &'a Around,
     place: String,
@@ -62,7 +62,7 @@ impl<'a> Instance<'a> {
         let url = format!("{place}/latest/api/token");
         let token = around.ask(Method::PUT, &url, &lifetime).await;
         Self {
-            // Where there are no tokens, the service answers without one.
+            // Fall back to IMDSv1.
             token: token.ok(),
             around,
             place,
@@ -94,7 +94,11 @@ impl<'a> Instance<'a> {
     async fn document(&self) -> Result<Json, Trouble> {
         let document = self.get("dynamic/instance-identity/document").await;
         let document = document.map_err(Trouble::Failed)?;
-        let wrong = |error| Trouble::Failed(format!("the instance's identity is no JSON: {error}"));
+        let wrong = |error| {
+            Trouble::Failed(format!(
+                "instance identity document is not valid JSON: {error}"
+            ))
+        };
         serde_json::from_str(&document).map_err(wrong)
     }
 }
@@ -124,7 +128,7 @@ pub(super) async fn ec2(around: &Around, patience: Patience, tags: &[Regex]) -> 
         ],
     );
     if !tags.is_empty() {
-        // Tags are extra: without them the rest is as good.
+        // Tags are optional, so errors are ignored.
         let names = instance
             .get("meta-data/tags/instance")
             .await
@@ -144,8 +148,9 @@ pub(super) async fn ec2(around: &Around, patience: Patience, tags: &[Regex]) -> 
 pub(super) async fn ecs(around: &Around) -> Detected {
     let place = around.variable("ECS_CONTAINER_METADATA_URI_V4");
     let place = place.or_else(|| around.variable("ECS_CONTAINER_METADATA_URI"));
-    let place =
-        place.ok_or_else(|| "no task metadata endpoint is in the environment".to_owned())?;
+    let place = place.ok_or_else(|| {
+        "ECS_CONTAINER_METADATA_URI_V4 and ECS_CONTAINER_METADATA_URI are not set".to_owned()
+    })?;
     let task = around
         .json(&format!("{place}/task"), &[])
         .await
@@ -189,7 +194,7 @@ pub(super) async fn ecs(around: &Around) -> Detected {
     Ok(found)
 }
 
-/// Adds where the logs of the task's other containers go.
+/// Adds the log groups and streams of the task's other containers.
 fn add_logs(found: &mut Found, task: &Json, own: &str, account: &str) {
     let containers = task["Containers"].as_array().into_iter().flatten();
     let others = containers.filter(|container| {
@@ -224,14 +229,14 @@ fn add_logs(found: &mut Found, task: &Json, own: &str, account: &str) {
 
 pub(super) async fn eks(around: &Around) -> Detected {
     if !kubernetes::is_eks(around).await? {
-        return Err(Trouble::Missing("this is no cluster of EKS".to_owned()));
+        return Err(Trouble::Missing("not running on EKS".to_owned()));
     }
     let mut found = Found::conventional([("cloud.provider", "aws"), ("cloud.platform", "aws_eks")]);
     let once = Patience {
         attempts: 1,
         backoff_max: BACKOFF,
     };
-    // Nodes may keep their metadata from pods.
+    // Nodes may block IMDS access from pods.
     if let Ok(about) = Instance::open(around, once).await.document().await {
         found = found.pick(&about, &[("cloud.account.id", "/accountId")]);
     }
@@ -240,8 +245,8 @@ pub(super) async fn eks(around: &Around) -> Detected {
 
 pub(super) fn elasticbeanstalk(around: &Around) -> Detected {
     let file = around.file("/var/elasticbeanstalk/xray/environment.conf");
-    let file = file.map_err(|error| format!("there is no configuration of X-Ray: {error}"))?;
-    let wrong = |error| Trouble::Failed(format!("the configuration of X-Ray is no JSON: {error}"));
+    let file = file.map_err(|error| format!("failed to read the X-Ray configuration: {error}"))?;
+    let wrong = |error| Trouble::Failed(format!("X-Ray configuration is not valid JSON: {error}"));
     let about: Json = serde_json::from_str(&file).map_err(wrong)?;
     let fixed = [
         ("cloud.provider", "aws"),

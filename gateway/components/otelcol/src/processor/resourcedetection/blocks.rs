@@ -1,4 +1,4 @@
-//! What the detectors are told: a block for each.
+//! The configuration blocks of the detectors.
 
 use std::time::Duration;
 
@@ -14,182 +14,187 @@ use super::{
 
 type Wrong = (&'static str, String);
 
-/// What the detectors are told. One that is not in `detectors` is not asked, whatever its block says.
+/// One block per detector. A block has no effect unless its detector is listed in `detectors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Blocks {
-    /// Akamai.
+    /// Configures the Akamai detector.
     #[block(default)]
     pub(super) akamai: Plain<clouds::Akamai>,
-    /// Clusters of Azure.
+    /// Configures the Azure Kubernetes Service detector.
     #[block(default)]
     pub(super) aks: Plain<clouds::Aks>,
-    /// Machines of Alibaba Cloud.
+    /// Configures the Alibaba Cloud ECS detector.
     #[block(default)]
     pub(super) alibaba_ecs: Plain<clouds::AlibabaEcs>,
-    /// Machines of Azure.
+    /// Configures the Azure virtual machine detector.
     #[block(default)]
     pub(super) azure: AzureBlock,
-    /// Consul.
+    /// Configures the Consul detector.
     #[block(default)]
     pub(super) consul: local::ConsulBlock,
-    /// DigitalOcean.
+    /// Configures the DigitalOcean detector.
     #[block(default)]
     pub(super) digitalocean: Plain<clouds::Digitalocean>,
-    /// Docker.
+    /// Configures the Docker detector.
     #[block(default)]
     pub(super) docker: Plain<local::DockerEngine>,
-    /// Machines of Amazon.
+    /// Configures the Amazon EC2 detector.
     #[block(default)]
     pub(super) ec2: Ec2Block,
-    /// Containers of Amazon.
+    /// Configures the Amazon ECS detector.
     #[block(default)]
     pub(super) ecs: Plain<aws::Ecs>,
-    /// Clusters of Amazon.
+    /// Configures the Amazon EKS detector.
     #[block(default)]
     pub(super) eks: EksBlock,
-    /// Amazon's Elastic Beanstalk.
+    /// Configures the AWS Elastic Beanstalk detector.
     #[block(default)]
     pub(super) elasticbeanstalk: Plain<aws::Elasticbeanstalk>,
-    /// Google.
+    /// Configures the Google Cloud detector.
     #[block(default)]
     pub(super) gcp: Plain<gcp::Gcp>,
-    /// Heroku.
+    /// Configures the Heroku detector.
     #[block(default)]
     pub(super) heroku: Plain<local::Heroku>,
-    /// Hetzner.
+    /// Configures the Hetzner detector.
     #[block(default)]
     pub(super) hetzner: Plain<clouds::Hetzner>,
-    /// Clusters that kubeadm made.
+    /// Configures the kubeadm detector.
     #[block(default)]
     pub(super) kubeadm: KubeadmBlock,
-    /// The node that Corten runs on.
+    /// Configures the Kubernetes node detector.
     #[block(default)]
     pub(super) kubernetes_node: NodeBlock,
-    /// Functions of Amazon.
+    /// Configures the AWS Lambda detector.
     #[block(default)]
     pub(super) lambda: Plain<aws::Lambda>,
-    /// OpenStack.
+    /// Configures the OpenStack Nova detector.
     #[block(default)]
     pub(super) nova: NovaBlock,
-    /// Oracle Cloud.
+    /// Configures the Oracle Cloud detector.
     #[block(default)]
     pub(super) oraclecloud: Plain<clouds::Oraclecloud>,
-    /// Scaleway.
+    /// Configures the Scaleway detector.
     #[block(default)]
     pub(super) scaleway: Plain<clouds::Scaleway>,
-    /// The host and its system.
+    /// Configures the host and operating system detector.
     #[block(default)]
     pub(super) system: system::SystemBlock,
-    /// Machines of Tencent Cloud.
+    /// Configures the Tencent Cloud CVM detector.
     #[block(default)]
     pub(super) tencent_cvm: Plain<clouds::TencentCvm>,
-    /// UpCloud.
+    /// Configures the UpCloud detector.
     #[block(default)]
     pub(super) upcloud: Plain<clouds::Upcloud>,
-    /// Vultr.
+    /// Configures the Vultr detector.
     #[block(default)]
     pub(super) vultr: Plain<clouds::Vultr>,
 }
 
-/// What is added of a machine of Azure.
+/// Configures the Azure virtual machine detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AzureBlock {
-    /// Patterns for the names of tags that are added, as `azure.tag.<name>`.
+    /// Regular expressions for the tags to add as `azure.tag.<name>`.
     #[attr(default)]
     pub(super) tags: Vec<String>,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<clouds::Azure>,
 }
 
-/// How a machine of Amazon is asked, and what is added.
+/// Configures the Amazon EC2 detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub(super) struct Ec2Block {
-    /// Whether it is a failure if the machine is not in this cloud.
+    /// Whether an unreachable metadata service is an error.
     #[attr(default = false)]
     pub(super) fail_on_missing_metadata: bool,
-    /// How often the metadata service is asked the same, at most.
+    /// Maximum number of attempts per metadata request.
     #[attr(default = 3)]
     pub(super) max_attempts: u32,
-    /// The longest pause between two attempts.
+    /// Maximum backoff between attempts.
     #[attr(default = "20s")]
     pub(super) max_backoff: Duration,
-    /// Patterns for the names of tags that are added, as `ec2.tag.<name>`.
+    /// Regular expressions for the tags to add as `ec2.tag.<name>`.
     #[attr(default)]
     pub(super) tags: Vec<String>,
-    /// Whether tags are those that the metadata service knows. Corten does not speak with EC2's API, so
-    /// that they always are, and the instance has to allow tags in its metadata.
+    /// Whether to read tags from the instance metadata service instead of the EC2 API. Corten
+    /// always uses the metadata service, so the instance must allow tags in its metadata.
     #[attr(default = false)]
     pub(super) tags_from_imds: bool,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<aws::Ec2>,
 }
 
-/// What is added of a cluster of Amazon.
+/// Configures the Amazon EKS detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub(super) struct EksBlock {
-    /// Without a meaning: the instance is asked about itself, and not the cluster about its node.
+    /// Has no effect: Corten queries the instance metadata service, not the node object.
     #[attr(default = "K8S_NODE_NAME")]
     pub(super) node_from_env_var: String,
-    /// Which of the attributes that are found are added. `k8s.cluster.name` is refused: only EC2's API
-    /// knows it, with which Corten does not speak.
+    /// Selects the attributes to add. `k8s.cluster.name` is not supported, because it requires the
+    /// EC2 API.
     #[block(default)]
     pub(super) resource_attributes: Toggles<aws::Eks>,
 }
 
-/// How a cluster is asked that kubeadm made, and what is added.
+/// Configures the kubeadm detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct KubeadmBlock {
-    /// How the API server is asked.
+    /// How to authenticate to the API server.
     #[attr(default = AuthType::None)]
     pub(super) auth_type: AuthType,
-    /// The context of the kubeconfig, if not its current one.
+    /// Kubeconfig context to use. Defaults to the current context.
     #[attr(default)]
     pub(super) context: String,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<kubernetes::Kubeadm>,
 }
 
-/// How a cluster is asked for the node, and what is added.
+/// Configures the Kubernetes node detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct NodeBlock {
-    /// How the API server is asked.
+    /// How to authenticate to the API server.
     #[attr(default = AuthType::None)]
     pub(super) auth_type: AuthType,
-    /// The context of the kubeconfig, if not its current one.
+    /// Kubeconfig context to use. Defaults to the current context.
     #[attr(default)]
     pub(super) context: String,
-    /// The environment variable that holds the name of the node.
+    /// Environment variable that contains the node name.
     #[attr(default = "K8S_NODE_NAME")]
     pub(super) node_from_env_var: String,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<kubernetes::KubernetesNode>,
 }
 
-/// What is added of a machine of OpenStack.
+/// Configures the OpenStack Nova detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct NovaBlock {
-    /// Whether it is a failure if the machine is not in this cloud.
+    /// Whether an unreachable metadata service is an error.
     #[attr(default = false)]
     pub(super) fail_on_missing_metadata: bool,
-    /// Patterns for the keys of the machine's metadata that are added, as `openstack.nova.meta.<key>`.
+    /// Regular expressions for the metadata keys to add as `openstack.nova.meta.<key>`.
     #[attr(default)]
     pub(super) labels: Vec<String>,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<clouds::Nova>,
 }
 
-/// Compiles the patterns of an argument.
+/// Compiles the regular expressions of an argument.
 pub(super) fn patterns(argument: &'static str, sources: &[String]) -> Result<Vec<Regex>, Wrong> {
-    let wrong = |error| (argument, format!("have a wrong pattern: {error}"));
+    let wrong = |error| {
+        (
+            argument,
+            format!("contains an invalid regular expression: {error}"),
+        )
+    };
     sources
         .iter()
         .map(|source| search(source).map_err(wrong))
@@ -214,7 +219,8 @@ impl Ec2Block {
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "are asked of the instance's metadata service, which has to allow it, and not of EC2's API";
+        let why = "are read from the instance metadata service instead of the EC2 API; the instance \
+             must allow tags in its metadata";
         let is_asked = !self.tags.is_empty() && !self.tags_from_imds;
         is_asked.then_some(("tags", why))
     }
@@ -222,8 +228,8 @@ impl Ec2Block {
 
 impl EksBlock {
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "has k8s.cluster.name, which is not found: only EC2's API knows it, with which Corten does \
-                   not speak; set it in OTEL_RESOURCE_ATTRIBUTES and add the detector env";
+        let why = "enables k8s.cluster.name, which is not detected because it requires the EC2 API; \
+             set it in OTEL_RESOURCE_ATTRIBUTES and add the env detector";
         let is_asked = self.resource_attributes.has("k8s.cluster.name");
         is_asked.then_some(("resource_attributes", why))
     }

@@ -1,4 +1,4 @@
-//! Clouds that tell a machine about itself in one answer, or in a few texts.
+//! Detectors for clouds with a simple metadata service.
 
 use http::Method;
 use regex::Regex;
@@ -33,7 +33,7 @@ catalogue! {
     Vultr (can_fail): ["cloud.provider", "cloud.region", "host.id", "host.name"] or [];
 }
 
-/// Where most clouds answer.
+/// The metadata address of most clouds.
 const METADATA: &str = "http://169.254.169.254";
 
 type Detected = Result<Found, Trouble>;
@@ -43,7 +43,7 @@ pub(super) async fn akamai(around: &Around) -> Detected {
     let url = format!("{METADATA}/v1/token");
     let headers = [accept, ("Metadata-Token-Expiry-Seconds", "3600")];
     let answer = around.ask(Method::PUT, &url, &headers).await?;
-    // A list with one text.
+    // The response is a JSON array with one string.
     let token = answer.trim_matches(['[', ']', '"', ' ']);
     let url = format!("{METADATA}/v1/instance");
     let about = around
@@ -108,7 +108,7 @@ pub(super) async fn tencent_cvm(around: &Around) -> Detected {
     texts_of(around, place, &[], fixed, &texts).await
 }
 
-/// What a service tells in one text for each path below `place`.
+/// Fetches one attribute per path below a base URL.
 async fn texts_of(
     around: &Around,
     place: &str,
@@ -124,7 +124,7 @@ async fn texts_of(
     Ok(found)
 }
 
-/// What Azure tells of a virtual machine.
+/// Fetches Azure's compute metadata.
 async fn azure_compute(around: &Around) -> Result<serde_json::Value, String> {
     let path = "metadata/instance/compute?api-version=2020-09-01&format=json";
     let url = format!("{METADATA}/{path}");
@@ -168,8 +168,8 @@ pub(super) async fn aks(around: &Around) -> Detected {
     Ok(found)
 }
 
-/// The cluster in the name that Azure gives to the group of its machines:
-/// `MC_<group>_<cluster>_<location>`. The whole name if the parts cannot be told apart.
+/// Extracts the cluster from a node resource group name of the form
+/// `MC_<group>_<cluster>_<location>`. Returns the whole name if that is ambiguous.
 fn aks_cluster(group: &str) -> &str {
     match group.split('_').collect::<Vec<_>>()[..] {
         [first, _, cluster, _] if first.eq_ignore_ascii_case("mc") => cluster,
@@ -231,7 +231,7 @@ pub(super) async fn hetzner(around: &Around) -> Detected {
     let name = ask("hostname").await?;
     if name.is_empty() {
         return Err(Trouble::Missing(
-            "the machine has no name at Hetzner".to_owned(),
+            "Hetzner metadata has no hostname".to_owned(),
         ));
     }
     Ok(Found::conventional([
@@ -250,7 +250,7 @@ pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
     for (place, what) in [("/uuid", "id"), ("/hostname", "name")] {
         if text(&about, place).is_empty() {
             return Err(Trouble::Missing(format!(
-                "OpenStack does not tell the machine's {what}"
+                "OpenStack metadata has no instance {what}"
             )));
         }
     }
@@ -266,7 +266,7 @@ pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
             ("host.name", "/hostname"),
         ],
     );
-    // Only there where OpenStack speaks EC2's language too.
+    // Available only if the EC2-compatible API is enabled.
     let kind = around
         .get(&format!("{METADATA}/latest/meta-data/instance-type"), &[])
         .await;

@@ -1,4 +1,4 @@
-//! Attributes that were found.
+//! The result of a detector.
 
 use protos::edit::Encoded;
 use regex::Regex;
@@ -6,20 +6,20 @@ use serde_json::Value as Json;
 
 use super::toggles::{Catalogue, Toggles};
 
-/// What is known of the machine, in the order in which it was found.
+/// Detected attributes, in order of detection.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Found {
     pub(super) attributes: Vec<(String, Encoded<'static>)>,
-    /// Whether the names are those of OpenTelemetry's conventions.
+    /// Whether the names follow OpenTelemetry's semantic conventions.
     pub(super) is_conventional: bool,
 }
 
 /// Why a detector found nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    /// There is nobody to ask: the machine is elsewhere. Only a failure where that is asked for.
+    /// The host is not in this environment. An error only with `fail_on_missing_metadata`.
     Missing(String),
-    /// It should have worked.
+    /// The host is in this environment, but detection failed.
     Failed(String),
 }
 
@@ -30,7 +30,7 @@ impl From<String> for Trouble {
 }
 
 impl Trouble {
-    /// What went wrong.
+    /// The error message.
     pub(super) fn why(self) -> String {
         match self {
             Self::Missing(why) | Self::Failed(why) => why,
@@ -39,7 +39,7 @@ impl Trouble {
 }
 
 impl Found {
-    /// Texts under the names of OpenTelemetry's conventions.
+    /// Creates a result whose names follow the semantic conventions.
     pub(super) fn conventional<'t>(texts: impl IntoIterator<Item = (&'t str, &'t str)>) -> Self {
         let mut found = Self {
             is_conventional: true,
@@ -55,14 +55,14 @@ impl Found {
         self.attributes.push((name.to_owned(), value.into()));
     }
 
-    /// Adds a text that may be unknown.
+    /// Adds an attribute if its value is known.
     pub(super) fn add_known(&mut self, name: &str, text: Option<impl AsRef<str>>) {
         if let Some(text) = text {
             self.add(name, text.as_ref());
         }
     }
 
-    /// Adds texts out of an answer, each by its place in it. What is not there is empty.
+    /// Adds values from a JSON response by JSON pointer. Missing values become empty strings.
     pub(super) fn pick(mut self, answer: &Json, places: &[(&str, &str)]) -> Self {
         for (name, place) in places {
             self.add(name, &*text(answer, place));
@@ -70,7 +70,7 @@ impl Found {
         self
     }
 
-    /// Adds tags whose names match, behind a prefix.
+    /// Adds the tags whose names match, with a prefix.
     pub(super) fn add_tags<'t>(
         &mut self,
         prefix: &str,
@@ -84,13 +84,13 @@ impl Found {
         }
     }
 
-    /// Leaves out what is not to be added.
+    /// Removes the disabled attributes.
     pub(super) fn only<C: Catalogue>(mut self, toggles: &Toggles<C>) -> Self {
         self.attributes.retain(|(name, _)| toggles.has(name));
         self
     }
 
-    /// Adds what another detector found besides: who found something first is right.
+    /// Adds another detector's attributes. Existing ones take precedence.
     pub(super) fn merge(&mut self, other: Self) {
         self.is_conventional |= other.is_conventional;
         for (name, value) in other.attributes {
@@ -101,7 +101,7 @@ impl Found {
     }
 }
 
-/// The text or number at a place in JSON; empty if there is none.
+/// Returns the string or number at a JSON pointer, or an empty string.
 pub(super) fn text(json: &Json, place: &str) -> String {
     match json.pointer(place) {
         Some(Json::String(text)) => text.clone(),

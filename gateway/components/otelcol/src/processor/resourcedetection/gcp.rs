@@ -1,4 +1,4 @@
-//! Google's cloud: machines, clusters, functions, App Engine.
+//! The Google Cloud detector: Compute Engine, GKE, Cloud Run, Cloud Functions and App Engine.
 
 use super::{
     around::Around,
@@ -15,10 +15,10 @@ catalogue! {
         "k8s.cluster.name"] or ["gcp.gce.instance.hostname", "gcp.gce.instance.name"];
 }
 
-/// Where the metadata server answers, unless a variable says otherwise.
+/// Default address of the metadata server.
 const METADATA: &str = "169.254.169.254";
 
-/// What is known of the machine, and what is wrong where something should be known.
+/// The attributes detected so far, and the errors for missing ones.
 struct Machine<'a> {
     around: &'a Around,
     place: String,
@@ -26,7 +26,7 @@ struct Machine<'a> {
     missing: Vec<String>,
 }
 
-/// Gives those attributes OpenTelemetry's names that Alloy's blocks call otherwise.
+/// Maps the attribute names in Alloy's blocks to OpenTelemetry's.
 pub(super) fn rename(mut found: Found) -> Found {
     for (name, _) in &mut found.attributes {
         *name = name.replace("instance.group_manager", "instance_group_manager");
@@ -59,7 +59,7 @@ impl Machine<'_> {
             .await
     }
 
-    /// Adds what the metadata server says, behind its last slash: it gives long names.
+    /// Adds the last path segment of a metadata value, which may be a full resource name.
     async fn ask(&mut self, attribute: &str, path: &str) {
         match self.get(path).await {
             Ok(text) => self
@@ -69,7 +69,7 @@ impl Machine<'_> {
         }
     }
 
-    /// Adds what the first of some variables says that is set.
+    /// Adds the value of the first variable that is set.
     fn read(&mut self, attribute: &str, variables: &[&str]) {
         let mut values = variables
             .iter()
@@ -130,7 +130,7 @@ impl Machine<'_> {
         self.ask("k8s.cluster.name", "instance/attributes/cluster-name")
             .await;
         self.ask("host.id", "instance/id").await;
-        // With workload identity a node's name is kept from pods.
+        // With Workload Identity, pods cannot read the node name.
         let name = self.get("instance/name").await.ok();
         self.found.add_known("host.name", name);
     }
@@ -188,7 +188,7 @@ impl Machine<'_> {
         }
     }
 
-    /// Adds the zone, and the region that its name begins with.
+    /// Adds the zone and the region derived from it.
     async fn zone(&mut self) {
         match self.get("instance/zone").await {
             Ok(text) => {

@@ -1,4 +1,4 @@
-//! What the API server of a cluster knows.
+//! The detectors that query the Kubernetes API server.
 
 use http::Request;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
@@ -16,20 +16,20 @@ catalogue! {
     KubernetesNode: ["k8s.node.name", "k8s.node.uid"] or [];
 }
 
-/// Where kubeadm leaves what a cluster was made of.
+/// The location of kubeadm's cluster configuration.
 const SYSTEM: &str = "kube-system";
 const KUBEADM: &str = "kubeadm-config";
 
-/// How an API server is asked.
+/// How to authenticate to the API server.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthType {
-    /// Without credentials, and whoever answers is believed.
+    /// Without credentials, and without verifying the server certificate.
     #[keyword("none")]
     None,
-    /// As the pod that Corten runs in.
+    /// With the service account of Corten's pod.
     #[keyword("serviceAccount")]
     ServiceAccount,
-    /// As the user's kubeconfig says.
+    /// With the user's kubeconfig file.
     #[keyword("kubeConfig")]
     KubeConfig,
 }
@@ -40,7 +40,9 @@ impl AuthType {
             Self::None => {
                 let part = |name: &str| {
                     let value = around.variable(name);
-                    value.ok_or_else(|| format!("{name} is not set: Corten runs in no pod"))
+                    value.ok_or_else(|| {
+                        format!("Corten is not running in a pod ({name} is not set)")
+                    })
                 };
                 let host = part("KUBERNETES_SERVICE_HOST")?;
                 let host = if host.contains(':') {
@@ -51,7 +53,7 @@ impl AuthType {
                 let url = format!("https://{host}:{}", part("KUBERNETES_SERVICE_PORT")?);
                 let url = url
                     .parse::<http::Uri>()
-                    .map_err(|error| format!("{url:?} is no URL: {error}"))?;
+                    .map_err(|error| format!("{url:?} is not a valid URL: {error}"))?;
                 let mut config = Config::new(url);
                 config.accept_invalid_certs = true;
                 config
@@ -71,7 +73,7 @@ impl AuthType {
     }
 }
 
-/// The node that a variable names.
+/// Detects the node whose name is in an environment variable.
 pub(super) async fn node(
     around: &Around,
     auth: AuthType,
@@ -79,7 +81,7 @@ pub(super) async fn node(
     variable: &str,
 ) -> Result<Found, Trouble> {
     let name = around.variable(variable).ok_or_else(|| {
-        let why = format!("{variable} is not set: it must hold the name of the node");
+        let why = format!("{variable} is not set; it must contain the node name");
         Trouble::Failed(why)
     })?;
     node_of(auth.connect(context, around).await?, &name).await
@@ -87,14 +89,14 @@ pub(super) async fn node(
 
 async fn node_of(client: Client, name: &str) -> Result<Found, Trouble> {
     let node = Api::<Node>::all(client).get(name).await;
-    let node = node.map_err(|error| format!("cannot ask for the node {name}: {error}"))?;
+    let node = node.map_err(|error| format!("failed to get node {name}: {error}"))?;
     let mut found = Found::conventional([]);
     found.add_known("k8s.node.name", node.metadata.name);
     found.add_known("k8s.node.uid", node.metadata.uid);
     Ok(found)
 }
 
-/// The cluster, as kubeadm made it.
+/// Detects a cluster created by kubeadm.
 pub(super) async fn kubeadm(
     around: &Around,
     auth: AuthType,
@@ -106,7 +108,8 @@ pub(super) async fn kubeadm(
 async fn cluster_of(client: Client) -> Result<Found, Trouble> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let map = maps.get(KUBEADM).await;
-    let map = map.map_err(|error| format!("cannot ask for {SYSTEM}/{KUBEADM}: {error}"))?;
+    let map =
+        map.map_err(|error| format!("failed to get ConfigMap {SYSTEM}/{KUBEADM}: {error}"))?;
     let made = map
         .data
         .unwrap_or_default()
@@ -117,7 +120,7 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
         .as_object()
         .and_then(|made| made.get("clusterName").cloned());
     let space = Api::<Namespace>::all(client).get(SYSTEM).await;
-    let space = space.map_err(|error| format!("cannot ask for the namespace {SYSTEM}: {error}"))?;
+    let space = space.map_err(|error| format!("failed to get namespace {SYSTEM}: {error}"))?;
     let mut found = Found::conventional([]);
     if let Some(syntax::Value::String(name)) = name {
         found.add("k8s.cluster.name", &*name);
@@ -126,7 +129,7 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
     Ok(found)
 }
 
-/// Whether the cluster that Corten runs in is one of Amazon's.
+/// Whether Corten runs on Amazon EKS.
 pub(super) async fn is_eks(around: &Around) -> Result<bool, String> {
     if around.variable("KUBERNETES_SERVICE_HOST").is_none() {
         return Ok(false);
@@ -153,7 +156,7 @@ async fn is_eks_behind(client: Client) -> Result<bool, String> {
     }
     let version = client.apiserver_version().await;
     let version =
-        version.map_err(|error| format!("cannot ask for the cluster's version: {error}"))?;
+        version.map_err(|error| format!("failed to get the Kubernetes version: {error}"))?;
     Ok(version.git_version.contains("-eks-"))
 }
 
@@ -166,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// A client of an API server that knows these paths.
+    /// A client for a mock API server with fixed responses by path.
     fn client(answers: &'static [(&'static str, &'static str)]) -> Client {
         let service = tower::service_fn(move |request: Request<Body>| async move {
             let path = request.uri().path().to_owned();
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_and_a_cluster_are_known_to_the_api_server() {
+    async fn detects_node_and_kubeadm_cluster() {
         let node = client(&[(
             "/api/v1/nodes/n1",
             r#"{"metadata": {"name": "n1", "uid": "u1"}}"#,
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clusters_of_amazon_are_recognised() {
+    async fn detects_eks() {
         const ISSUER: &str = "/.well-known/openid-configuration";
         for (client, expected) in [
             (

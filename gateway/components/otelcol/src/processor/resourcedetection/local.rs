@@ -1,4 +1,4 @@
-//! What the environment, files and agents of the machine itself tell.
+//! The detectors that read environment variables, local files and local agents.
 
 use bollard::Docker;
 use percent_encoding::percent_decode_str;
@@ -18,12 +18,12 @@ catalogue! {
         "service.version"] or [];
 }
 
-/// What Dynatrace's agent tells of a host that is added.
+/// The attributes to take from the Dynatrace agent's metadata.
 const DYNATRACE: [&str; 3] = ["dt.entity.host", "host.name", "dt.smartscape.host"];
 
 type Detected = Result<Found, Trouble>;
 
-/// `OTEL_RESOURCE_ATTRIBUTES`: pairs with commas between them.
+/// Parses the comma-separated `key=value` pairs in `OTEL_RESOURCE_ATTRIBUTES`.
 pub(super) fn env(around: &Around) -> Detected {
     let pairs = around.variable("OTEL_RESOURCE_ATTRIBUTES");
     let pairs = pairs
@@ -32,10 +32,14 @@ pub(super) fn env(around: &Around) -> Detected {
     let mut found = Found::default();
     let pairs = pairs.trim().trim_end_matches(',');
     for pair in pairs.split(',').filter(|_| !pairs.is_empty()) {
-        let wrong = || Trouble::Failed(format!("OTEL_RESOURCE_ATTRIBUTES has no pair in {pair:?}"));
+        let wrong = || {
+            Trouble::Failed(format!(
+                "OTEL_RESOURCE_ATTRIBUTES contains {pair:?}, expected key=value"
+            ))
+        };
         let (key, value) = pair.split_once('=').ok_or_else(wrong)?;
         let key = key.trim();
-        // A plus is a blank, as in the query of a URL.
+        // A plus sign is a space, as in a URL query.
         let value = value.trim().replace('+', " ");
         let value = percent_decode_str(&value)
             .decode_utf8()
@@ -89,7 +93,7 @@ pub(super) fn dynatrace(around: &Around) -> Detected {
     Ok(found)
 }
 
-/// The engine that `DOCKER_HOST` or the usual socket leads to.
+/// Queries the Docker daemon at `DOCKER_HOST` or the default socket.
 pub(super) async fn docker() -> Detected {
     engine::net::tls::install_provider();
     let engine = Docker::connect_with_defaults().map_err(|error| error.to_string())?;
@@ -100,26 +104,26 @@ pub(super) async fn docker() -> Detected {
     Ok(found)
 }
 
-/// How a Consul agent is asked.
+/// Configures the Consul detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct ConsulBlock {
-    /// Where the agent listens, `host:port` with or without `http://`; what `CONSUL_HTTP_ADDR` says when
-    /// empty, or `127.0.0.1:8500`.
+    /// Address of the agent as `host:port`, optionally with `http://`. Defaults to
+    /// `CONSUL_HTTP_ADDR`, and then to `127.0.0.1:8500`.
     #[attr(default)]
     address: String,
-    /// The data center that is asked; the agent's own when empty.
+    /// Datacenter to query. Defaults to the agent's.
     #[attr(default)]
     datacenter: String,
-    /// Keys of the node's metadata that are added.
+    /// Node metadata keys to add.
     #[attr(default)]
     meta: Vec<String>,
-    /// The namespace that is asked.
+    /// Namespace to query.
     #[attr(default)]
     namespace: String,
-    /// The token that is shown to the agent; what `CONSUL_HTTP_TOKEN` says when it is not set.
+    /// ACL token. Defaults to `CONSUL_HTTP_TOKEN`.
     #[attr]
     token: Option<syntax::Secret>,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<Consul>,
 }

@@ -1,4 +1,4 @@
-//! The detectors at work: all at the same time, each again and again until it succeeds or time is up.
+//! Runs the detectors concurrently, retrying each until it succeeds or times out.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use super::{
     gcp, kubernetes, local, system,
 };
 
-/// Pause before a detector that failed tries again; before further attempts it doubles.
+/// Initial backoff after a detector fails. It doubles each time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Arguments {
-    /// Asks all detectors, and gives back what they found and what went wrong.
+    /// Runs all detectors. Returns the merged attributes and the errors.
     pub(super) async fn look(&self, around: &Around) -> (Found, Vec<String>) {
         let until = Instant::now() + self.timeout;
         let asked = self
@@ -36,7 +36,7 @@ impl Arguments {
         (all, failures)
     }
 
-    /// Asks a detector, again and again if it fails.
+    /// Runs one detector, with retries.
     async fn ask_until(
         &self,
         detector: Detector,
@@ -44,14 +44,17 @@ impl Arguments {
         until: Instant,
     ) -> Result<Found, String> {
         let fails = self.fail_on_missing_metadata || self.blocks.fails(detector);
-        let late = Trouble::Missing(format!("nobody answered within {:?}", self.timeout));
+        let late = Trouble::Missing(format!("timed out after {:?}", self.timeout));
         let (mut last, mut pause) = (late, RETRY_AFTER);
         let asked = timeout_at(until, async {
             loop {
                 match self.blocks.ask(detector, around, fails).await {
                     Ok(found) => return found,
                     Err(Trouble::Missing(why)) if !fails => {
-                        tracing::debug!(detector = detector.as_str(), "has nobody to ask: {why}");
+                        tracing::debug!(
+                            detector = detector.as_str(),
+                            "metadata is not available: {why}"
+                        );
                         return Found::default();
                     }
                     Err(trouble) => last = trouble,
@@ -69,7 +72,7 @@ impl Arguments {
 }
 
 impl Blocks {
-    /// Whether a detector's block says that it is a failure to have nobody to ask.
+    /// Whether the detector's own block sets `fail_on_missing_metadata`.
     fn fails(&self, detector: Detector) -> bool {
         match detector {
             Detector::AlibabaEcs => self.alibaba_ecs.fail_on_missing_metadata,
@@ -82,7 +85,7 @@ impl Blocks {
         }
     }
 
-    /// Asks a detector once, and leaves out what is not to be added.
+    /// Runs one detector once and removes the disabled attributes.
     async fn ask(
         &self,
         detector: Detector,
@@ -162,7 +165,7 @@ impl Blocks {
                     .await?
                     .only(&self.nova.resource_attributes)
             }
-            // Refused where the arguments are checked.
+            // Validation already warned that it is not supported.
             Detector::Openshift => Found::default(),
             Detector::Oraclecloud => {
                 let found = clouds::oraclecloud(around).await?;

@@ -1,4 +1,4 @@
-//! The host and its operating system.
+//! The `system` detector: the host and its operating system.
 
 use std::{fs, net::IpAddr, str::FromStr};
 
@@ -19,29 +19,29 @@ catalogue! {
         "os.name", "os.version"];
 }
 
-/// How the host is named, and what is added.
+/// Configures the host and operating system detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SystemBlock {
-    /// Who is asked for the name, one after the other until one knows it: `dns` is `/etc/hosts`, then the
-    /// canonical name in DNS, then the name of an address of the host; `os` the kernel; `cname` the
-    /// canonical name; `lookup` the name of an address.
+    /// Sources of the host name, tried in order. `dns` tries `/etc/hosts`, the canonical DNS name
+    /// and a reverse lookup. `os` uses the kernel's host name, `cname` the canonical DNS name, and
+    /// `lookup` a reverse lookup.
     #[attr(default = ["dns", "os"])]
     hostname_sources: Vec<NameSource>,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<System>,
 }
 
-/// Who knows the name of the host.
+/// A source of the host name.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NameSource {
     /// `/etc/hosts` and DNS.
     Dns,
-    /// The kernel.
+    /// The kernel's host name.
     Os,
-    /// DNS, by the kernel's name.
+    /// The canonical DNS name of the kernel's host name.
     Cname,
-    /// DNS, by the host's addresses.
+    /// A reverse DNS lookup of the host's addresses.
     Lookup,
 }
 
@@ -53,7 +53,8 @@ pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found
             break;
         }
     }
-    let name = name.map_err(|why| Trouble::Failed(format!("the host has no name: {why}")))?;
+    let name =
+        name.map_err(|why| Trouble::Failed(format!("failed to determine the host name: {why}")))?;
     let mut found = Found::conventional([("host.name", &*name), ("os.type", std::env::consts::OS)]);
     found.add("host.arch", architecture());
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
@@ -83,7 +84,7 @@ pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found
             None => kernel,
         },
     );
-    // Only looked at where asked for: on a host with many containers there are many.
+    // Read interfaces only if needed, because a host with many containers has many.
     if block.resource_attributes.has("host.ip")
         || block.resource_attributes.has("host.mac")
         || block.resource_attributes.has("host.interface")
@@ -96,7 +97,7 @@ pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found
 
 async fn name_by(source: NameSource, around: &Around) -> Result<String, String> {
     let own = around.environment.hostname();
-    let own = own.ok_or_else(|| "the kernel has no name for it".to_owned())?;
+    let own = own.ok_or_else(|| "the kernel has no host name".to_owned())?;
     match source {
         NameSource::Os => Ok(own),
         NameSource::Cname => canonical(&own).await,
@@ -114,7 +115,7 @@ async fn name_by(source: NameSource, around: &Around) -> Result<String, String> 
     }
 }
 
-/// The first name in the line of `/etc/hosts` that has `name`.
+/// Returns the canonical name on the `/etc/hosts` line that contains `name`.
 fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
     hosts.lines().find_map(|line| {
         let line = line.split('#').next().unwrap_or_default();
@@ -123,7 +124,7 @@ fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
     })
 }
 
-/// The name that has the addresses of `name` in DNS.
+/// Resolves the canonical DNS name.
 async fn canonical(name: &str) -> Result<String, String> {
     let resolver = resolver().map_err(|error| error.to_string())?;
     let answer = resolver.lookup(name, RecordType::A).await;
@@ -134,7 +135,7 @@ async fn canonical(name: &str) -> Result<String, String> {
     Ok(record.name.to_string().trim_end_matches('.').to_owned())
 }
 
-/// The name in DNS of the first address of `name` that has one.
+/// Returns the first successful reverse lookup of the addresses of `name`.
 async fn by_address(name: &str) -> Result<String, String> {
     let addresses = tokio::net::lookup_host((name, 0)).await;
     let addresses = addresses.map_err(|error| error.to_string())?;
@@ -143,10 +144,10 @@ async fn by_address(name: &str) -> Result<String, String> {
             return Ok(name.trim_end_matches('.').to_owned());
         }
     }
-    Err(format!("no address of {name} has a name in DNS"))
+    Err(format!("no address of {name} has a reverse DNS record"))
 }
 
-/// The architecture as OpenTelemetry names it.
+/// OpenTelemetry's name of the CPU architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -175,7 +176,7 @@ impl Release {
         Some(value.trim().trim_matches(['"', '\'']).to_owned())
     }
 
-    /// The version; Debian's with its point release.
+    /// The OS version, including the point release on Debian.
     fn version(&self, around: &Around) -> Option<String> {
         let is_debian = self.value("ID").as_deref() == Some("debian");
         let point = around
@@ -196,10 +197,10 @@ impl Release {
     }
 }
 
-/// Adds the network interfaces. Addresses and hardware addresses are those of the ones that are up,
-/// without the loopback.
+/// Adds the network interfaces. IP and MAC addresses come from the interfaces that are up,
+/// excluding loopback.
 fn add_interfaces(found: &mut Found, around: &Around) {
-    /// Flags of an interface in `/sys`.
+    /// Interface flags in `/sys`.
     const UP: u32 = 1;
     const LOOPBACK: u32 = 8;
     let folder = around.root.join("sys/class/net");
@@ -239,7 +240,7 @@ fn add_interfaces(found: &mut Found, around: &Around) {
     }
 }
 
-/// Adds what `/proc/cpuinfo` says of the first processor.
+/// Adds the first CPU's details from `/proc/cpuinfo`.
 fn add_processor(found: &mut Found, around: &Around) {
     let file = around.file("/proc/cpuinfo").unwrap_or_default();
     let lines = file.lines().take_while(|line| !line.is_empty());

@@ -13,7 +13,7 @@ use syntax::stdlib::Environment;
 
 use super::*;
 
-/// The environment of a machine that is not this one.
+/// Fake environment variables and host name.
 struct Elsewhere(HashMap<&'static str, String>);
 
 impl Environment for Elsewhere {
@@ -26,18 +26,18 @@ impl Environment for Elsewhere {
     }
 }
 
-/// What a machine has around it.
+/// A fake host environment.
 #[derive(Default)]
 struct Scene {
     variables: &'static [(&'static str, &'static str)],
     files: &'static [(&'static str, &'static str)],
-    /// What metadata services say, by path and query.
+    /// Metadata responses by path and query.
     answers: &'static [(&'static str, &'static str)],
-    /// The header that they want to see with a GET.
+    /// A header that GET requests must have.
     header: Option<(&'static str, &'static str)>,
 }
 
-/// What is found on a machine, and what goes wrong.
+/// Runs detection on a fake host. Returns the attributes and errors.
 async fn look(arguments: &str, scene: Scene) -> (Vec<(String, String)>, Vec<String>) {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -85,7 +85,7 @@ async fn look(arguments: &str, scene: Scene) -> (Vec<(String, String)>, Vec<Stri
     (texts, failures)
 }
 
-/// What one detector finds, with its default attributes.
+/// Runs one detector with its default attributes.
 async fn found(detector: &str, scene: Scene) -> String {
     let (found, failures) = look(&format!("detectors = [\"{detector}\"]"), scene).await;
     assert_eq!(failures, [""; 0], "{detector}");
@@ -94,7 +94,7 @@ async fn found(detector: &str, scene: Scene) -> String {
 }
 
 #[tokio::test]
-async fn machines_of_amazon_know_themselves() {
+async fn ec2_detects_instance_and_tags() {
     let ec2 = Scene {
         answers: &[
             ("/latest/api/token", "t0ken"),
@@ -134,7 +134,7 @@ async fn machines_of_amazon_know_themselves() {
 }
 
 #[tokio::test]
-async fn each_detector_finds_what_the_collectors_finds() {
+async fn detectors_match_the_collector() {
     let answers = |answers| Scene {
         answers,
         ..Scene::default()
@@ -356,7 +356,7 @@ async fn each_detector_finds_what_the_collectors_finds() {
 }
 
 #[tokio::test]
-async fn the_host_is_described_from_its_files() {
+async fn system_detector_reads_host_files() {
     let scene = Scene {
         files: &[
             (
@@ -406,7 +406,7 @@ async fn the_host_is_described_from_its_files() {
 }
 
 #[tokio::test]
-async fn who_is_elsewhere_is_no_failure_unless_it_is_to_be_one() {
+async fn missing_metadata_is_an_error_only_if_configured() {
     let detectors = "detectors = [\"ec2\", \"env\", \"heroku\"]\ntimeout = \"1500ms\"";
     let scene = || Scene {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "a=1")],
@@ -416,7 +416,7 @@ async fn who_is_elsewhere_is_no_failure_unless_it_is_to_be_one() {
     assert_eq!((found.len(), failures.len()), (1, 0));
     let strict = format!("{detectors}\nfail_on_missing_metadata = true");
     let (found, failures) = look(&strict, scene()).await;
-    assert_eq!(found.len(), 1, "what the others found counts");
+    assert_eq!(found.len(), 1, "the other detectors' attributes are kept");
     assert!(
         failures.len() == 2 && failures[0].starts_with("ec2: "),
         "{failures:?}"
@@ -430,7 +430,7 @@ async fn who_is_elsewhere_is_no_failure_unless_it_is_to_be_one() {
 }
 
 #[tokio::test]
-async fn the_first_detector_is_believed() {
+async fn first_detector_wins() {
     let scene = || Scene {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "host.name=mine")],
         files: &[("/etc/hosts", "10.0.0.1 web-1.example.com web-1")],
@@ -446,11 +446,14 @@ async fn the_first_detector_is_believed() {
 }
 
 #[test]
-fn what_cannot_be_found_is_refused_by_name() {
+fn errors_and_warnings_name_the_argument() {
     for (arguments, said) in [
-        ("detectors = []", "detectors must have one"),
+        ("detectors = []", "detectors must not be empty"),
         ("detectors = [\"ec3\"]", "ec2"),
-        ("azure {\ntags = [\"(\"]\n}", "tags have a wrong pattern"),
+        (
+            "azure {\ntags = [\"(\"]\n}",
+            "tags contains an invalid regular expression",
+        ),
         (
             "ec2 {\nresource_attributes {\nhost.nmae {\nenabled = true\n}\n}\n}",
             "host.name",
@@ -462,12 +465,12 @@ fn what_cannot_be_found_is_refused_by_name() {
     for (arguments, said) in [
         (
             "detectors = [\"openshift\"]",
-            "openshift, which finds nothing",
+            "openshift, which detects nothing",
         ),
         ("ec2 {\ntags = [\"a\"]\n}", "metadata service"),
         (
             "eks {\nresource_attributes {\nk8s.cluster.name {\nenabled = true\n}\n}\n}",
-            "k8s.cluster.name, which is not found",
+            "k8s.cluster.name, which is not detected",
         ),
     ] {
         let found = common::testing::warnings::<Arguments>(&format!("{arguments}\noutput {{ }}"));
@@ -476,7 +479,7 @@ fn what_cannot_be_found_is_refused_by_name() {
 }
 
 #[test]
-fn resources_get_what_was_found() {
+fn detected_attributes_are_added_to_resources() {
     let pair = |key: &str, value: &str| KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue {
@@ -525,7 +528,7 @@ fn resources_get_what_was_found() {
         assert_eq!(
             found.add_to(Signal::Traces, &after, replaces),
             None,
-            "it has all of it"
+            "nothing to add"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Which of the attributes that a detector finds are added: the `resource_attributes` blocks.
+//! The `resource_attributes` blocks, which enable or disable each attribute of a detector.
 
 use std::{fmt, marker::PhantomData};
 
@@ -6,20 +6,20 @@ use syntax::{Arguments, Field, Schema, decode::Fields};
 
 /// The attributes of a detector.
 pub(super) trait Catalogue: Clone + fmt::Debug + PartialEq + Send + Sync + 'static {
-    /// Each with whether it is added if nothing is said of it.
+    /// Each attribute, and whether it is enabled by default.
     const ATTRIBUTES: &'static [(&'static str, bool)];
 
-    /// Whether its block says by itself if it is a failure to have nobody to ask.
+    /// Whether the detector's block has its own `fail_on_missing_metadata`.
     const CAN_FAIL: bool;
 
-    /// What `resource_attributes` may contain.
+    /// The schema of `resource_attributes`.
     fn attributes_schema() -> &'static Schema;
 
-    /// What the detector's own block may contain, if there is nothing special about it.
+    /// The schema of the detector's block, if it has no other arguments.
     fn block_schema() -> &'static Schema;
 }
 
-/// Gives each name a [`Catalogue`]: the attributes that are added, and those only on request.
+/// Defines a [`Catalogue`] per detector, from its default and its opt-in attributes.
 macro_rules! catalogue {
     (@) => { false };
     (@can_fail) => { true };
@@ -56,7 +56,7 @@ macro_rules! catalogue {
 
 pub(super) use catalogue;
 
-/// The attributes of a detector that are added.
+/// The enabled attributes of a detector.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Toggles<C> {
     added: Vec<&'static str>,
@@ -64,17 +64,17 @@ pub(super) struct Toggles<C> {
 }
 
 impl<C: Catalogue> Toggles<C> {
-    /// Whether an attribute is added. One that cannot be chosen always is.
+    /// Whether an attribute is enabled. Attributes without a toggle always are.
     pub(super) fn has(&self, attribute: &str) -> bool {
         let can_be_chosen = C::ATTRIBUTES.iter().any(|(name, _)| *name == attribute);
         !can_be_chosen || self.added.contains(&attribute)
     }
 }
 
-/// Whether one attribute is added.
+/// Enables or disables one attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Toggle {
-    /// Whether it is.
+    /// Whether to add the attribute.
     #[attr]
     enabled: bool,
 }
@@ -82,13 +82,13 @@ pub(super) struct Toggle {
 pub(super) fn attributes_schema<C: Catalogue>() -> Schema {
     let field = |(name, is_added): &(&str, bool)| {
         let doc = match is_added {
-            true => "Added if nothing is said of it.",
-            false => "Added only if it is enabled.",
+            true => "Enabled by default.",
+            false => "Disabled by default.",
         };
         Field::block::<Toggle>(name, doc, false, 0)
     };
     Schema {
-        doc: "Which of the attributes that are found are added.",
+        doc: "Selects the attributes to add.",
         fields: C::ATTRIBUTES.iter().map(field).collect(),
     }
 }
@@ -113,21 +113,21 @@ impl<C: Catalogue> Arguments for Toggles<C> {
     }
 }
 
-/// The block of a detector that has nothing special to set.
+/// The block of a detector without arguments of its own.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Plain<C> {
     pub(super) fail_on_missing_metadata: bool,
     pub(super) resource_attributes: Toggles<C>,
 }
 
-/// The name of the attribute that only some blocks have.
+/// The argument that only some blocks have.
 const CAN_FAIL: &str = "fail_on_missing_metadata";
 
 pub(super) fn block_schema<C: Catalogue>() -> Schema {
     let mut fields = Vec::new();
     if C::CAN_FAIL {
-        let doc = "Whether it is a failure if the machine is not in this cloud. The argument of the \
-                   same name outside of the block says so for all detectors.";
+        let doc = "Whether an unreachable metadata service is an error. The top-level argument of \
+             the same name applies to all detectors.";
         fields.push(Field::attribute::<bool>(
             CAN_FAIL,
             doc,
@@ -135,7 +135,7 @@ pub(super) fn block_schema<C: Catalogue>() -> Schema {
             Some("false".to_owned()),
         ));
     }
-    let doc = "Which of the attributes that are found are added.";
+    let doc = "Selects the attributes to add.";
     fields.push(Field::block::<Toggles<C>>(
         "resource_attributes",
         doc,
@@ -143,7 +143,7 @@ pub(super) fn block_schema<C: Catalogue>() -> Schema {
         0,
     ));
     Schema {
-        doc: "What is added.",
+        doc: "Configures the detector.",
         fields,
     }
 }

@@ -1,4 +1,4 @@
-//! What stands in a `policy` block, and the policy that it makes.
+//! The `policy` block and its compilation.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -16,231 +16,232 @@ use super::{
     policies::{self, Bucket, Part},
 };
 
-/// A policy. Those that drop are asked first; a trace that one of them drops is not sampled, and of the
-/// others one is enough that samples it.
+/// A sampling policy. `drop` policies are evaluated first and override all others. Otherwise, a
+/// trace is sampled if any policy samples it.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Policy {
     #[squash]
     rule: Rule,
-    /// Shares out a rate of spans among several policies.
+    /// Divides a span rate among several policies.
     #[block]
     composite: Option<Composite>,
-    /// Samples what several policies sample, all of them.
+    /// Samples traces that all sub-policies sample.
     #[block]
     and: Option<And>,
-    /// Samples what another policy does not sample.
+    /// Samples traces that the sub-policy does not sample.
     #[block]
     not: Option<Not>,
-    /// Drops what several policies sample, all of them, whatever others say.
+    /// Drops traces that all sub-policies sample, regardless of other policies.
     #[block]
     drop: Option<Drop>,
 }
 
-/// A policy that is made of no others.
+/// A policy without sub-policies.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Rule {
-    /// What the policy is called in metrics; each has a name of its own.
+    /// Unique name of the policy, used in metrics.
     #[attr]
     name: String,
-    /// What kind of policy it is. The block of the same name says more, where there is one; what stands in
-    /// the blocks of other types has no meaning, as with Alloy.
+    /// Policy type. The block of the same name configures it. As in Alloy, the blocks of other
+    /// types are ignored.
     #[attr(name = "type")]
     kind: Kind,
-    /// For type `latency`.
+    /// Configures the `latency` policy.
     #[block]
     latency: Option<Latency>,
-    /// For type `numeric_attribute`.
+    /// Configures the `numeric_attribute` policy.
     #[block]
     numeric_attribute: Option<NumericAttribute>,
-    /// For type `probabilistic`.
+    /// Configures the `probabilistic` policy.
     #[block]
     probabilistic: Option<Probabilistic>,
-    /// For type `status_code`.
+    /// Configures the `status_code` policy.
     #[block]
     status_code: Option<StatusCode>,
-    /// For type `string_attribute`.
+    /// Configures the `string_attribute` policy.
     #[block]
     string_attribute: Option<StringAttribute>,
-    /// For type `rate_limiting`.
+    /// Configures the `rate_limiting` policy.
     #[block]
     rate_limiting: Option<RateLimiting>,
-    /// For type `bytes_limiting`.
+    /// Configures the `bytes_limiting` policy.
     #[block]
     bytes_limiting: Option<BytesLimiting>,
-    /// For type `span_count`.
+    /// Configures the `span_count` policy.
     #[block]
     span_count: Option<SpanCount>,
-    /// For type `boolean_attribute`.
+    /// Configures the `boolean_attribute` policy.
     #[block]
     boolean_attribute: Option<BooleanAttribute>,
-    /// For type `ottl_condition`.
+    /// Configures the `ottl_condition` policy.
     #[block]
     ottl_condition: Option<OttlCondition>,
-    /// For type `trace_state`.
+    /// Configures the `trace_state` policy.
     #[block]
     trace_state: Option<TraceState>,
 }
 
-/// The kinds of policies.
+/// A policy type.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Samples every trace.
     #[keyword("always_sample")]
     AlwaysSample,
-    /// By how long the trace took.
+    /// Samples by trace duration.
     #[keyword("latency")]
     Latency,
-    /// By a whole number.
+    /// Samples by an integer attribute.
     #[keyword("numeric_attribute")]
     NumericAttribute,
-    /// A part of all traces.
+    /// Samples a percentage of traces.
     #[keyword("probabilistic")]
     Probabilistic,
-    /// By the status of a span.
+    /// Samples by span status.
     #[keyword("status_code")]
     StatusCode,
-    /// By a text.
+    /// Samples by a string attribute.
     #[keyword("string_attribute")]
     StringAttribute,
-    /// So many spans a second.
+    /// Samples up to a rate of spans per second.
     #[keyword("rate_limiting")]
     RateLimiting,
-    /// So many bytes a second.
+    /// Samples up to a rate of bytes per second.
     #[keyword("bytes_limiting")]
     BytesLimiting,
-    /// By the number of spans.
+    /// Samples by the number of spans.
     #[keyword("span_count")]
     SpanCount,
-    /// By the trace state.
+    /// Samples by trace state.
     #[keyword("trace_state")]
     TraceState,
-    /// By a truth value.
+    /// Samples by a boolean attribute.
     #[keyword("boolean_attribute")]
     BooleanAttribute,
-    /// By conditions in the OpenTelemetry Transformation Language.
+    /// Samples by OpenTelemetry Transformation Language (OTTL) conditions.
     #[keyword("ottl_condition")]
     OttlCondition,
-    /// What its sender has marked as sampled.
+    /// Samples traces that have the sampled flag.
     #[keyword("trace_flags")]
     TraceFlags,
-    /// What several policies sample, all of them.
+    /// Samples traces that all sub-policies sample.
     #[keyword("and")]
     And,
-    /// What another policy does not sample.
+    /// Samples traces that the sub-policy does not sample.
     #[keyword("not")]
     Not,
-    /// Drops what several policies sample.
+    /// Drops traces that all sub-policies sample.
     #[keyword("drop")]
     Drop,
-    /// A rate of spans, shared out.
+    /// Divides a span rate among sub-policies.
     #[keyword("composite")]
     Composite,
 }
 
-/// Samples by the time from the first span's beginning to the last one's end, whatever was between. All
-/// spans count, in whatever order they come.
+/// Samples by trace duration, from the earliest span start to the latest span end, regardless of
+/// arrival order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Latency {
-    /// Milliseconds that a trace must take longer than.
+    /// Samples traces that last longer than this many milliseconds.
     #[attr]
     threshold_ms: i64,
-    /// Milliseconds that it must not take longer than; 0 is no bound.
+    /// Maximum duration in milliseconds. 0 means no limit.
     #[attr(default = 0)]
     upper_threshold_ms: i64,
 }
 
-/// Samples if a resource or a span has a whole number in a range. An attribute of another type counts as 0.
+/// Samples if a resource or span has an integer attribute in a range. Attributes of other types
+/// count as 0.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct NumericAttribute {
-    /// The attribute.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// The least number that matches; 0 is no bound.
+    /// Minimum value, inclusive. 0 means no limit.
     #[attr]
     min_value: i64,
-    /// The greatest number that matches; 0 is no bound.
+    /// Maximum value, inclusive. 0 means no limit.
     #[attr]
     max_value: i64,
-    /// Whether traces are sampled in which nothing matches.
+    /// Whether to sample the traces without a match instead.
     #[attr(default = false)]
     invert_match: bool,
 }
 
-/// Samples a part of all traces: by their ids, so that all nodes sample the same, and Collectors too.
+/// Samples a percentage of traces by hashing the trace ID. All nodes, and the Collector, select the
+/// same traces.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Probabilistic {
-    /// How many of a hundred traces are sampled.
+    /// Percentage of traces to sample.
     #[attr]
     sampling_percentage: f64,
-    /// A word that makes the choice another one than that of other layers.
+    /// Salt for the hash. Use different salts in successive sampling tiers.
     #[attr(default)]
     hash_salt: String,
 }
 
-/// Samples if a span has one of these status codes.
+/// Samples if a span has one of the given status codes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct StatusCode {
-    /// `OK`, `ERROR` or `UNSET`.
+    /// Status codes to match: `OK`, `ERROR` or `UNSET`.
     #[attr]
     status_codes: Vec<Code>,
 }
 
-/// A status of a span.
+/// A span status code.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
-    /// Nobody said.
+    /// No status.
     #[keyword("UNSET")]
     Unset,
-    /// It went well.
+    /// Success.
     #[keyword("OK")]
     Ok,
-    /// It failed.
+    /// Failure.
     #[keyword("ERROR")]
     Error,
 }
 
-/// Samples if a resource or a span has one of these texts.
+/// Samples if a resource or span has a matching string attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct StringAttribute {
-    /// The attribute.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// The texts, or patterns that are looked for anywhere in the text.
+    /// Values to match, or unanchored regular expressions.
     #[attr]
     values: Vec<String>,
-    /// Whether `values` are patterns.
+    /// Whether `values` are regular expressions.
     #[attr(default = false)]
     enabled_regex_matching: bool,
-    /// Without a meaning: matching a pattern takes no longer than looking into a cache. Accepted, because
-    /// nothing then differs.
+    /// Has no effect: matching is as fast as a cache lookup, so results are not cached.
     #[attr]
     cache_max_size: Option<u64>,
-    /// Whether traces are sampled in which nothing matches.
+    /// Whether to sample the traces without a match instead.
     #[attr(default = false)]
     invert_match: bool,
 }
 
-/// Samples as long as there is room for the spans of a trace.
+/// Samples traces up to a rate of spans, using a token bucket.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RateLimiting {
-    /// Spans that there is room for in each second, of all tenants together.
+    /// Maximum spans per second across all tenants.
     #[attr]
     spans_per_second: u64,
-    /// Spans that there is room for at once; 0 is what two seconds give. A larger trace is never sampled.
+    /// Maximum burst in spans. 0 means twice the rate. Larger traces are never sampled.
     #[attr(default = 0)]
     burst_capacity: u64,
 }
 
-/// Samples as long as there is room for the bytes of a trace.
+/// Samples traces up to a rate of bytes, using a token bucket.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct BytesLimiting {
-    /// Bytes of encoded spans that there is room for in each second, of all tenants together.
+    /// Maximum bytes of encoded spans per second across all tenants.
     #[attr]
     bytes_per_second: u64,
-    /// Bytes that there is room for at once; 0 is what two seconds give. A larger trace is never sampled.
+    /// Maximum burst in bytes. 0 means twice the rate. Larger traces are never sampled.
     #[attr(default = 0)]
     burst_capacity: u64,
 }
@@ -248,118 +249,120 @@ pub(super) struct BytesLimiting {
 /// Samples by the number of spans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SpanCount {
-    /// The fewest spans.
+    /// Minimum number of spans.
     #[attr]
     min_spans: u32,
-    /// The most spans; 0 is no bound.
+    /// Maximum number of spans. 0 means no limit.
     #[attr(default = 0)]
     max_spans: u32,
 }
 
-/// Samples if a resource or a span has this truth value. An attribute of another type counts as false.
+/// Samples if a resource or span has a matching boolean attribute. Attributes of other types count
+/// as `false`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct BooleanAttribute {
-    /// The attribute.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// The value that matches.
+    /// Value to match.
     #[attr]
     value: bool,
-    /// Whether traces are sampled in which nothing matches. Alloy reads this argument and does not
-    /// follow it.
+    /// Whether to sample the traces without a match instead. Alloy accepts this argument but
+    /// ignores it.
     #[attr(default = false)]
     invert_match: bool,
 }
 
-/// Samples if a span, or an event in one, meets one of these conditions in the OpenTelemetry Transformation
-/// Language.
+/// Samples if a span or span event meets any of the given OpenTelemetry Transformation Language
+/// (OTTL) conditions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct OttlCondition {
-    /// What happens when a condition fails for a span, which then does not meet it: `silent` does not log it.
-    /// The others do, and `propagate` is as `ignore`.
+    /// What to do if a condition fails for a span, which then does not match. `silent` does not log
+    /// the error. `ignore` and `propagate` both log it and continue.
     #[attr]
     error_mode: ErrorMode,
-    /// Conditions about spans.
+    /// Conditions for spans.
     #[attr(default)]
     span: Vec<String>,
-    /// Conditions about events in spans.
+    /// Conditions for span events.
     #[attr(default)]
     spanevent: Vec<String>,
 }
 
-/// Samples if a span's trace state has one of these values.
+/// Samples if a span's trace state has a matching value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct TraceState {
-    /// The key.
+    /// Trace state key.
     #[attr]
     key: String,
-    /// The values.
+    /// Values to match.
     #[attr]
     values: Vec<String>,
 }
 
-/// Policies of which a trace must please all.
+/// Samples traces that all sub-policies sample.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct And {
-    /// One of them.
+    /// A sub-policy.
     #[block(name = "and_sub_policy", min = 1)]
     policies: Vec<Rule>,
 }
 
-/// The opposite of a policy.
+/// Inverts a policy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Not {
-    /// That policy.
+    /// The policy to invert.
     #[block(name = "not_sub_policy")]
     policy: Rule,
 }
 
-/// Policies that together say what is dropped.
+/// Drops traces that all sub-policies sample.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Drop {
-    /// One of them.
+    /// A sub-policy.
     #[block(name = "drop_sub_policy", min = 1)]
     policies: Vec<Rule>,
 }
 
-/// Policies in an order, each with a part of a rate. The first that samples a trace decides: it is sampled
-/// if there is room in that policy's part.
+/// Divides a span rate among ordered sub-policies. The first sub-policy that matches a trace
+/// decides: the trace is sampled if it fits in that sub-policy's allocation.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Composite {
-    /// Spans a second, to be shared out.
+    /// Total spans per second to divide.
     #[attr]
     max_total_spans_per_second: u64,
-    /// The names of the policies in the order in which they are asked. Those that it does not name come
-    /// behind, in the order of their blocks.
+    /// Names of the sub-policies in evaluation order. Unlisted ones follow in the order of their
+    /// blocks.
     #[attr]
     policy_order: Vec<String>,
-    /// One of the policies.
+    /// A sub-policy.
     #[block(name = "composite_sub_policy", min = 1)]
     policies: Vec<CompositePolicy>,
-    /// The part of one of the policies. A policy without one samples nothing, as with the Collector.
+    /// The rate allocation of a sub-policy. As in the Collector, a sub-policy without one samples
+    /// nothing.
     #[block(name = "rate_allocation")]
     allocations: Vec<RateAllocation>,
 }
 
-/// A policy with a part of a rate.
+/// A sub-policy of a `composite` policy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct CompositePolicy {
     #[squash]
     rule: Rule,
-    /// Samples what several policies sample, all of them.
+    /// Samples traces that all sub-policies sample.
     #[block]
     and: Option<And>,
 }
 
-/// The part of a policy.
+/// The rate allocation of a sub-policy.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RateAllocation {
-    /// The name of the policy.
+    /// Name of the sub-policy.
     #[attr]
     policy: String,
-    /// Its part in per cent; 0 is as much as each would have if all had the same.
+    /// Percentage of the total rate. 0 means an equal share.
     #[attr]
     percent: u32,
 }
@@ -369,11 +372,11 @@ type Wrong = (&'static str, String);
 impl NumericAttribute {
     fn check(&self) -> Result<(), Wrong> {
         if self.min_value == 0 && self.max_value == 0 {
-            let why = "or max_value must be another number than 0, which is no bound";
+            let why = "or max_value must be non-zero, because 0 means no limit";
             return Err(("min_value", why.to_owned()));
         }
         if self.max_value != 0 && self.min_value > self.max_value {
-            return Err(("min_value", "must not be above max_value".to_owned()));
+            return Err(("min_value", "must not be greater than max_value".to_owned()));
         }
         Ok(())
     }
@@ -391,7 +394,10 @@ impl NumericAttribute {
 impl StatusCode {
     fn check(&self) -> Result<(), Wrong> {
         match self.status_codes.is_empty() {
-            true => Err(("status_codes", "must name at least one".to_owned())),
+            true => Err((
+                "status_codes",
+                "must contain at least one status code".to_owned(),
+            )),
             false => Ok(()),
         }
     }
@@ -462,13 +468,13 @@ impl Composite {
         match self.policy_order.iter().find(|name| !names.contains(name)) {
             Some(name) => Err((
                 "policy_order",
-                format!("{name:?} is no composite_sub_policy"),
+                format!("contains {name:?}, which is not a composite_sub_policy"),
             )),
             None => Ok(()),
         }
     }
 
-    /// The spans a second that a policy may sample.
+    /// Returns a sub-policy's allocation in spans per second.
     fn part_of(&self, policy: &str) -> u64 {
         let rate = self.max_total_spans_per_second;
         let mut allocations = self.allocations.iter().rev();
@@ -517,10 +523,10 @@ impl Policy {
         &self.rule.name
     }
 
-    /// Makes the policy, and adds what it asks of spans to the conditions.
+    /// Compiles the policy and registers its span conditions.
     ///
     /// # Errors
-    /// A sentence, if the block is missing that the type needs.
+    /// Fails if the block for its type is missing.
     pub(super) fn build(&self, conditions: &mut Conditions) -> Result<policies::Policy, String> {
         let rule = &self.rule;
         Ok(match rule.kind {
@@ -543,10 +549,10 @@ impl Policy {
 }
 
 impl Rule {
-    /// The block that the type needs.
+    /// Returns the block that the policy's type requires.
     fn block<'a, T>(&self, block: &'a Option<T>) -> Result<&'a T, String> {
         let (name, kind) = (&self.name, self.kind.as_str());
-        let missing = || format!("policy {name:?} is of type {kind:?} and needs a block {kind:?}");
+        let missing = || format!("policy {name:?} has type {kind:?} and requires a {kind:?} block");
         block.as_ref().ok_or_else(missing)
     }
 
@@ -633,7 +639,7 @@ impl TraceState {
     }
 }
 
-/// Seconds of a rate that there is room for at once where nothing is said.
+/// The default burst capacity, in seconds of the rate.
 const BURST_SECONDS: u64 = 2;
 
 fn bucket(per_second: u64, capacity: u64) -> Bucket {

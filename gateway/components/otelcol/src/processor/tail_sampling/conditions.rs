@@ -1,5 +1,5 @@
-//! What policies ask of single spans, looked up once when a span comes: of a trace that is not decided only
-//! the answers are kept.
+//! The per-span conditions of policies. They are evaluated once when a span arrives, and only the
+//! results are kept for an undecided trace.
 
 use std::{borrow::Cow, collections::HashSet, sync::Arc};
 
@@ -9,29 +9,29 @@ use regex::Regex;
 
 use super::super::super::{failures::Failures, statements::note};
 
-/// A question that one span, or its resource, can answer for the whole trace.
+/// A condition that holds for a trace if any of its spans or resources meets it.
 #[derive(Clone, Debug)]
 pub(super) enum Condition {
-    /// A resource or a span has a text that matches.
+    /// A resource or span has a matching string attribute.
     Text { key: String, wanted: Wanted },
-    /// A resource or a span has a whole number within these bounds, both of them included.
+    /// A resource or span has an integer attribute in this inclusive range.
     Number { key: String, least: i64, most: i64 },
-    /// A resource or a span has this truth value.
+    /// A resource or span has a boolean attribute with this value.
     Truth { key: String, value: bool },
-    /// A span's status is one of these numbers.
+    /// A span has one of these status codes.
     Status(Vec<i32>),
-    /// A span's trace state has one of these values under the key.
+    /// A span's trace state has one of these values for the key.
     TraceState {
         key: String,
         values: HashSet<String>,
     },
-    /// A span carries the flag that says that its trace is sampled.
+    /// A span has the sampled flag.
     SampledFlag,
-    /// A span, or an event in it, meets a condition in OTTL.
+    /// A span or span event meets an OTTL condition.
     Ottl(Arc<OttlConditions>),
 }
 
-/// The conditions in OTTL of a policy.
+/// The OTTL conditions of a policy.
 #[derive(Debug)]
 pub(super) struct OttlConditions {
     pub(super) policy: String,
@@ -39,13 +39,12 @@ pub(super) struct OttlConditions {
     pub(super) failures: Failures,
 }
 
-/// Which spans of a request meet conditions in OTTL: for each such condition its number, and an answer for
-/// each span.
+/// The OTTL results for a request: each condition's index, and a result per span.
 #[derive(Debug, Default)]
 pub(super) struct Found(Vec<(usize, Vec<bool>)>);
 
 impl Found {
-    /// What is known of a span before it is looked at: what its resource answers, and what was found.
+    /// Combines the resource's results with a span's OTTL results.
     pub(super) fn with<'a>(&self, of_resource: &'a Answers, span: usize) -> Cow<'a, Answers> {
         let mut answers = Cow::Borrowed(of_resource);
         for (condition, met) in &self.0 {
@@ -57,19 +56,19 @@ impl Found {
     }
 }
 
-/// Which texts match.
+/// Matches attribute strings.
 #[derive(Clone, Debug)]
 pub(super) enum Wanted {
-    /// Exactly these.
+    /// By equality.
     These(HashSet<String>),
-    /// Those in which one of the patterns is found.
+    /// By unanchored regular expression.
     Like(Vec<Regex>),
 }
 
-/// The flag in a span's flags.
+/// The sampled bit in a span's flags.
 const SAMPLED: u32 = 1;
 
-/// The members that a trace state may have, by the W3C's rules.
+/// Maximum number of trace state members, according to the W3C specification.
 const TRACE_STATE_MEMBERS_MAX: usize = 32;
 
 impl OttlConditions {
@@ -78,7 +77,7 @@ impl OttlConditions {
             note(&self.failures, &self.policy, text, failure);
         };
         let found = self.filter.find(body, &Client::default(), &mut report);
-        // Failures are passed over, and so nothing can fail.
+        // The filter ignores errors, so this cannot fail.
         found.unwrap_or_default()
     }
 }
@@ -106,7 +105,7 @@ impl Condition {
     fn holds_for_span(&self, span: Span<'_>) -> bool {
         let value = |key: &str| span.attributes().get(key);
         match self {
-            // Unlike a resource's, a span's empty text matches nothing.
+            // An empty string never matches on a span, unlike on a resource.
             Self::Text { key, wanted } => value(key)
                 .and_then(|value| value.as_str())
                 .is_some_and(|text| !text.is_empty() && wanted.has(text)),
@@ -116,12 +115,12 @@ impl Condition {
             }
             Self::SampledFlag => span.flags() & SAMPLED != 0,
             Self::Number { .. } | Self::Truth { .. } => self.holds_for(value),
-            // These are answered for a whole request.
+            // These are evaluated per request.
             Self::Ottl(_) => false,
         }
     }
 
-    /// An attribute of another type counts as zero, or as false, as the Collector has it.
+    /// As in the Collector, attributes of other types count as 0 or false.
     fn holds_for<'a>(&self, value: impl Fn(&str) -> Option<AttributeValue<'a>>) -> bool {
         match self {
             Self::Number { key, least, most } => value(key).is_some_and(|value| {
@@ -138,8 +137,7 @@ impl Condition {
     }
 }
 
-/// The value of a key in a W3C trace state; none also of one that breaks the rules, which nobody may
-/// believe then.
+/// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
 fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
     let blank = [' ', '\t'];
     let (mut found, mut members) = (None, 0);
@@ -164,11 +162,11 @@ fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
     found
 }
 
-/// All questions of a component's policies.
+/// The conditions of all of a component's policies.
 #[derive(Clone, Debug)]
 pub(super) struct Conditions(Vec<Condition>);
 
-/// The conditions that hold, a bit each.
+/// A bit set of the conditions that hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answers(Box<[u64]>);
 
@@ -186,23 +184,22 @@ impl Answers {
 }
 
 impl Conditions {
-    /// No questions.
     pub(super) const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Adds a question, and gives its number.
+    /// Adds a condition and returns its index.
     pub(super) fn add(&mut self, condition: Condition) -> usize {
         self.0.push(condition);
         self.0.len() - 1
     }
 
-    /// What holds before anything was seen.
+    /// Returns a set in which no condition holds.
     pub(super) fn none(&self) -> Answers {
         Answers(vec![0; self.0.len().div_ceil(64)].into())
     }
 
-    /// Looks for what meets conditions in OTTL in a request.
+    /// Evaluates the OTTL conditions on a request.
     pub(super) fn find(&self, body: &[u8]) -> Found {
         let conditions = self.0.iter().enumerate();
         let found = conditions.filter_map(|(number, condition)| match condition {
@@ -212,7 +209,7 @@ impl Conditions {
         Found(found.collect())
     }
 
-    /// What a resource answers, for all of its spans.
+    /// Evaluates the conditions on a resource.
     pub(super) fn of_resource(&self, resource: Resource<'_>) -> Answers {
         let mut answers = self.none();
         for (number, condition) in self.0.iter().enumerate() {
@@ -223,7 +220,7 @@ impl Conditions {
         answers
     }
 
-    /// Adds what a span answers, and its resource, to what is known of the trace.
+    /// Adds the results of a span and its resource to those of the trace.
     pub(super) fn look(&self, known: &mut Answers, of_resource: &Answers, span: Span<'_>) {
         for (word, of_resource) in known.0.iter_mut().zip(&of_resource.0) {
             *word |= of_resource;
@@ -241,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trace_state_has_a_value_for_a_key_or_breaks_the_rules() {
+    fn trace_state_lookup_rejects_invalid_states() {
         for (state, expected) in [
             ("", None),
             ("a=1", Some("1")),
@@ -261,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_word_of_questions_is_kept_apart() {
+    fn supports_more_than_64_conditions() {
         let mut conditions = Conditions::new();
         for code in 0..70 {
             conditions.add(Condition::Status(vec![code]));

@@ -1,9 +1,10 @@
-//! What was decided, in a queue of its own in the log, so that a process that ends between a decision and
-//! the settling of all spans that it concerns does not decide a second time, about a part of the trace.
+//! Persists sampling decisions in a dedicated WAL queue. Without it, a crash between a decision and
+//! the acknowledgement of its spans could cause a second decision on part of the trace.
 //!
-//! A page is written before its decisions are carried out, and the next one only after that. So all but
-//! the last page's have been carried out for whatever had been read when the page was written. A life may end
-//! in the middle of its last page, so the next begins with an empty one, for which nothing had been read.
+//! Each page of decisions is written before they are carried out, and the next page only
+//! afterwards. All pages except the last have therefore been carried out for the records read when
+//! they were written. A run may end in the middle of its last page, so the next run starts with an
+//! empty page that covers no records.
 
 use std::{
     collections::VecDeque,
@@ -17,49 +18,50 @@ use tokio::time::timeout;
 
 use super::traces::{Decisions, Past};
 
-/// Pages that are kept beyond what is needed: each costs memory in the log's books.
+/// Maximum number of pages kept only for the decision cache. Each costs memory in the WAL index.
 const PAGES_MAX: usize = 4096;
 
-/// How long to wait for a page before it is looked whether it still is to come: it may be damaged.
+/// How long to wait for a page before rechecking the record count, because a corrupt page never
+/// arrives.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The bytes of a decision: the trace, and whether it is sampled.
+/// The size of a decision: a trace ID and a sampled flag.
 const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 
 #[derive(Debug)]
 pub(super) struct Journal {
     log: wal::Log,
     queue: wal::Queue,
-    /// What tells its pages from those of another log that was adopted: of positions in this one these say
-    /// nothing.
+    /// Distinguishes this journal's pages from those of an adopted WAL, whose positions are
+    /// meaningless here.
     mark: u64,
-    /// Where the mark is to be kept, until the first page is written.
+    /// Where to persist the mark. `None` once the first page is written.
     unmarked: Option<wal::Tally>,
-    /// Whether the last page is of an earlier life.
+    /// Whether the last page is from an earlier run.
     is_resumed: bool,
-    /// Gives the positions of pages.
+    /// Provides the positions of written pages.
     reader: wal::Reader,
     pages: VecDeque<Page>,
-    /// Decisions in all pages.
+    /// The number of decisions in all pages.
     decisions: usize,
-    /// Decisions that are kept for spans that come late.
+    /// The number of decisions to retain for late spans.
     keep: usize,
 }
 
-/// What is remembered of a page.
+/// The in-memory summary of a page.
 #[derive(Clone, Copy, Debug)]
 struct Page {
     position: wal::Position,
-    /// The last record of spans that had been read.
+    /// The last span record read when the page was written.
     read: wal::Position,
     decisions: usize,
 }
 
 impl Journal {
-    /// Opens the journal of this name, and says what is in it.
+    /// Opens a journal and recovers its decisions.
     ///
     /// # Errors
-    /// If the log cannot give it out.
+    /// Fails if the WAL cannot be read.
     pub(super) async fn open(
         log: &wal::Log,
         name: String,
@@ -67,7 +69,7 @@ impl Journal {
     ) -> Result<(Self, Past), String> {
         let opened = {
             let log = log.clone();
-            // A new queue is a synced write.
+            // Creating a queue does an fsync.
             tokio::task::spawn_blocking(move || {
                 let queue = log.queue(&name, wal::QueueLimits::default())?;
                 Ok::<_, wal::Error>((queue, log.tally(&name)?))
@@ -108,7 +110,7 @@ impl Journal {
                 past.done = std::mem::replace(&mut last, read);
                 past.undone = decisions.iter().map(|(id, _)| *id).collect();
             }
-            // Whatever another log had read then was adopted before its page.
+            // The span records of an adopted WAL precede its pages.
             let read = if is_own { read } else { entry.position };
             self.add(entry.position, read, decisions.len());
             past.decisions.extend(decisions);
@@ -125,11 +127,10 @@ impl Journal {
         });
     }
 
-    /// Notes decisions, which may be carried out when this returns. `read` is the last record of spans
-    /// that was read.
+    /// Persists decisions, which may then be carried out. `read` is the last span record read.
     ///
     /// # Errors
-    /// If the log has no room for them now.
+    /// Fails if the WAL is full.
     pub(super) async fn note(
         &mut self,
         read: wal::Position,
@@ -159,10 +160,10 @@ impl Journal {
         Ok(())
     }
 
-    /// Gives back the pages that nobody needs any more: all records are settled that had been read when
-    /// they were written, and there are enough later decisions.
+    /// Deletes the pages whose span records are all acknowledged, as long as enough later decisions
+    /// remain.
     pub(super) fn trim(&mut self, first_unsettled: Option<wal::Position>) {
-        // Of the last two, one says how far the decisions were carried out.
+        // Keep the last two pages: they show how far decisions were carried out.
         while let [first, _, _, ..] = *self.pages.make_contiguous() {
             let is_needed = first_unsettled.is_some_and(|unsettled| unsettled <= first.read);
             let is_wanted = self.decisions - first.decisions < self.keep;
@@ -213,13 +214,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_decided_and_not_carried_out_is_told_apart() {
+    async fn recovery_separates_completed_from_pending_decisions() {
         let folder = tempfile::tempdir().unwrap();
         for (life, expected) in [(0, 0), (1, 3), (2, 3)] {
             let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
             let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, past) = opened.unwrap();
-            assert_eq!(past.decisions.len(), expected, "life {life}");
+            assert_eq!(past.decisions.len(), expected, "run {life}");
             if life == 0 {
                 journal
                     .note(at(10), &[(id(1), true), (id(2), false)])
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_of_the_next_life_does_not_say_that_the_one_before_was_carried_out() {
+    async fn page_after_restart_does_not_complete_the_previous_page() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let open = async || {
@@ -248,7 +249,7 @@ mod tests {
         open().await.0.note(at(10), &[]).await.unwrap();
         let (mut journal, past) = open().await;
         assert_eq!((past.done, past.decisions), (at(0), vec![(id(1), true)]));
-        // This one has come behind its first page.
+        // This run gets past its first page.
         for read in [10, 20] {
             journal.note(at(read), &[]).await.unwrap();
         }
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_of_an_adopted_log_say_only_what_was_decided() {
+    async fn adopted_pages_contribute_only_decisions() {
         let folder = tempfile::tempdir().unwrap();
         for life in 0..2 {
             let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_go_when_their_records_are_settled_and_there_are_enough() {
+    async fn trim_keeps_needed_pages_and_enough_decisions() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;

@@ -1,4 +1,4 @@
-//! What the component counts, under the names that the Collector has for it where it has one.
+//! The component's metrics. Names match the Collector's where it has an equivalent.
 
 use common::meters::{counter, gauge};
 use engine::graph::ComponentContext;
@@ -30,14 +30,14 @@ pub(super) struct Meters {
     pub(super) open: Gauge,
     /// Traces that were decided early.
     pub(super) early: Counter,
-    /// By decision.
+    /// Indexed by decision.
     decided: [Counter; Answer::ALL.len()],
-    /// By policy, and its answer.
+    /// Indexed by policy and result.
     answered: Vec<[Counter; Answer::ALL.len()]>,
 }
 
 impl Answer {
-    /// The labels `sampled` and `decision`.
+    /// The values of the `sampled` and `decision` labels.
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Sampled => ("true", "sampled"),
@@ -52,11 +52,11 @@ impl Meters {
         let metrics = ctx.services().metrics();
         let decided: Family<Labels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
-            "Traces that were decided, by what was decided",
+            "Traces decided, by decision",
         );
         let answered: Family<PolicyLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_count_traces_sampled",
-            "Traces that a policy was asked about, by its answer",
+            "Traces evaluated, by policy and decision",
         );
         let component_id = || ctx.id().to_string();
         let of_decision = |answer: Answer| {
@@ -84,12 +84,12 @@ impl Meters {
             open: gauge(
                 ctx,
                 "otelcol_processor_tail_sampling_sampling_traces_on_memory",
-                "Traces that are not decided",
+                "Number of undecided traces",
             ),
             early: counter(
                 ctx,
                 "corten_tail_sampling_early_decisions",
-                "Traces that were decided before their time, because there were more than num_traces",
+                "Traces decided early because num_traces was exceeded",
             ),
             decided: Answer::ALL.map(of_decision),
             answered: policies.map(of_policy).collect(),

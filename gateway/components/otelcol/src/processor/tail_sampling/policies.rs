@@ -1,7 +1,7 @@
-//! The policies, and how their answers become one decision.
+//! Evaluates policies and combines their results into one decision.
 //!
-//! They see no spans: what they need of them was noted when they came. What each answers is what the
-//! Collector's policy of the same name does.
+//! Policies see only a summary that was collected when the spans arrived. Each behaves like the
+//! Collector's policy of the same name.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use tokio::time::Instant;
 
 use super::conditions::Answers;
 
-/// What is known of a trace: all that policies need.
+/// The summary of a trace that policies evaluate.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Facts {
-    /// How many spans have come.
+    /// The number of spans received.
     pub(super) spans: u32,
-    /// About how many bytes they take up.
+    /// Their approximate encoded size.
     pub(super) bytes: u64,
-    /// When the first began, in nanoseconds since 1970; 0 where none says.
+    /// The earliest span start as Unix time in nanoseconds, or 0 if unknown.
     pub(super) began: u64,
-    /// When the last ended.
+    /// The latest span end.
     pub(super) ended: u64,
-    /// Which conditions one of them meets.
+    /// The conditions that any span meets.
     pub(super) answers: Answers,
 }
 
@@ -32,7 +32,7 @@ impl Facts {
     }
 }
 
-/// What a policy answers.
+/// The result of one policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Sampled,
@@ -56,17 +56,17 @@ impl Answer {
 pub(super) enum Policy {
     /// Every trace.
     Always,
-    /// Traces that took longer than the one and not longer than the other, in milliseconds.
+    /// Traces whose duration in milliseconds is greater than `above` and at most `up_to`.
     Latency { above: i64, up_to: Option<i64> },
-    /// Traces with a span that meets the condition of this number, or without one.
+    /// Traces that meet the condition with this index, or that do not if `inverted`.
     Meets { condition: usize, inverted: bool },
-    /// Traces whose hash, begun with a salt, is not above a threshold.
+    /// Traces whose salted hash is at most the threshold.
     Probabilistic { salted: u64, threshold: u64 },
-    /// Traces of so many spans.
+    /// Traces with a span count in this range.
     SpanCount { least: u32, most: Option<u32> },
-    /// Traces for whose spans there are tokens.
+    /// Traces that fit in a token bucket of spans.
     Spans(Bucket),
-    /// Traces for whose bytes there are tokens.
+    /// Traces that fit in a token bucket of bytes.
     Bytes(Bucket),
     /// Traces that all of these sample.
     And(Vec<Self>),
@@ -74,11 +74,11 @@ pub(super) enum Policy {
     Not(Box<Self>),
     /// Drops the traces that all of these sample.
     Drop(Vec<Self>),
-    /// Shares out a rate of spans.
+    /// Divides a span rate among sub-policies.
     Composite(Composite),
 }
 
-/// Tokens that come back with time, and the most there may be of them.
+/// A token bucket.
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     per_second: f64,
@@ -87,31 +87,31 @@ pub(super) struct Bucket {
     filled: Option<Instant>,
 }
 
-/// Policies in an order, each with its part of the spans of a second.
+/// Ordered sub-policies, each with a span allocation per second.
 #[derive(Clone, Debug)]
 pub(super) struct Composite {
     pub(super) spans_max: u64,
     pub(super) parts: Vec<Part>,
-    /// When the present second began.
+    /// The start of the current second.
     pub(super) since: Option<Instant>,
 }
 
-/// A policy with its part of a rate.
+/// A sub-policy and its allocation.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) policy: Policy,
     pub(super) spans_max: u64,
-    /// Spans that it has sampled in the present second.
+    /// Spans sampled in the current second.
     pub(super) spans: u64,
 }
 
 // === impl Policy ===
 
-/// What the Collector hashes first where no salt is given.
+/// The Collector's default salt.
 const DEFAULT_SALT: &str = "default-hash-seed";
 
 impl Policy {
-    /// Samples a part of all traces, the same wherever the salt is the same.
+    /// Creates a policy that selects the same traces wherever the salt is the same.
     pub(super) fn probabilistic(salt: &str, percentage: f64) -> Self {
         let salt = match salt {
             "" => DEFAULT_SALT,
@@ -119,7 +119,7 @@ impl Policy {
         };
         Self::Probabilistic {
             salted: fnv1a(FNV_OFFSET, salt.as_bytes()),
-            // A float beyond the range becomes its end.
+            // The cast saturates.
             threshold: (percentage / 100.0 * u64::MAX as f64) as u64,
         }
     }
@@ -154,7 +154,7 @@ impl Policy {
     }
 }
 
-/// Whether all policies sample a trace. Those behind the first that does not are not asked, and so lose no
+/// Whether all policies sample a trace. Evaluation short-circuits, so later policies spend no
 /// tokens.
 fn all_sample(policies: &mut [Policy], id: &TraceId, facts: &Facts, now: Instant) -> bool {
     let samples = |policy: &mut Policy| policy.answer(id, facts, now) == Answer::Sampled;
@@ -164,14 +164,14 @@ fn all_sample(policies: &mut [Policy], id: &TraceId, facts: &Facts, now: Instant
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
-/// FNV-1a, which the Collector uses here: so both sample the same traces.
+/// FNV-1a, as in the Collector, so that both sample the same traces.
 fn fnv1a(state: u64, bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
     bytes.iter().fold(state, step)
 }
 
 impl Bucket {
-    /// A full bucket.
+    /// Creates a full bucket.
     pub(super) fn new(per_second: u64, capacity: u64) -> Self {
         let capacity = capacity as f64;
         Self {
@@ -182,7 +182,7 @@ impl Bucket {
         }
     }
 
-    /// Takes so many tokens, or none if there are fewer.
+    /// Takes `tokens` if there are enough.
     fn take(&mut self, tokens: u64, now: Instant) -> bool {
         let since = self.filled.replace(now);
         let passed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
@@ -198,7 +198,7 @@ impl Bucket {
 }
 
 impl Composite {
-    /// The first policy that samples the trace decides: by what is left of its part.
+    /// The first sub-policy that matches decides, based on its remaining allocation.
     fn samples(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> bool {
         let second = Duration::from_secs(1);
         let is_new = |since: Instant| now.saturating_duration_since(since) >= second;
@@ -225,23 +225,23 @@ impl Composite {
     }
 }
 
-/// What becomes of a trace.
+/// The decision for a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is handed on: the policy of this number is the first that samples it.
+    /// Sampled. Holds the index of the first policy that samples it.
     Sampled(usize),
     /// No policy samples it.
     NotSampled,
-    /// The policy of this number drops it.
+    /// Dropped by the policy with this index.
     Dropped(usize),
 }
 
 /// All policies of a component.
 #[derive(Clone, Debug)]
 pub(super) struct Policies {
-    /// Those that drop come first.
+    /// `drop` policies come first.
     list: Vec<Named>,
-    /// Whether the first that samples a trace ends the matter.
+    /// Whether evaluation stops at the first policy that samples.
     first_match: bool,
 }
 
@@ -250,7 +250,7 @@ pub(super) struct Policies {
 struct Named {
     name: String,
     policy: Policy,
-    /// How often it gave each answer since somebody asked.
+    /// The count of each result since the last metrics update.
     answers: [u64; Answer::ALL.len()],
 }
 
@@ -265,24 +265,24 @@ impl Policies {
             answers: Default::default(),
         };
         let mut list: Vec<Named> = policies.into_iter().map(named).collect();
-        // Stable, so the order is else that of the configuration.
+        // The sort is stable, so the configured order is otherwise kept.
         list.sort_by_key(|named| !matches!(named.policy, Policy::Drop(_)));
         Self { list, first_match }
     }
 
-    /// The names of the policies, by their numbers.
+    /// The policy names, by index.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.list.iter().map(|named| &*named.name)
     }
 
-    /// How often each policy gave each answer since this was asked before.
+    /// Returns and resets each policy's result counts.
     pub(super) fn take_answers(&mut self) -> Vec<[u64; Answer::ALL.len()]> {
         let take = |named: &mut Named| std::mem::take(&mut named.answers);
         self.list.iter_mut().map(take).collect()
     }
 
-    /// Decides about a trace. Unless the first match ends the matter all policies are asked: those that
-    /// limit a rate count what others sample too, as the Collector's do.
+    /// Decides a trace. Without `first_match`, all policies are evaluated, so rate limits also
+    /// count traces that other policies sample, as in the Collector.
     pub(super) fn decide(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> Verdict {
         let mut verdict = Verdict::NotSampled;
         for (number, named) in self.list.iter_mut().enumerate() {

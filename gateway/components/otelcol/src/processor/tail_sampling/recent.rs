@@ -1,9 +1,9 @@
-//! The last of many, in bounded memory.
+//! A bounded cache of recently used keys.
 
 use std::{collections::HashMap, hash::Hash};
 
-/// Remembers at least as many as it is told to, those asked for last, and at most twice as many: in two
-/// halves, of which the older is forgotten as a whole. So there is no list to keep in order.
+/// An approximate LRU cache with two generations. It keeps between `size` and twice `size` entries,
+/// and evicts the older generation at once, so it needs no linked list.
 #[derive(Clone, Debug)]
 pub(super) struct Recent<K, V> {
     size: usize,
@@ -24,7 +24,7 @@ impl<K: Eq + Hash, V> Recent<K, V> {
         self.young.insert(key, value);
     }
 
-    /// Whether it is remembered, which it is for longer then.
+    /// Whether the key is cached. A hit counts as a use.
     pub(super) fn has(&mut self, key: &K) -> bool {
         if self.young.contains_key(key) {
             return true;
@@ -37,7 +37,7 @@ impl<K: Eq + Hash, V> Recent<K, V> {
         is_old
     }
 
-    /// What is remembered of it, for no longer than before.
+    /// Looks up a key without counting it as a use.
     pub(super) fn look(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
@@ -48,11 +48,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_are_remembered_and_no_more_than_twice_as_many() {
+    fn keeps_recent_keys_within_twice_the_size() {
         let mut recent = Recent::new(10);
         for number in 0..1000 {
             recent.add(number, number);
-            assert!(recent.has(&0), "asked for again and again");
+            assert!(recent.has(&0), "recently used");
             let from = (number + 1_i32).saturating_sub(9).max(0);
             let remembered = (from..=number).filter(|number| recent.look(number) == Some(number));
             assert_eq!(remembered.count() as i32, number + 1 - from);

@@ -1,13 +1,13 @@
-//! The traces of one tenant that are not decided, and what is left to settle of the records in which their
-//! spans lie. No span is kept here.
+//! Tracks one tenant's undecided traces and the WAL records that contain their spans. It holds no
+//! span data.
 //!
 //! ```text
-//!   records   #7 [x x y]   #8 [y z]   #9 [x]     in the log: read once, and not settled
+//!   records   #7 [x x y]   #8 [y z]   #9 [x]     in the WAL: read, but not acknowledged
 //!   traces    x: 2 spans in #7, 1 in #9     y: 1 in #7, 1 in #8     z: 1 in #8
 //! ```
 //!
-//! When a trace is decided its spans are taken off the records; a record of which none is left can be
-//! settled.
+//! When a trace is decided, its spans are subtracted from their records. A record with no spans
+//! left can be acknowledged.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
@@ -24,99 +24,100 @@ use super::{
     recent::Recent,
 };
 
-/// Bytes of a span, a scope and a resource beside what is in them: a key and a length each.
+/// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
 const HEADER_BYTES: usize = 3;
 
-/// When traces are decided, and what is noted of them until then.
+/// The settings for tracking and deciding traces.
 #[derive(Clone, Debug)]
 pub(super) struct Rules {
     pub(super) conditions: Conditions,
-    /// From the first span to the decision.
+    /// Time from the first span to the decision.
     pub(super) wait: Duration,
-    /// From the root span to the decision, if that is sooner.
+    /// Time from the root span to the decision, if that is sooner.
     pub(super) wait_after_root: Option<Duration>,
-    /// Bytes above which a trace is not sampled, whatever the policies say.
+    /// Larger traces are not sampled, regardless of the policies.
     pub(super) bytes_max: Option<u64>,
-    /// Decisions to sample that are remembered, at least.
+    /// Minimum number of cached decisions to sample.
     pub(super) sampled_max: usize,
-    /// Decisions not to sample that are remembered, at least.
+    /// Minimum number of cached decisions not to sample.
     pub(super) not_sampled_max: usize,
 }
 
-/// What became of spans.
+/// The outcome for spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// They were handed on.
+    /// They were forwarded.
     HandedOn,
     /// No policy samples their trace.
     NotSampled,
-    /// The policy of this number drops their trace.
+    /// The policy with this index drops their trace.
     Dropped(usize),
     /// Their trace is too large.
     TooLarge,
-    /// The disk has lost them.
+    /// Their WAL record is corrupt.
     Damaged,
-    /// Those to whom they were handed refused them for good.
+    /// The output refused them permanently.
     Refused(&'static str),
 }
 
-/// A trace of which spans wait for a decision, or wait to follow it.
+/// A trace with spans that wait for a decision or for forwarding.
 #[derive(Debug)]
 pub(super) struct Trace {
     pub(super) facts: Facts,
-    /// What was decided before these spans came, or without the policies.
+    /// The outcome, if it was determined earlier or without the policies.
     pub(super) end: Option<End>,
-    /// The second in which it is looked at.
+    /// The second in which the trace is due.
     due: u64,
-    /// The number of the last scope in which it had a span.
+    /// The sequence number of the last scope in which it had a span.
     scope: u32,
-    /// The numbers of the records in which it has spans, and how many.
+    /// The numbers of the records that contain its spans, with the span counts.
     pub(super) pieces: Vec<(u32, u32)>,
 }
 
-/// A record that is not settled.
+/// An unacknowledged WAL record.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) position: wal::Position,
     pub(super) bytes: usize,
-    /// Spans of which it is not known what becomes of them.
+    /// The number of spans without an outcome.
     left: u32,
-    /// What became of the others, but for those handed on.
+    /// The number of spans per outcome, excluding forwarded ones.
     pub(super) lost: Vec<(End, u64)>,
 }
 
-/// Why a trace is sampled, or is not.
+/// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The policy of this number wants it so; of several the first.
+    /// The first policy that sampled or dropped the trace.
     Policy(u16),
     /// No policy samples it.
     NoPolicy,
     /// It is too large.
     TooLarge,
-    /// An earlier life has decided it.
+    /// It was decided before a restart.
     Unknown,
 }
 
-/// What is known of a trace.
+/// The state of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// So many spans wait, and for how long they still do.
+    /// Undecided, with the number of spans and the remaining wait.
     Waits { spans: u32, left: Duration },
     /// Whether it is sampled, and why.
     Decided(bool, Reason),
 }
 
-/// Traces about which was decided, and whether they are sampled.
+/// Trace IDs, each with whether it is sampled.
 pub(super) type Decisions = Vec<(TraceId, bool)>;
 
-/// What an earlier life had decided, and how far it had come with it.
+/// The decisions recovered from the journal, and how far they were carried out.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     pub(super) decisions: Decisions,
-    /// It had handed on what it had read up to here of the traces that it had decided ...
+    /// Sampled spans in records up to this position were forwarded, unless their trace is in
+    /// `undone`.
     pub(super) done: wal::Position,
-    /// ... but for these.
+    /// Traces whose decision may not have been carried out.
     pub(super) undone: HashSet<TraceId>,
 }
 
@@ -124,26 +125,26 @@ pub(super) struct Past {
 #[derive(Debug)]
 pub(super) struct Traces {
     rules: Rules,
-    /// Where the seconds of `due` begin.
+    /// The time from which `due` counts seconds.
     began: Instant,
     open: HashMap<TraceId, Trace>,
-    /// Traces by the second in which they are looked at. One that was brought forward stands here twice.
+    /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u64, Vec<TraceId>>,
     sampled: Recent<TraceId, Reason>,
     not_sampled: Recent<TraceId, Reason>,
     past: Past,
-    /// Records in the order of the log, with gaps where one is settled.
+    /// Records in WAL order. Acknowledged ones are `None`.
     records: VecDeque<Option<Record>>,
-    /// The number of the first of them.
+    /// The number of the first record.
     first: u32,
-    /// Scopes seen so far.
+    /// The number of scopes seen.
     scopes: u32,
 }
 
 // === impl Traces ===
 
 impl Traces {
-    /// No traces, and what an earlier life had decided.
+    /// Creates a tracker with the recovered decisions.
     pub(super) fn new(rules: Rules, mut past: Past, now: Instant) -> Self {
         let mut traces = Self {
             sampled: Recent::new(rules.sampled_max),
@@ -164,18 +165,18 @@ impl Traces {
         traces
     }
 
-    /// Traces that wait.
+    /// The number of pending traces.
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// The first record that is not settled.
+    /// The position of the first unacknowledged record.
     pub(super) fn cursor(&self) -> Option<wal::Position> {
         let mut records = self.records.iter().flatten();
         records.next().map(|record| record.position)
     }
 
-    /// Notes what is in a record. One in which there is nothing to decide comes back, to be settled.
+    /// Tracks the spans of a record. Returns the record if it can be acknowledged immediately.
     pub(super) fn take(
         &mut self,
         position: wal::Position,
@@ -218,8 +219,8 @@ impl Traces {
         None
     }
 
-    /// What becomes of a span about which there is nothing to decide: its trace is not sampled, or an
-    /// earlier life has handed it on.
+    /// Returns a span's outcome if it needs no processing: its trace is not sampled, or it was
+    /// forwarded before a restart.
     fn known(&mut self, position: wal::Position, id: &TraceId) -> Option<End> {
         if self.open.contains_key(id) {
             return None;
@@ -273,7 +274,7 @@ impl Traces {
         }
     }
 
-    /// Takes out the traces whose time has come.
+    /// Removes and returns the traces that are due.
     pub(super) fn due(&mut self, now: Instant) -> Vec<(TraceId, Trace)> {
         let second = now.saturating_duration_since(self.began).as_secs();
         let later = self.due.split_off(&(second + 1));
@@ -288,7 +289,7 @@ impl Traces {
         traces
     }
 
-    /// Brings forward as many of the traces that have waited longest.
+    /// Makes the `count` oldest traces due immediately.
     pub(super) fn hasten(&mut self, count: usize) {
         let mut hastened = Vec::new();
         while hastened.len() < count
@@ -312,19 +313,19 @@ impl Traces {
         self.due.entry(0).or_default().extend(hastened);
     }
 
-    /// Takes out the undecided traces that are to be decided elsewhere.
+    /// Removes and returns the undecided traces that another node should decide.
     pub(super) fn leaving(&mut self, leaves: impl Fn(&TraceId) -> bool) -> Vec<(TraceId, Trace)> {
         let leaving = |id: &TraceId, trace: &mut Trace| trace.end.is_none() && leaves(id);
         self.open.extract_if(leaving).collect()
     }
 
-    /// Puts a trace back that was taken out, to be looked at when it would have been.
+    /// Reinserts a removed trace with its original due time.
     pub(super) fn put_back(&mut self, id: TraceId, trace: Trace) {
         self.due.entry(trace.due).or_default().push(id);
         self.open.insert(id, trace);
     }
 
-    /// Remembers what was decided, for spans that come later.
+    /// Caches a decision for late spans.
     pub(super) fn remember(&mut self, id: TraceId, is_sampled: bool, reason: Reason) {
         match is_sampled {
             true => self.sampled.add(id, reason),
@@ -332,7 +333,7 @@ impl Traces {
         }
     }
 
-    /// What is known of a trace, if anything is.
+    /// Returns the state of a trace, if it is known.
     pub(super) fn fate(&self, id: &TraceId, now: Instant) -> Option<Fate> {
         if let Some(trace) = self.open.get(id).filter(|trace| trace.end.is_none()) {
             let passed = now.saturating_duration_since(self.began);
@@ -347,12 +348,13 @@ impl Traces {
         Some(Fate::Decided(is_sampled, reason))
     }
 
-    /// A record that is not settled.
+    /// Looks up an unacknowledged record.
     pub(super) fn record(&self, number: u32) -> Option<&Record> {
         self.records.get(self.index(number))?.as_ref()
     }
 
-    /// Says what became of spans of a record. When nothing is left of it, it comes back to be settled.
+    /// Records the outcome for some of a record's spans. Returns the record once it can be
+    /// acknowledged.
     pub(super) fn end(&mut self, number: u32, spans: u32, end: End) -> Option<Record> {
         let index = self.index(number);
         let place = self.records.get_mut(index)?;
@@ -426,7 +428,7 @@ fn is_root(span: Span<'_>) -> bool {
     span.parent_span_id().iter().all(|byte| *byte == 0)
 }
 
-/// The first whole second that does not begin before a moment.
+/// Rounds up to whole seconds.
 fn second_after(moment: Duration) -> u64 {
     moment.as_secs() + u64::from(moment.subsec_nanos() > 0)
 }

@@ -1,5 +1,5 @@
-//! What is done with the spans of one tenant: reads them in the log when they come, decides about traces
-//! when it is time, reads the spans of those that are sampled once more, and hands them on.
+//! Processes one tenant's spans: indexes them as they reach the WAL, decides traces when they are
+//! due, and rereads and forwards the sampled spans.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -35,49 +35,50 @@ use super::{
 };
 use crate::sharing::Sharing;
 
-/// How often it is looked which traces are to be decided, as in the Collector.
+/// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Bytes of records that are read again at once.
+/// Maximum bytes of records to reread at once.
 const READ_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes up to which spans of several records are handed on as one batch.
+/// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Batches that are handed on at once: their commits share a sync.
+/// Number of batches forwarded concurrently, so that their commits share an fsync.
 const BATCHES_AT_ONCE: usize = 8;
 
-/// The part of all open traces that is decided early when there are too many: each round costs a sync.
+/// On overflow, `num_traces` divided by this number are decided early, because each round costs an
+/// fsync.
 const EARLY_PART: usize = 10;
 
-/// For how long traces are looked for that are another node's, after the cluster's members have changed or
-/// one was not reached: until all nodes agree who owns what.
+/// How long to keep handing off other nodes' traces after a membership change or a failed forward,
+/// until all nodes agree on ownership.
 const MOVING: Duration = Duration::from_secs(10);
 
-/// How long to wait before a log that cannot be read is tried again.
+/// Delay before retrying a failed WAL read.
 const READ_RETRY: Duration = Duration::from_secs(1);
 
-/// What the workers of all tenants have in common.
+/// State shared by the workers of all tenants.
 pub(super) struct Common {
     pub(super) ctx: ComponentContext,
     pub(super) intake: Intake,
-    /// Where the spans of sampled traces go.
+    /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
     pub(super) sharing: Option<Sharing>,
     pub(super) rules: Rules,
-    /// For all tenants together, so that what limits a rate limits the component's.
+    /// Shared by all tenants, so that rate limits apply to the whole component.
     pub(super) policies: Mutex<Policies>,
-    /// The reasons for which spans are dropped, by the numbers of policies.
+    /// The ledger reason for each policy, by index.
     pub(super) drop_reasons: Vec<String>,
     pub(super) meters: Meters,
     /// Undecided traces of all tenants.
     pub(super) open: AtomicUsize,
     pub(super) open_max: usize,
-    /// Whether reading waits when there are too many, instead of some being decided early.
+    /// Whether reading pauses on overflow instead of deciding traces early.
     pub(super) blocks: bool,
 }
 
-/// Told to stop before it was done.
+/// The worker was cancelled.
 struct Stopped;
 
 pub(super) struct Worker {
@@ -88,65 +89,65 @@ pub(super) struct Worker {
     journal: Journal,
     /// The last record that was read.
     read: wal::Position,
-    /// Whether spans were handed on of which the journal does not know that they were.
+    /// Whether spans were forwarded since the last journal page.
     carried_out: bool,
-    /// Traces of this tenant that are counted in `Common::open`.
+    /// This tenant's contribution to `Common::open`.
     counted: usize,
     moving: Option<Moving>,
     stop: CancellationToken,
 }
 
-/// Which traces are another node's.
+/// Tracks when traces need to be handed off to other nodes.
 struct Moving {
     sharing: Sharing,
     owners: watch::Receiver<Arc<Owners>>,
-    /// Until when they are looked for.
+    /// The end of the current handoff period.
     until: Option<Instant>,
-    /// Spans that this node has taken for others, when it was last looked.
+    /// The number of spans accepted on behalf of other nodes, as of the last check.
     taken_for_others: u64,
-    /// Whether this node has owned anything yet: what it finds in its log when it starts may be its own
-    /// again in a moment.
+    /// Whether this node has been a ring member yet. Traces recovered at startup may soon be its
+    /// own again.
     was_member: bool,
 }
 
-/// Spans on their way, all to the same place and with the same context.
+/// A batch of spans with the same destination and context.
 struct Lot {
     to: u64,
     context: Context,
-    /// Encoded requests, and how many bytes and spans these are.
+    /// The encoded requests, with their total size and span count.
     bodies: Vec<Bytes>,
     bytes: usize,
     spans: u64,
-    /// The records out of which they are.
+    /// The records that the spans come from.
     records: Vec<u32>,
 }
 
-/// Where spans go.
+/// The destination of spans.
 enum Way {
-    /// To the component's output, whatever their number is.
+    /// The component's output, regardless of the destination index.
     On,
-    /// To the member of the cluster with their number.
+    /// The cluster member at the destination index.
     Members(Vec<String>),
 }
 
-/// Spans that did not arrive.
+/// Spans that could not be delivered.
 struct Failure {
     to: u64,
     records: Vec<u32>,
-    /// What becomes of them; none if they stay here.
+    /// Their outcome, or `None` if they stay pending on this node.
     end: Option<End>,
 }
 
-/// The number of spans that nobody wants.
+/// The destination index of spans without a destination.
 const NOBODY: u64 = u64::MAX;
 
 // === impl Worker ===
 
 impl Worker {
-    /// Takes up what an earlier life has left in the log.
+    /// Creates a worker and recovers its journal.
     ///
     /// # Errors
-    /// If the log cannot give it out.
+    /// Fails if the WAL cannot be read.
     pub(super) async fn new(
         common: Arc<Common>,
         key: QueueKey,
@@ -185,10 +186,10 @@ impl Worker {
         })
     }
 
-    /// Works until told to stop. What is not decided then stays in the log.
+    /// Runs until cancelled. Undecided spans stay in the WAL.
     ///
     /// # Errors
-    /// If the log cannot be read; a new worker can try again.
+    /// Fails if the WAL cannot be read. A new worker can retry.
     pub(super) async fn run(mut self) -> Result<(), String> {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval(TICK);
@@ -217,16 +218,16 @@ impl Worker {
         }
     }
 
-    /// Says what is known of a trace.
+    /// Responds to a query about a trace.
     fn answer(&self, question: Question) {
         let fate = self.traces.fate(&question.trace, Instant::now());
-        // Who asked may not wait any more.
+        // The caller may have stopped waiting.
         let _ = question
             .answer
             .send(fate.map(|fate| self.common.tell(fate)));
     }
 
-    /// Notes what is in a record.
+    /// Indexes the spans of a record.
     fn take(&mut self, entry: &wal::Entry) -> Result<(), String> {
         let batch = batch_of(&self.key, &entry.record)?;
         let body = batch.payload.otlp().and_then(|otlp| {
@@ -241,12 +242,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether nothing more is read until traces are decided.
+    /// Whether reading is paused until traces are decided.
     fn waits_for_room(&self) -> bool {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
     }
 
-    /// Decides early about those that have waited longest, if there are too many traces.
+    /// Decides the oldest traces early if there are too many.
     async fn make_room(&mut self) -> Result<(), Stopped> {
         let common = &self.common;
         if common.blocks || common.open.load(Ordering::Relaxed) <= common.open_max {
@@ -261,7 +262,7 @@ impl Worker {
         self.round().await
     }
 
-    /// Decides about the traces whose time has come, and carries it out.
+    /// Decides the due traces and forwards the sampled ones.
     async fn round(&mut self) -> Result<(), Stopped> {
         self.move_away().await?;
         let due = self.traces.due(Instant::now());
@@ -276,10 +277,10 @@ impl Worker {
 
     async fn decide(&mut self, due: Vec<(TraceId, Trace)>) -> Result<(), Stopped> {
         let (ended, decisions, reasons) = self.ask_policies(due);
-        // Without it a crash in this moment may decide again, about a part of a trace: no reason to stop.
+        // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.note(self.read, &decisions).await {
             let component = self.common.ctx.id();
-            tracing::warn!(%component, "decisions are not on the disk: {error}");
+            tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
         let sampled = ended.iter().filter(|(.., end)| *end == End::HandedOn);
         let sampled: Vec<_> = sampled.map(|(id, trace, _)| (*id, 0, trace)).collect();
@@ -296,7 +297,7 @@ impl Worker {
         Ok(())
     }
 
-    /// What becomes of each trace, and which of it was decided just now, with the reason for each decision.
+    /// Returns each trace's outcome, and the new decisions with their reasons.
     fn ask_policies(
         &self,
         due: Vec<(TraceId, Trace)>,
@@ -329,7 +330,7 @@ impl Worker {
         (ended, decisions, reasons)
     }
 
-    /// Reads the spans of these traces once more and takes each to the number beside it.
+    /// Rereads the spans of `traces` and sends each to its destination index.
     async fn carry(
         &self,
         traces: &[(TraceId, u64, &Trace)],
@@ -343,7 +344,7 @@ impl Worker {
             let record = self.traces.record(number)?;
             Some((record.position, (number, record.bytes)))
         });
-        // In the order of the log, in which the disk has them.
+        // Read in WAL order, which is the order on disk.
         let mut records: BTreeMap<wal::Position, (u32, usize)> = records.collect();
         let mut failures = Vec::new();
         while !records.is_empty() {
@@ -364,7 +365,8 @@ impl Worker {
         Ok(failures)
     }
 
-    /// The wanted spans of some records, in lots. Records that are damaged are added to the failures.
+    /// Extracts the wanted spans from records into batches. Corrupt records are added to
+    /// `failures`.
     async fn gather(
         &self,
         records: BTreeMap<wal::Position, u32>,
@@ -383,15 +385,15 @@ impl Worker {
                 }
                 Err(error) => {
                     let component = self.common.ctx.id();
-                    tracing::error!(%component, "cannot read sampled spans again: {error}");
+                    tracing::error!(%component, "failed to reread sampled spans from the WAL: {error}");
                     self.pause(READ_RETRY).await?;
                 }
             }
         }
     }
 
-    /// Takes a lot where it belongs. To the output it is taken again and again until it is durable there,
-    /// or refused for good; a member of the cluster is asked once.
+    /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
+    /// member gets one attempt.
     async fn deliver(&self, lot: Lot, way: &Way) -> Result<Option<Failure>, Stopped> {
         let (to, records) = (lot.to, lot.records);
         let body = protos::merge(&lot.bodies);
@@ -418,13 +420,13 @@ impl Worker {
                 refusal.kind
             else {
                 let component = self.common.ctx.id();
-                tracing::error!(%component, "permanent error, sampled spans are dropped: {refusal}");
+                tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
                 let end = Some(End::Refused(refusal.reason));
                 return Ok(Some(Failure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.ctx.id();
-                tracing::warn!(%component, "sampled spans stay queued in the WAL: {refusal}");
+                tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
             }
             self.pause(retry_after).await?;
         }
@@ -437,8 +439,8 @@ impl Worker {
         }
     }
 
-    /// Hands undecided traces to the nodes that own them now. What does not arrive stays here, and is
-    /// decided here if its time comes first.
+    /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
+    /// and are decided here if they become due first.
     async fn move_away(&mut self) -> Result<(), Stopped> {
         let Some(owners) = self.moving.as_mut().and_then(Moving::look) else {
             return Ok(());
@@ -476,7 +478,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Takes the spans of a trace off their records, but for those of which something else became.
+    /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
+    /// it.
     fn close(&mut self, trace: &Trace, end: End, failed: &HashMap<u32, End>) {
         for (record, spans) in &trace.pieces {
             let end = match end {
@@ -488,7 +491,7 @@ impl Worker {
         }
     }
 
-    /// Settles a record of which nothing is left.
+    /// Acknowledges a completed record.
     fn settle(&self, record: Option<Record>) {
         let Some(record) = record else {
             return;
@@ -505,7 +508,7 @@ impl Worker {
         self.queue.settle(record.position, outcome);
     }
 
-    /// Keeps the number of open traces of all tenants.
+    /// Updates the count of undecided traces across all tenants.
     fn count(&mut self) {
         let open = &self.common.open;
         open.fetch_add(self.traces.len(), Ordering::Relaxed);
@@ -514,9 +517,10 @@ impl Worker {
         self.common.meters.open.set(all as i64);
     }
 
-    /// Lets others have what is theirs, and sees to it that nothing is handed on twice.
+    /// Hands off other nodes' traces and completes the journal, so that a restart forwards nothing
+    /// twice.
     async fn end(&mut self) {
-        // Stopped is what it is already.
+        // The worker is already stopping.
         let _ = self.move_away().await;
         if self.carried_out {
             let _ = self.journal.note(self.read, &[]).await;
@@ -526,7 +530,7 @@ impl Worker {
 }
 
 impl Moving {
-    /// Who owns what, if there may be traces here that are another node's.
+    /// Returns the current ownership if this node may hold other nodes' traces.
     fn look(&mut self) -> Option<Arc<Owners>> {
         let now = Instant::now();
         let taken = self.sharing.taken_for_others();
@@ -546,13 +550,13 @@ impl Moving {
 }
 
 impl Common {
-    /// What is known of a trace, in words.
+    /// Describes the state of a trace for users.
     fn tell(&self, fate: Fate) -> Decision {
         let (is_sampled, reason) = match fate {
             Fate::Waits { spans, left } => {
                 let left = left.as_secs();
                 return Decision::Waits(format!(
-                    "has {spans} spans of it and decides about them in {left} s"
+                    "holds {spans} of its spans and will decide in {left} s"
                 ));
             }
             Fate::Decided(is_sampled, reason) => (is_sampled, reason),
@@ -565,23 +569,23 @@ impl Common {
         };
         match (is_sampled, reason) {
             (true, Reason::Policy(number)) => {
-                Decision::Kept(format!("has sampled it: its policy {} does", name(number)))
+                Decision::Kept(format!("sampled it by the policy {}", name(number)))
             }
-            (true, _) => Decision::Kept("has sampled it".to_owned()),
+            (true, _) => Decision::Kept("sampled it".to_owned()),
             (false, Reason::Policy(number)) => {
-                Decision::Dropped(format!("has dropped it: its policy {} does", name(number)))
+                Decision::Dropped(format!("dropped it by the policy {}", name(number)))
             }
             (false, Reason::TooLarge) => Decision::Dropped(
-                "has not sampled it: it is larger than maximum_trace_size_bytes".to_owned(),
+                "did not sample it: it is larger than maximum_trace_size_bytes".to_owned(),
             ),
             (false, Reason::NoPolicy) => {
-                Decision::Dropped("has not sampled it: no policy does".to_owned())
+                Decision::Dropped("did not sample it: no policy matched".to_owned())
             }
-            (false, Reason::Unknown) => Decision::Dropped("has not sampled it".to_owned()),
+            (false, Reason::Unknown) => Decision::Dropped("did not sample it".to_owned()),
         }
     }
 
-    /// The reason under which the log counts spans that were not handed on.
+    /// The ledger reason for spans that were not forwarded.
     fn reason(&self, end: End) -> &str {
         match end {
             End::HandedOn => "",
@@ -597,7 +601,7 @@ impl Common {
     }
 }
 
-/// Reads records once more, and cuts the wanted spans out of them.
+/// Rereads records and extracts the wanted spans.
 fn gather(
     queue: &wal::Queue,
     key: &QueueKey,
@@ -636,7 +640,7 @@ fn gather(
     Ok((lots, damaged))
 }
 
-/// Adds a part of a record to the last lot that goes to the same place, if the two may be one batch.
+/// Appends part of a record to the last compatible batch, or starts a new batch.
 fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
     let bytes = part.body.len();
     let fits = |lot: &&mut Lot| {
@@ -661,7 +665,7 @@ fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
     });
 }
 
-/// What became of the spans of records that did not arrive.
+/// Maps each record with undelivered spans to their outcome.
 fn ends(failures: &[Failure]) -> HashMap<u32, End> {
     let ends = failures
         .iter()

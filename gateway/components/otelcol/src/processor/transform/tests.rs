@@ -8,7 +8,7 @@ fn arguments(text: &str) -> Result<Arguments, String> {
     decode(&format!("{text}\noutput {{ }}"))
 }
 
-/// What becomes of a request; none if it stays as it is.
+/// Returns the transformed request, or `None` if nothing changes.
 fn transformed(text: &str, signal: Signal, request: &Value) -> Result<Option<Value>, String> {
     let program = Program::new(&arguments(text)?, "example").unwrap();
     let body = json::to_protobuf(signal, request.to_string().as_bytes(), &Budget::default());
@@ -38,7 +38,7 @@ fn text(key: &str, value: &str) -> Value {
 }
 
 #[test]
-fn blocks_run_in_their_order_and_plain_statements_last() {
+fn blocks_run_in_order_with_plain_statements_last() {
     let blocks = r#"
         statements {
             trace = [`set(span.attributes["last"], span.name) where resource.attributes["service.name"] == "shop"`]
@@ -64,20 +64,20 @@ fn blocks_run_in_their_order_and_plain_statements_last() {
 }
 
 #[test]
-fn what_statements_do_not_touch_stays() {
+fn unchanged_request_is_not_reencoded() {
     let block = r#"trace_statements {
         context = "span"
         statements = [`delete_key(attributes, "none")`, `set(name, "z") where name == "nobody"`]
     }"#;
     let request = traces(&[span("a", json!([text("k", "v")]))]);
     assert_eq!(transformed(block, Signal::Traces, &request), Ok(None));
-    // Statements about one signal leave the others alone.
+    // Statements for one signal do not affect the others.
     let logs = json!({"resourceLogs": []});
     assert_eq!(transformed(block, Signal::Logs, &logs), Ok(None));
 }
 
 #[test]
-fn a_failure_refuses_the_request_only_if_it_is_to() {
+fn only_propagate_refuses_the_request() {
     let block = |mode: &str| {
         format!(
             "error_mode = \"{mode}\"\n trace_statements {{\n context = \"span\"\n statements = [\
@@ -96,7 +96,7 @@ fn a_failure_refuses_the_request_only_if_it_is_to() {
 }
 
 #[test]
-fn what_is_wrong_is_said_where_it_stands() {
+fn errors_point_to_their_position() {
     for (text, place, words) in [
         (
             "trace_statements {\n context = \"span\"\n statements = [`set(name, \"a\")`, `sett(name, \"a\")`]\n}",

@@ -1,4 +1,4 @@
-//! What each policy makes of a trace, by what stands in the configuration.
+//! Tests of policies decoded from configuration.
 
 use common::testing::decode;
 use protos::otlp::{
@@ -33,7 +33,7 @@ fn text(text: &str) -> Value {
     Value::StringValue(text.to_owned())
 }
 
-/// A span of a second in a trace.
+/// A one-second span.
 fn span(id: TraceId) -> Span {
     Span {
         trace_id: id.to_vec(),
@@ -53,7 +53,7 @@ fn with(values: &[(&str, Value)]) -> Span {
     }
 }
 
-/// A span from one millisecond to another.
+/// A span with the given start and end in milliseconds.
 fn lasting(from: u64, to: u64) -> Span {
     Span {
         start_time_unix_nano: 1_000_000 * (1000 + from),
@@ -67,7 +67,7 @@ fn arguments(blocks: &str) -> Arguments {
     decode(&format!("{blocks}\noutput {{ }}")).unwrap()
 }
 
-/// What is known of the trace when a resource with these spans has come.
+/// Compiles the policies and summarizes a trace with the given resource and spans.
 fn facts(arguments: &Arguments, resource: &[(&str, Value)], spans: Vec<Span>) -> (Policies, Facts) {
     let (conditions, policies) = arguments.policies().unwrap();
     let now = Instant::now();
@@ -108,7 +108,7 @@ fn is_sampled(policy: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> boo
 }
 
 #[test]
-fn latency_is_from_the_first_beginning_to_the_last_end() {
+fn latency_spans_earliest_start_to_latest_end() {
     for (bounds, spans, expected) in [
         ("threshold_ms = 5000", vec![lasting(0, 5000)], false),
         ("threshold_ms = 5000", vec![lasting(0, 5001)], true),
@@ -137,7 +137,7 @@ fn latency_is_from_the_first_beginning_to_the_last_end() {
             vec![lasting(0, 10001)],
             false,
         ),
-        // Only the whole counts, and not what was there in between.
+        // Only the final duration matters.
         (
             "threshold_ms = 5000\n upper_threshold_ms = 10000",
             vec![lasting(0, 6000), lasting(0, 20000)],
@@ -171,7 +171,7 @@ fn attributes_of_resources_and_spans_match() {
         (number, text("60"), false),
         (open, int(-5), true),
         (open, int(101), false),
-        // What is no number counts as 0.
+        // Non-numeric values count as 0.
         (open, text("x"), true),
         (string, text("value"), true),
         (string, text("values"), false),
@@ -213,7 +213,7 @@ fn attributes_of_resources_and_spans_match() {
 }
 
 #[test]
-fn status_state_flags_and_number_of_spans_match() {
+fn status_trace_state_flags_and_span_count_match() {
     let status = |code| Span {
         status: Some(Status {
             code,
@@ -257,13 +257,13 @@ fn status_state_flags_and_number_of_spans_match() {
 }
 
 #[test]
-fn a_part_of_all_traces_is_the_same_everywhere() {
+fn probabilistic_sampling_is_deterministic() {
     let sampled = |salt: &str, percentage: f64| -> Vec<u32> {
         let mut policy = Policy::probabilistic(salt, percentage);
         let now = Instant::now();
         let mut samples = |number: &u32| {
             let mut id = ID;
-            // Not at the end: the last bytes hardly change the first ones of this hash.
+            // Vary the middle bytes, because the last bytes barely affect this hash's high bits.
             id[8..12].copy_from_slice(&number.to_be_bytes());
             policy.answer(&id, &Facts::default(), now) == Answer::Sampled
         };
@@ -276,12 +276,12 @@ fn a_part_of_all_traces_is_the_same_everywhere() {
     assert!((850..1150).contains(&tenth.len()), "{}", tenth.len());
     assert_eq!(tenth, sampled("default-hash-seed", 10.0));
     assert_ne!(tenth, sampled("another", 10.0));
-    // FNV-1a of "a", as its authors state it.
+    // The published FNV-1a test vector for "a".
     assert_eq!(fnv1a(FNV_OFFSET, b"a"), 0xaf63_dc4c_8601_ec8c);
 }
 
 #[tokio::test(start_paused = true)]
-async fn rates_are_kept_and_come_back_with_time() {
+async fn rate_limits_are_enforced_and_refill() {
     for (policy, spans, in_burst, per_second) in [
         ("rate_limiting {\n spans_per_second = 10\n}", 5, 4, 2),
         (
@@ -308,12 +308,12 @@ async fn rates_are_kept_and_come_back_with_time() {
     }
 }
 
-/// Policies that sample traces with an error, and those of a path.
+/// Policies that match errors and health checks.
 const ERROR: &str = "type = \"status_code\"\n status_code { status_codes = [\"ERROR\"] }";
 const HEALTH: &str =
     "type = \"string_attribute\"\n string_attribute {\n key = \"path\"\n values = [\"/health\"]\n}";
 
-/// Spans of the trace: with an error and of the path, or not.
+/// A trace with or without an error and the health check path.
 fn spans(error: bool, health: bool) -> Vec<Span> {
     let code = if error { 2 } else { 1 };
     let status = Some(Status {
@@ -336,7 +336,7 @@ fn policies_are_combined() {
     let not = format!(
         "policy {{\n name = \"n\"\n type = \"not\"\n not {{\n not_sub_policy {{\n name = \"h\"\n {HEALTH}\n}}\n}}\n}}"
     );
-    // It stands last, and counts first.
+    // The drop policy is listed last but evaluated first.
     let drop = format!(
         "policy {{\n name = \"all\"\n type = \"always_sample\"\n}}\n policy {{\n name = \"d\"\n type = \"drop\"\n \
          drop {{\n drop_sub_policy {{\n name = \"h\"\n {HEALTH}\n}}\n}}\n}}"
@@ -357,7 +357,7 @@ fn policies_are_combined() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_composite_shares_out_a_rate_in_its_order() {
+async fn composite_allocates_rate_in_policy_order() {
     let composite = format!(
         "policy {{\n name = \"c\"\n type = \"composite\"\n composite {{\n max_total_spans_per_second = 10\n \
          policy_order = [\"e\", \"rest\"]\n \
@@ -374,14 +374,14 @@ async fn a_composite_shares_out_a_rate_in_its_order() {
         let decide = |_: &u32| matches!(policies.decide(&ID, facts, now), Verdict::Sampled(_));
         (0..100).filter(decide).count()
     };
-    // Errors have 60 %; the others have half of all, as each of two would have.
+    // Errors get 60%. The other policy gets an equal share, which is half.
     assert_eq!((sampled(&error), sampled(&other)), (6, 5));
     tokio::time::advance(Duration::from_secs(1)).await;
     assert_eq!((sampled(&other), sampled(&error)), (5, 6));
 }
 
 #[test]
-fn a_condition_in_ottl_is_met_by_a_span_or_an_event() {
+fn ottl_condition_matches_span_or_event() {
     let event = |name: &str| Event {
         name: name.to_owned(),
         ..Event::default()
@@ -402,7 +402,7 @@ fn a_condition_in_ottl_is_met_by_a_span_or_an_event() {
         ),
         ("spanevent = [`name == \"exception\"`]", true),
         ("spanevent = [`name == \"end\"`]", false),
-        // What fails is not met, and keeps nothing from being looked at.
+        // A failing condition does not match, and does not stop evaluation.
         (
             "span = [`ParseJSON(name) == nil`]\n spanevent = [`name == \"start\"`]",
             true,
@@ -417,7 +417,7 @@ fn a_condition_in_ottl_is_met_by_a_span_or_an_event() {
 }
 
 #[test]
-fn the_first_match_spares_the_limits_behind_it() {
+fn first_match_skips_later_rate_limits() {
     for (first_match, expected) in [(true, Verdict::Sampled(1)), (false, Verdict::NotSampled)] {
         let blocks = format!(
             "sample_on_first_match = {first_match}\n policy {{\n name = \"e\"\n {ERROR}\n}}\n policy {{\n \
@@ -435,7 +435,7 @@ fn the_first_match_spares_the_limits_behind_it() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_policies_are_rejected() {
     let built = |blocks: &str| {
         decode::<Arguments>(&format!("{blocks}\noutput {{ }}"))
             .and_then(|arguments| arguments.policies().map(drop))
@@ -444,7 +444,7 @@ fn what_cannot_be_meant_is_refused() {
     for (blocks, words) in [
         (String::new(), "policy"),
         (policy("type = \"sometimes\""), "sometimes"),
-        (policy("type = \"latency\""), "needs a block \"latency\""),
+        (policy("type = \"latency\""), "requires a \"latency\" block"),
         (
             policy(
                 "type = \"not\"\n not {\n not_sub_policy {\n name = \"x\"\n type = \"drop\"\n}\n}",
@@ -469,7 +469,7 @@ fn what_cannot_be_meant_is_refused() {
             policy(
                 "type = \"numeric_attribute\"\n numeric_attribute {\n key = \"k\"\n min_value = 0\n max_value = 0\n}",
             ),
-            "no bound",
+            "no limit",
         ),
         (
             policy(
@@ -492,11 +492,11 @@ fn what_cannot_be_meant_is_refused() {
                 "decision_wait = \"0s\"\n{}",
                 policy("type = \"always_sample\"")
             ),
-            "greater than zero",
+            "greater than 0",
         ),
         (
             format!("num_traces = 0\n{}", policy("type = \"always_sample\"")),
-            "greater than zero",
+            "greater than 0",
         ),
         (
             format!(

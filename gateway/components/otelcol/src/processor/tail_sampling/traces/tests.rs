@@ -1,4 +1,4 @@
-//! When traces are decided, what becomes of spans that come later, and what is remembered.
+//! Tests of decision timing, late spans and the decision cache.
 
 use protos::otlp::{
     ExportTraceServiceRequest, Message,
@@ -17,7 +17,7 @@ fn at(sequence: u64) -> wal::Position {
     wal::Position::from_sequence(sequence)
 }
 
-/// A request with a span of each of these traces; of a root, if it is negative.
+/// A request with one span per trace. A negative number makes it a root span.
 fn request(traces: &[i64]) -> Vec<u8> {
     let span = |trace: &i64| Span {
         trace_id: id(trace.unsigned_abs()).to_vec(),
@@ -48,7 +48,7 @@ const RULES: Rules = Rules {
     not_sampled_max: 10,
 };
 
-/// Traces with a clock, and the position of the last record.
+/// A tracker with a fake clock and the last record's position.
 struct Rig {
     traces: Traces,
     now: Instant,
@@ -69,7 +69,7 @@ impl Rig {
         }
     }
 
-    /// A record comes; gives what became of its spans if there was nothing to decide.
+    /// Adds a record. Returns its spans' outcomes if it needs no decision.
     fn take(&mut self, traces: &[i64]) -> Option<Vec<(End, u64)>> {
         self.last += 1;
         let settled = self
@@ -79,7 +79,7 @@ impl Rig {
         Some(settled.lost)
     }
 
-    /// The traces that are due after so many seconds more, by number.
+    /// Advances the clock and returns the due traces by number.
     fn due(&mut self, seconds: u64) -> Vec<(u64, Trace)> {
         self.now += Duration::from_secs(seconds);
         let due = self.traces.due(self.now).into_iter();
@@ -96,7 +96,7 @@ impl Rig {
             .collect()
     }
 
-    /// Ends traces; gives the records of which nothing is left.
+    /// Completes traces and returns the records that can be acknowledged.
     fn end(&mut self, traces: Vec<(u64, Trace)>, end: End) -> Vec<(u64, Vec<(End, u64)>)> {
         let mut settled = Vec::new();
         for (number, trace) in traces {
@@ -114,7 +114,7 @@ impl Rig {
 }
 
 #[test]
-fn a_trace_waits_from_its_first_span() {
+fn wait_starts_at_first_span() {
     let mut rig = Rig::new(RULES);
     assert_eq!(rig.take(&[1, 1, 2]), None);
     assert!(rig.due(10).is_empty());
@@ -131,7 +131,7 @@ fn a_trace_waits_from_its_first_span() {
 }
 
 #[test]
-fn a_record_is_settled_when_all_of_its_traces_are_decided() {
+fn record_is_acknowledged_when_all_its_traces_are_decided() {
     let mut rig = Rig::new(RULES);
     rig.take(&[1, 1, 2]);
     rig.due(10);
@@ -152,7 +152,7 @@ fn a_record_is_settled_when_all_of_its_traces_are_decided() {
 }
 
 #[test]
-fn a_root_can_shorten_the_wait() {
+fn root_span_can_shorten_the_wait() {
     let rules = Rules {
         wait_after_root: Some(Duration::from_secs(5)),
         ..RULES
@@ -162,13 +162,13 @@ fn a_root_can_shorten_the_wait() {
     assert_eq!(rig.numbers(5), [2]);
     rig.due(22);
     rig.take(&[-1, 3]);
-    // What is left of the wait is shorter.
+    // The remaining wait is already shorter.
     assert_eq!(rig.numbers(3), [1, 3]);
     assert!(rig.due(60).is_empty());
 }
 
 #[test]
-fn later_spans_follow_the_decision() {
+fn late_spans_follow_the_decision() {
     let mut rig = Rig::new(RULES);
     rig.take(&[1, 2]);
     let mut due = rig.due(30);
@@ -189,7 +189,7 @@ fn later_spans_follow_the_decision() {
 }
 
 #[test]
-fn decisions_are_remembered_in_bounds() {
+fn decision_cache_is_bounded() {
     let mut rig = Rig::new(RULES);
     for number in 1..=100 {
         rig.take(&[number]);
@@ -197,12 +197,12 @@ fn decisions_are_remembered_in_bounds() {
     let due = rig.due(30);
     rig.end(due, End::NotSampled);
     assert!(rig.take(&[100]).is_some() && rig.take(&[91]).is_some());
-    assert!(rig.take(&[50]).is_none(), "forgotten, and looked at anew");
+    assert!(rig.take(&[50]).is_none(), "evicted, so it is decided again");
     assert_eq!(rig.numbers(30), [50]);
 }
 
 #[test]
-fn what_an_earlier_life_was_done_with_is_not_handed_on_again() {
+fn spans_forwarded_before_restart_are_not_repeated() {
     let past = || Past {
         decisions: vec![(id(1), true), (id(2), false), (id(3), true)],
         done: at(2),
@@ -218,13 +218,13 @@ fn what_an_earlier_life_was_done_with_is_not_handed_on_again() {
         (1, 3, Some(End::HandedOn))
     );
     assert_eq!(rig.end(due, End::HandedOn), [(2, vec![])]);
-    // What comes after that has not been handed on.
+    // Later records were not forwarded.
     assert_eq!(rig.take(&[1]), None);
     assert_eq!(rig.numbers(0), [1]);
 }
 
 #[test]
-fn a_trace_that_is_too_large_is_ended_at_once() {
+fn oversized_trace_is_decided_immediately() {
     let rules = Rules {
         bytes_max: Some(200),
         ..RULES
@@ -241,7 +241,7 @@ fn a_trace_that_is_too_large_is_ended_at_once() {
 }
 
 #[test]
-fn those_who_have_waited_longest_are_brought_forward() {
+fn oldest_traces_are_decided_early() {
     let mut rig = Rig::new(RULES);
     for number in 1..=5 {
         rig.take(&[number]);
@@ -255,7 +255,7 @@ fn those_who_have_waited_longest_are_brought_forward() {
 }
 
 #[test]
-fn traces_leave_and_come_back() {
+fn traces_can_be_removed_and_reinserted() {
     let mut rig = Rig::new(RULES);
     rig.take(&[1, 2, 3]);
     let mut leaving = rig.traces.leaving(|trace| *trace != id(1));

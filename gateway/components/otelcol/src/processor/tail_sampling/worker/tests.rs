@@ -1,4 +1,4 @@
-//! Stories of traces on a real log, with a clock that stands still unless it is moved.
+//! Tests of the component with a real WAL and a paused clock.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ const ERRORS: &str = "policy {
     status_code { status_codes = [\"ERROR\"] }
 }";
 
-/// Remembers the spans it is handed, by trace.
+/// Counts the received spans per trace.
 #[derive(Default)]
 struct Output {
     is_full: AtomicBool,
@@ -56,14 +56,14 @@ impl Consumer for Output {
     }
 }
 
-/// A process with the component in it.
+/// A running component with its services.
 struct Rig {
     services: Services,
     component: Arc<Component>,
     output: Arc<Output>,
     stop: CancellationToken,
     running: JoinHandle<Result<(), String>>,
-    /// As long as something blocks, the clock does not go on by itself.
+    /// A blocking task stops the paused clock from auto-advancing.
     _stands_still: mpsc::Sender<()>,
 }
 
@@ -89,7 +89,7 @@ impl Rig {
         }
     }
 
-    /// Takes a request with spans of these traces; with an error where the number is negative.
+    /// Submits one span per trace. A negative number gives the span an error status.
     async fn send(&self, traces: &[i64]) {
         let span = |trace: &i64| {
             let code = if *trace < 0 { 2 } else { 0 };
@@ -134,7 +134,7 @@ impl Rig {
         spans.next()
     }
 
-    /// Traces that wait.
+    /// The number of undecided traces.
     fn open(&self) -> usize {
         self.component.common.open.load(Ordering::Relaxed)
     }
@@ -147,7 +147,7 @@ impl Rig {
             .collect()
     }
 
-    /// Ends the process, after telling it or without a word.
+    /// Stops the component gracefully, or simulates a crash.
     async fn end(self, is_told: bool) {
         match is_told {
             true => {
@@ -162,7 +162,7 @@ impl Rig {
     }
 }
 
-/// Waits until it is so, while the clock stands still.
+/// Waits for a condition without advancing the clock.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..20_000 {
         if is_so() {
@@ -171,14 +171,14 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         yield_now().await;
         std::thread::sleep(Duration::from_micros(500));
     }
-    panic!("it never was so: {what}");
+    panic!("timed out waiting until {what}");
 }
 
 async fn wait(seconds: u64) {
     tokio::time::advance(Duration::from_secs(seconds)).await;
 }
 
-/// Lets time pass, a second at once, until it is so.
+/// Advances the clock by a second at a time until a condition holds.
 async fn later(what: &str, is_so: impl Fn() -> bool) {
     for _ in 0..1000 {
         if is_so() {
@@ -190,11 +190,11 @@ async fn later(what: &str, is_so: impl Fn() -> bool) {
             std::thread::sleep(Duration::from_micros(500));
         }
     }
-    panic!("it never was so: {what}");
+    panic!("timed out waiting until {what}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn sampled_traces_are_handed_on_whole_and_the_others_are_accounted_for() {
+async fn sampled_traces_are_forwarded_and_the_rest_counted() {
     let folder = tempfile::tempdir().unwrap();
     let rig = Rig::new(&folder, ERRORS);
     rig.send(&[1, 2, 2, 3]).await;
@@ -231,9 +231,10 @@ async fn sampled_traces_are_handed_on_whole_and_the_others_are_accounted_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kill_loses_and_splits_nothing() {
+async fn crash_neither_loses_nor_splits_traces() {
     let folder = tempfile::tempdir().unwrap();
-    // A trace without an error is sampled: a part of another may look like one.
+    // Sample traces without errors, so that a fragment of a failed trace would be sampled by
+    // mistake.
     let fine = "policy {
         name = \"no-errors\"
         type = \"not\"
@@ -249,7 +250,7 @@ async fn a_kill_loses_and_splits_nothing() {
     rig.send(&[-1, 2]).await;
     until("both are read", || rig.open() == 2).await;
     wait(20).await;
-    // In a record with a trace that is open for longer.
+    // This record also has a trace that stays undecided for longer.
     rig.send(&[1, 2, 3]).await;
     until("all are read", || rig.open() == 3).await;
     wait(11).await;
@@ -257,8 +258,8 @@ async fn a_kill_loses_and_splits_nothing() {
     assert_eq!(rig.handed_on(), [(2, 2)]);
     rig.end(false).await;
 
-    // The last decisions may not have been carried out: what was sampled comes again, and what was not
-    // does not come at all.
+    // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
+    // ones never appear.
     let rig = Rig::new(&folder, fine);
     until("what was not settled is read", || rig.open() == 2).await;
     rig.send(&[3, 4]).await;
@@ -281,7 +282,7 @@ async fn a_kill_loses_and_splits_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_behind_it_is_waited_for() {
+async fn full_output_is_retried() {
     let folder = tempfile::tempdir().unwrap();
     let rig = Rig::new(&folder, ERRORS);
     rig.output.is_full.store(true, Ordering::Relaxed);
@@ -297,7 +298,7 @@ async fn a_full_queue_behind_it_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_many_traces_are_decided_early_or_wait_in_the_log() {
+async fn overflow_decides_early_or_blocks() {
     for blocks in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let bound = format!("num_traces = 10\n block_on_overflow = {blocks}\n {ERRORS}");
