@@ -39,36 +39,36 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// Maximum bytes of aggregated spans kept in the WAL between flushes. Above it, metrics are flushed
 /// early.
-const UNSETTLED_BYTES_MAX: u64 = 256 << 20;
+const UNACKED_BYTES_MAX: u64 = 256 << 20;
 
 /// In a small WAL, the limit is instead its capacity divided by this number.
-const UNSETTLED_PART: u64 = 8;
+const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// Aggregates spans per tenant and flushes the resulting metrics.
 pub(super) struct Aggregation<A: Aggregate> {
     backlog: Backlog,
-    outlet: Arc<Outlet<A>>,
+    shared: Arc<SharedState<A>>,
 }
 
 /// State shared by the workers of all tenants.
-struct Outlet<A: Aggregate> {
+struct SharedState<A: Aggregate> {
     ctx: ComponentContext,
     settings: Arc<A::Settings>,
     /// Zero means that metrics are flushed after every batch of spans.
     interval: Duration,
     intake: Intake,
     output: Arc<dyn Consumer>,
-    kept: Arc<Kept<A>>,
+    state: Arc<ReloadState<A>>,
 }
 
 /// State that is kept across reloads.
-struct Kept<A: Aggregate> {
+struct ReloadState<A: Aggregate> {
     /// A unique instance ID, for labels.
     instance: String,
-    counts: Mutex<HashMap<Tenant, Counts<A>>>,
+    counts: Mutex<HashMap<Tenant, TenantAggregate<A>>>,
 }
 
-impl<A: Aggregate> Default for Kept<A> {
+impl<A: Aggregate> Default for ReloadState<A> {
     fn default() -> Self {
         Self {
             instance: uuid(),
@@ -78,7 +78,7 @@ impl<A: Aggregate> Default for Kept<A> {
 }
 
 /// The aggregation state of one tenant.
-struct Counts<A: Aggregate> {
+struct TenantAggregate<A: Aggregate> {
     settings: Arc<A::Settings>,
     aggregate: A,
     /// The last aggregated record.
@@ -102,21 +102,21 @@ impl<A: Aggregate> Aggregation<A> {
     ) -> Self {
         Self {
             backlog: Backlog::new(ctx.clone()),
-            outlet: Arc::new(Outlet {
+            shared: Arc::new(SharedState {
                 ctx: ctx.clone(),
                 settings: Arc::new(settings),
                 interval,
                 intake: Intake::new(ctx),
                 output,
-                kept: ctx.reload_state(),
+                state: ctx.reload_state(),
             }),
         }
     }
 
     /// Queues spans. They are aggregated once they are durable.
-    pub(super) async fn take(&self, batch: &Batch) -> Result<Staged, Refusal> {
+    pub(super) async fn accept(&self, batch: &Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
-            let component = self.outlet.ctx.id();
+            let component = self.shared.ctx.id();
             let message = format!("{component} accepts only traces, not {}", batch.signal());
             return Err(Refusal::invalid("unsupported", message));
         }
@@ -125,53 +125,54 @@ impl<A: Aggregate> Aggregation<A> {
 
     /// Aggregates and flushes until cancelled, then flushes once more.
     pub(super) async fn run(&self, stop: CancellationToken) -> Result<(), String> {
-        let work = |key, queue| Worker::run(self.outlet.clone(), key, queue, stop.clone());
+        let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
 }
 
 /// Aggregates the spans of one tenant.
 struct Worker<A: Aggregate> {
-    outlet: Arc<Outlet<A>>,
+    shared: Arc<SharedState<A>>,
     key: QueueKey,
     queue: wal::Queue,
     /// The last record included in durable metrics.
-    noted: wal::Tally,
+    flushed_sequence: wal::Tally,
     /// `None` only while it is moved to a blocking thread.
-    counts: Option<Counts<A>>,
+    counts: Option<TenantAggregate<A>>,
     /// Position and size of the records that are read but not acknowledged.
-    unsettled: VecDeque<(wal::Position, u64)>,
-    unsettled_bytes: u64,
+    unacked: VecDeque<(wal::Position, u64)>,
+    unacked_bytes: u64,
 }
 
 impl<A: Aggregate> Worker<A> {
     async fn run(
-        outlet: Arc<Outlet<A>>,
+        shared: Arc<SharedState<A>>,
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), String> {
-        let log = outlet.ctx.services().log();
-        let noted = log.tally(&format!("counted:{}", queue.name()));
-        let noted = noted.map_err(|error| error.to_string())?;
+        let log = shared.ctx.services().log();
+        let flushed_sequence = log.tally(&format!("counted:{}", queue.name()));
+        let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
         let (owed, room) = log.room();
-        let bytes_max = room.map_or(u64::MAX, |room| (owed + room) / UNSETTLED_PART);
-        let bytes_max = bytes_max.min(UNSETTLED_BYTES_MAX);
+        let bytes_max = room.map_or(u64::MAX, |room| (owed + room) / UNACKED_WAL_DIVISOR);
+        let bytes_max = bytes_max.min(UNACKED_BYTES_MAX);
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
-        let counts = outlet.kept.counts().remove(&key.tenant);
-        let counts = counts.unwrap_or_else(|| Counts::new(&outlet.settings, &noted));
-        let (is_immediate, interval) = (outlet.interval.is_zero(), outlet.interval);
+        let counts = shared.state.counts().remove(&key.tenant);
+        let counts =
+            counts.unwrap_or_else(|| TenantAggregate::new(&shared.settings, &flushed_sequence));
+        let (is_immediate, interval) = (shared.interval.is_zero(), shared.interval);
         let interval = interval.max(Duration::from_millis(1));
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut worker = Self {
-            outlet,
+            shared,
             key,
             queue,
-            noted,
+            flushed_sequence,
             counts: Some(counts),
-            unsettled: VecDeque::new(),
-            unsettled_bytes: 0,
+            unacked: VecDeque::new(),
+            unacked_bytes: 0,
         };
         worker.begin().await?;
         loop {
@@ -182,7 +183,7 @@ impl<A: Aggregate> Worker<A> {
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.count(entry, &mut reader).await?;
-                    if is_immediate || worker.unsettled_bytes > bytes_max {
+                    if is_immediate || worker.unacked_bytes > bytes_max {
                         worker.forward().await?;
                     }
                 }
@@ -194,16 +195,16 @@ impl<A: Aggregate> Worker<A> {
         worker.forward().await?;
         // Spans whose metrics were not accepted are still in the WAL.
         let left = worker.counts.take();
-        let mut kept = worker.outlet.kept.counts();
-        kept.extend(left.map(|counts| (worker.key.tenant.clone(), counts)));
+        let mut state = worker.shared.state.counts();
+        state.extend(left.map(|counts| (worker.key.tenant.clone(), counts)));
         Ok(())
     }
 
     /// Resumes the previous aggregate if the settings are unchanged. Otherwise flushes it and
     /// starts a new one.
     async fn begin(&mut self) -> Result<(), String> {
-        let settings = self.outlet.settings.clone();
-        let begin = move |counts: &mut Counts<A>| {
+        let settings = self.shared.settings.clone();
+        let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
                 let new = A::new(settings.clone(), clock::nanoseconds());
                 let body = mem::replace(&mut counts.aggregate, new).flush(clock::nanoseconds());
@@ -222,8 +223,8 @@ impl<A: Aggregate> Worker<A> {
         while let Some(entry) = entries.last() {
             let length = entry.record.payload.len();
             bytes += length;
-            self.unsettled.push_back((entry.position, length as u64));
-            self.unsettled_bytes += length as u64;
+            self.unacked.push_back((entry.position, length as u64));
+            self.unacked_bytes += length as u64;
             if bytes >= BYTES_AT_ONCE {
                 break;
             }
@@ -233,7 +234,7 @@ impl<A: Aggregate> Worker<A> {
             }
         }
         let key = self.key.clone();
-        let count = move |counts: &mut Counts<A>| {
+        let count = move |counts: &mut TenantAggregate<A>| {
             let mut entries = entries.iter();
             entries.try_for_each(|entry| counts.take(&key, entry))
         };
@@ -243,7 +244,7 @@ impl<A: Aggregate> Worker<A> {
     /// Flushes the current metrics, or retries an earlier flush. Refused metrics are kept for the
     /// next attempt.
     async fn forward(&mut self) -> Result<(), String> {
-        let flush = |counts: &mut Counts<A>| {
+        let flush = |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
                 counts.unsent = requests(counts.aggregate.flush(clock::nanoseconds()));
                 counts.flushed = counts.counted;
@@ -259,8 +260,8 @@ impl<A: Aggregate> Worker<A> {
             own: counts.own,
             ..Context::default()
         };
-        let outlet = &self.outlet;
-        let (component, tenant) = (outlet.ctx.id(), &context.tenant);
+        let shared = &self.shared;
+        let (component, tenant) = (shared.ctx.id(), &context.tenant);
         while let Some(part) = counts.unsent.first() {
             let otlp = Otlp::plain(Signal::Metrics, part.items, part.body.clone());
             let batch = Batch {
@@ -271,10 +272,10 @@ impl<A: Aggregate> Worker<A> {
             if counts.unsent.len() == 1 {
                 // WAL counters can only be incremented, but they wrap around.
                 let sequence = counts.flushed.sequence();
-                let change = sequence.wrapping_sub(self.noted.get());
-                notes.push((self.noted.clone(), change));
+                let change = sequence.wrapping_sub(self.flushed_sequence.get());
+                notes.push((self.flushed_sequence.clone(), change));
             }
-            let submitted = outlet.intake.submit_noting(&*outlet.output, batch, notes);
+            let submitted = shared.intake.submit_noting(&*shared.output, batch, notes);
             match submitted.await {
                 Err(refusal) if refusal.is_retryable() => {
                     tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");
@@ -288,8 +289,8 @@ impl<A: Aggregate> Worker<A> {
             counts.unsent.remove(0);
         }
         let is_counted = |(position, _): &mut (wal::Position, u64)| *position <= counts.flushed;
-        while let Some((position, bytes)) = self.unsettled.pop_front_if(is_counted) {
-            self.unsettled_bytes -= bytes;
+        while let Some((position, bytes)) = self.unacked.pop_front_if(is_counted) {
+            self.unacked_bytes -= bytes;
             self.queue.settle(position, wal::Outcome::Delivered);
         }
         Ok(())
@@ -299,7 +300,7 @@ impl<A: Aggregate> Worker<A> {
     async fn work<R: Send + 'static>(
         &mut self,
         bytes: usize,
-        work: impl FnOnce(&mut Counts<A>) -> R + Send + 'static,
+        work: impl FnOnce(&mut TenantAggregate<A>) -> R + Send + 'static,
     ) -> Result<R, String> {
         let failed = |why: &str| format!("failed to aggregate spans: {why}");
         let mut counts = self
@@ -316,9 +317,9 @@ impl<A: Aggregate> Worker<A> {
     }
 }
 
-impl<A: Aggregate> Counts<A> {
-    fn new(settings: &Arc<A::Settings>, noted: &wal::Tally) -> Self {
-        let counted = wal::Position::from_sequence(noted.get());
+impl<A: Aggregate> TenantAggregate<A> {
+    fn new(settings: &Arc<A::Settings>, flushed_sequence: &wal::Tally) -> Self {
+        let counted = wal::Position::from_sequence(flushed_sequence.get());
         Self {
             settings: settings.clone(),
             aggregate: A::new(settings.clone(), clock::nanoseconds()),
@@ -349,12 +350,12 @@ impl<A: Aggregate> Counts<A> {
 
 impl<A: Aggregate> fmt::Debug for Aggregation<A> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Aggregation({})", self.outlet.ctx.id())
+        write!(formatter, "Aggregation({})", self.shared.ctx.id())
     }
 }
 
-impl<A: Aggregate> Kept<A> {
-    fn counts(&self) -> MutexGuard<'_, HashMap<Tenant, Counts<A>>> {
+impl<A: Aggregate> ReloadState<A> {
+    fn counts(&self) -> MutexGuard<'_, HashMap<Tenant, TenantAggregate<A>>> {
         // A panic cannot leave the map inconsistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -362,7 +363,7 @@ impl<A: Aggregate> Kept<A> {
 
 /// Returns the component's instance ID, which is stable for the life of the process.
 pub(super) fn instance<A: Aggregate>(ctx: &ComponentContext) -> String {
-    ctx.reload_state::<Kept<A>>().instance.clone()
+    ctx.reload_state::<ReloadState<A>>().instance.clone()
 }
 
 /// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].

@@ -16,6 +16,7 @@
 //! }
 //! ```
 
+use common::ArgumentError;
 use connectors::measured::{Definition, Kind, Settings, Wanted};
 use ottl::{Level, Measure, Wrong};
 use protos::Signal;
@@ -94,7 +95,7 @@ pub struct Attribute {
 }
 
 impl Attribute {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.default_value
             .as_ref()
             .map_or(Ok(()), |value| default_of(value).map(drop))

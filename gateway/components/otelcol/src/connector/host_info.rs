@@ -20,6 +20,7 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use connectors::host_info::HostInfo;
 use engine::graph::ComponentContext;
 
@@ -47,7 +48,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.host_identifiers.is_empty() {
             return Err(("host_identifiers", "must not be empty".to_owned()));
         }

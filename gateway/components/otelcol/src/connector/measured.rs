@@ -2,7 +2,7 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
-use common::{clock, uuid::uuid};
+use common::{ArgumentError, clock, uuid::uuid};
 use connectors::measured::{self, Settings, derive};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
@@ -107,12 +107,12 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
 
 impl<A: MeasuredArguments> Consumer for Component<A> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
 impl<A: MeasuredArguments> Component<A> {
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let otlp = batch.payload.otlp()?;
         let signal = otlp.signal();
         let place = signal as usize;
@@ -148,7 +148,7 @@ impl<A: MeasuredArguments> Component<A> {
 ///
 /// # Errors
 /// Fails if it is a list or an object.
-pub(super) fn default_of(value: &Value) -> Result<measured::Value, (&'static str, String)> {
+pub(super) fn default_of(value: &Value) -> Result<measured::Value, ArgumentError> {
     Ok(match value {
         Value::Bool(value) => measured::Value::Bool(*value),
         Value::Number(Number::Float(number)) => measured::Value::Double(*number),

@@ -23,6 +23,7 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use connectors::{
     Buckets,
     servicegraph::{ServiceGraph, Settings},
@@ -112,7 +113,7 @@ impl Default for Store {
 }
 
 impl Store {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument| Err((argument, "must be greater than 0".to_owned()));
         match (self.max_items, self.ttl) {
             (0, _) => refuse("max_items"),
@@ -123,7 +124,7 @@ impl Store {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for (argument, value) in [
             ("cache_loop", self.cache_loop),
             ("store_expiration_loop", self.store_expiration_loop),

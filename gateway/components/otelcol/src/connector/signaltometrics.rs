@@ -24,6 +24,7 @@
 //! }
 //! ```
 
+use common::ArgumentError;
 use connectors::{
     Buckets,
     measured::{Definition, Kind, Settings, Wanted},
@@ -157,7 +158,7 @@ pub struct Single {
 }
 
 impl Attribute {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match &self.default_value {
             Some(_) if self.optional => Err((
                 "default_value",
@@ -181,7 +182,7 @@ impl Attribute {
 }
 
 /// A metric's type and value expressions.
-struct Made<'a> {
+struct MetricSpec<'a> {
     block: &'static str,
     kind: Kind,
     values: Vec<&'a String>,
@@ -196,23 +197,23 @@ impl<const LEVEL: usize> Metric<LEVEL> {
     const LEVEL: Level = Level::ALL[LEVEL];
 
     /// Returns the metric types whose blocks are set.
-    fn made(&self) -> impl Iterator<Item = Made<'_>> {
-        let histogram = self.histogram.as_ref().map(|it| Made {
+    fn specs(&self) -> impl Iterator<Item = MetricSpec<'_>> {
+        let histogram = self.histogram.as_ref().map(|it| MetricSpec {
             block: "histogram",
             kind: Kind::Histogram(Buckets::Explicit(it.buckets.clone())),
             values: values(&it.value, &it.count),
         });
-        let exponential = self.exponential_histogram.as_ref().map(|it| Made {
+        let exponential = self.exponential_histogram.as_ref().map(|it| MetricSpec {
             block: "exponential_histogram",
             kind: Kind::Histogram(Buckets::Exponential(it.max_size as usize)),
             values: values(&it.value, &it.count),
         });
-        let sum = self.sum.as_ref().map(|it| Made {
+        let sum = self.sum.as_ref().map(|it| MetricSpec {
             block: "sum",
             kind: Kind::Sum,
             values: vec![&it.value],
         });
-        let gauge = self.gauge.as_ref().map(|it| Made {
+        let gauge = self.gauge.as_ref().map(|it| MetricSpec {
             block: "gauge",
             kind: Kind::Gauge,
             values: vec![&it.value],
@@ -224,12 +225,12 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         if self.name.is_empty() {
             return Err(Invalid::from(("name", "must not be empty".to_owned())));
         }
-        let mut made = self.made();
-        let Some(first) = made.next() else {
+        let mut specs = self.specs();
+        let Some(first) = specs.next() else {
             let why = "one of histogram, exponential_histogram, sum or gauge is required";
             return Err(Invalid::from(why));
         };
-        if let Some(second) = made.next() {
+        if let Some(second) = specs.next() {
             let why = format!("and {} are mutually exclusive", first.block);
             return Err(Invalid::from((second.block, why)));
         }
@@ -260,20 +261,26 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         Ok(())
     }
 
-    fn measure(&self, made: &Made<'_>) -> Result<Measure, Vec<Wrong>> {
+    fn measure(&self, specs: &MetricSpec<'_>) -> Result<Measure, Vec<Wrong>> {
         let signal = signal_with(Self::LEVEL);
-        Measure::new(signal, Self::LEVEL, &self.conditions, &made.values, pattern)
+        Measure::new(
+            signal,
+            Self::LEVEL,
+            &self.conditions,
+            &specs.values,
+            pattern,
+        )
     }
 
     fn definitions(metrics: &[Self]) -> Result<Vec<Definition>, Vec<Wrong>> {
         let definitions = metrics.iter().flat_map(|metric| {
-            metric.made().map(|made| {
+            metric.specs().map(|specs| {
                 Ok(Definition {
                     name: metric.name.clone(),
                     description: metric.description.clone(),
                     unit: metric.unit.clone(),
-                    measure: metric.measure(&made)?,
-                    kind: made.kind,
+                    measure: metric.measure(&specs)?,
+                    kind: specs.kind,
                     attributes: metric.attributes.iter().map(Attribute::build).collect(),
                     resource: metric
                         .include_resource_attributes
@@ -346,14 +353,14 @@ mod tests {
                     start_time)\"\ncount = \"Int(AdjustedCount())\"\n}\ninclude_resource_attributes {\n\
                     key = \"service.name\"\n}\nattributes {\nkey = \"a\"\noptional = true\n}\n}\n\
                     logs {\nname = \"n\"\nsum {\nvalue = \"1\"\n}\n}";
-        let made = settings(text, Signal::Traces).unwrap();
+        let specs = settings(text, Signal::Traces).unwrap();
         let instance = (
             "signaltometrics.service.instance.id".to_owned(),
             "me".to_owned(),
         );
-        assert_eq!(made.added, [instance]);
-        let [took] = &made.definitions[..] else {
-            panic!("{:?}", made.definitions);
+        assert_eq!(specs.added, [instance]);
+        let [took] = &specs.definitions[..] else {
+            panic!("{:?}", specs.definitions);
         };
         assert!(
             matches!(&took.kind, Kind::Histogram(Buckets::Explicit(bounds)) if bounds.len() == 16)

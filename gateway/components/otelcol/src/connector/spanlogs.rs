@@ -128,7 +128,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    lines: Lines,
+    log_lines: SpanLogger,
     output: Fanout,
 }
 
@@ -140,7 +140,7 @@ impl graph::Component for Component {
         let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
         Ok(Self {
             ctx,
-            lines: Lines(arguments),
+            log_lines: SpanLogger(arguments),
             output,
         })
     }
@@ -158,12 +158,12 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
 impl Component {
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let message = format!(
                 "{} accepts only traces, not {}",
@@ -177,7 +177,7 @@ impl Component {
         let body = body.map_err(|error| malformed(error.to_string()))?;
         let request = ExportTraceServiceRequest::decode(body);
         let request = request.map_err(|error| malformed(error.to_string()))?;
-        let (records, logs) = self.lines.of(&request, clock::nanoseconds());
+        let (records, logs) = self.log_lines.of(&request, clock::nanoseconds());
         let made = (Signal::Logs, records, logs.encode_to_vec());
         forward(&self.ctx, &self.output, batch, made).await
     }
@@ -185,13 +185,13 @@ impl Component {
 
 /// Converts spans to log records.
 #[derive(Debug)]
-struct Lines(Arguments);
+struct SpanLogger(Arguments);
 
 /// The fields of a line, with unique keys in order of first insertion.
 #[derive(Clone, Default)]
-struct Pairs<'a>(Vec<(&'a str, Option<AnyValue>)>);
+struct LogFields<'a>(Vec<(&'a str, Option<AnyValue>)>);
 
-impl<'a> Pairs<'a> {
+impl<'a> LogFields<'a> {
     fn put(&mut self, key: &'a str, value: Option<AnyValue>) {
         match self.0.iter_mut().find(|(known, _)| *known == key) {
             Some((_, present)) => *present = value,
@@ -217,7 +217,7 @@ fn any_text(text: String) -> Option<AnyValue> {
     Some(AnyValue { value })
 }
 
-impl Lines {
+impl SpanLogger {
     /// Converts a request received at `now`. Also returns the number of records.
     fn of(&self, request: &ExportTraceServiceRequest, now: u64) -> (u64, ExportLogsServiceRequest) {
         let (mut records, mut resource_logs) = (0, Vec::new());
@@ -251,14 +251,14 @@ impl Lines {
                 .iter()
                 .map(|byte| format!("{byte:02x}"))
                 .collect();
-            let mut process = Pairs::default();
+            let mut process = LogFields::default();
             self.put_process(&mut process, resource);
             process.put_text(&keys.trace_id_key, trace.clone());
             let is_new = last_trace.replace(&span.trace_id) != Some(&span.trace_id);
             if arguments.processes && is_new {
                 log_records.push(self.record("process", &process));
             }
-            let mut pairs = Pairs::default();
+            let mut pairs = LogFields::default();
             self.put_span(&mut pairs, span, scope.scope.as_ref());
             self.put_process(&mut pairs, resource);
             pairs.put_text(&keys.trace_id_key, trace);
@@ -285,7 +285,7 @@ impl Lines {
 
     fn put_span<'a>(
         &'a self,
-        pairs: &mut Pairs<'a>,
+        pairs: &mut LogFields<'a>,
         span: &Span,
         scope: Option<&InstrumentationScope>,
     ) {
@@ -315,21 +315,21 @@ impl Lines {
         pairs.put_attributes(&self.0.span_attributes, &span.attributes);
     }
 
-    fn put_process<'a>(&'a self, pairs: &mut Pairs<'a>, resource: &[KeyValue]) {
+    fn put_process<'a>(&'a self, pairs: &mut LogFields<'a>, resource: &[KeyValue]) {
         let service = resource.iter().find(|it| it.key == SERVICE_NAME);
         let service = service.map(|it| plain(it.value.as_ref()));
         pairs.put_text(&self.0.overrides.service_key, service.unwrap_or_default());
         pairs.put_attributes(&self.0.process_attributes, resource);
     }
 
-    fn record(&self, kind: &str, pairs: &Pairs<'_>) -> LogRecord {
+    fn record(&self, kind: &str, pairs: &LogFields<'_>) -> LogRecord {
         let texts = pairs
             .0
             .iter()
             .map(|(key, value)| (*key, plain(value.as_ref())));
         let texts: Vec<_> = texts.collect();
         let line = logfmt::line(texts.iter().map(|(key, text)| (*key, text.as_str())));
-        let mut attributes = Pairs::default();
+        let mut attributes = LogFields::default();
         attributes.put_text(&self.0.overrides.logs_instance_tag, kind.to_owned());
         for (key, value) in &pairs.0 {
             if self.0.labels.iter().any(|label| label == key) {
@@ -415,9 +415,9 @@ mod tests {
     }
 
     /// Returns the lines for a configuration, each prefixed with its record's attributes.
-    fn lines(text: &str) -> Vec<String> {
+    fn log_lines(text: &str) -> Vec<String> {
         let arguments = decode(&format!("{text}\noutput {{ }}")).unwrap();
-        let (count, logs) = Lines(arguments).of(&request(), 400);
+        let (count, logs) = SpanLogger(arguments).of(&request(), 400);
         let scopes = logs.resource_logs.into_iter().flat_map(|it| it.scope_logs);
         let records = scopes.flat_map(|scope| scope.log_records).map(|record| {
             assert_eq!(record.observed_time_unix_nano, 400);
@@ -435,18 +435,21 @@ mod tests {
     #[test]
     fn each_line_type_is_opt_in() {
         let tid = "ab".repeat(16);
-        assert_eq!(lines(""), [""; 0]);
+        assert_eq!(log_lines(""), [""; 0]);
         let root = format!("span=\"GET /\" dur=250ns status=Error svc=shop tid={tid}");
         let query = format!("span=query dur=250ns svc=shop tid={tid}");
         let found = [
             format!("[traces:span] {root}"),
             format!("[traces:span] {query}"),
         ];
-        assert_eq!(lines("spans = true"), found);
-        assert_eq!(lines("roots = true"), [format!("[traces:root] {root}")]);
+        assert_eq!(log_lines("spans = true"), found);
+        assert_eq!(log_lines("roots = true"), [format!("[traces:root] {root}")]);
         let process = format!("[traces:process] svc=shop tid={tid}");
-        assert_eq!(lines("processes = true"), [process]);
-        assert_eq!(lines("events = true"), [format!("[traces:event] {root}")]);
+        assert_eq!(log_lines("processes = true"), [process]);
+        assert_eq!(
+            log_lines("events = true"),
+            [format!("[traces:event] {root}")]
+        );
     }
 
     #[test]
@@ -457,7 +460,7 @@ mod tests {
 
     #[test]
     fn attributes_appear_in_lines_and_as_labels() {
-        let found = lines(
+        let found = log_lines(
             "events = true
             event_attributes = [\"message\"]
             span_attributes = [\"otel.library.name\", \"http.status\", \"absent\"]

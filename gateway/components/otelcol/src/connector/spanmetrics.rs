@@ -29,6 +29,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use common::ArgumentError;
 use connectors::{
     Buckets,
     spanmetrics::{DEFAULT_DIMENSIONS, Settings, SpanMetrics, Unit},
@@ -148,7 +149,7 @@ pub struct Dimension {
 }
 
 impl Dimension {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument, why: &str| Err((argument, why.to_owned()));
         let is_set = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
         match (is_set(&self.name), is_set(&self.glob)) {
@@ -200,7 +201,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (&self.explicit, &self.exponential) {
             (Some(_), Some(_)) => Err((
                 "exponential",
@@ -268,7 +269,7 @@ pub struct Exponential {
 }
 
 impl Exponential {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_size {
             0 => Err(("max_size", "must be greater than 0".to_owned())),
             _ => Ok(()),
@@ -289,7 +290,7 @@ pub struct Events {
 }
 
 impl Events {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.enabled && self.dimensions.is_empty() {
             true => Err((
                 "enabled",
@@ -312,7 +313,7 @@ pub struct Exemplars {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.metrics_flush_interval.is_zero() {
             let why = "must be greater than 0".to_owned();
             return Err(("metrics_flush_interval", why));

@@ -34,6 +34,7 @@ mod action;
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Context, Effects, Refusal},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -72,12 +73,12 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.selections().map(drop)
     }
 
     /// Compiles the item selection for each signal that has an output.
-    fn selections(&self) -> Result<Vec<(Signal, Selection)>, (&'static str, String)> {
+    fn selections(&self) -> Result<Vec<(Signal, Selection)>, ArgumentError> {
         let outputs = [
             (Signal::Logs, &self.output.logs),
             (Signal::Metrics, &self.output.metrics),

@@ -29,6 +29,7 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Merging, Metadata, Refusal, RefusalKind},
     graph::{self, ComponentContext},
@@ -71,7 +72,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if (1..self.send_batch_size).contains(&self.max_size()) {
             let reason = format!(
                 "must not be less than send_batch_size = {}",

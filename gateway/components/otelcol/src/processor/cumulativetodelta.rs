@@ -25,6 +25,7 @@ mod journal;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext},
@@ -35,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 use self::journal::Journals;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    matching::{MatchType, Texts},
-    series::{Sending, Tenants, convert, forward, lock},
+    matching::{MatchType, StringMatcher},
+    series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
@@ -52,10 +53,10 @@ pub struct Arguments {
     initial_value: InitialValue,
     /// Converts only matching metrics. By default, all are converted.
     #[block]
-    include: Option<Choice>,
+    include: Option<MetricFilter>,
     /// Skips matching metrics. Takes precedence over `include`.
     #[block]
-    exclude: Option<Choice>,
+    exclude: Option<MetricFilter>,
     /// Where to send the metrics.
     #[block]
     output: Output,
@@ -82,7 +83,7 @@ pub enum InitialValue {
 /// Selects metrics by name, type or both.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Choice {
+pub struct MetricFilter {
     /// Metric names, or unanchored regular expressions.
     #[attr(default)]
     metrics: Vec<String>,
@@ -105,12 +106,12 @@ pub enum MetricType {
     Histogram,
 }
 
-impl Choice {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+impl MetricFilter {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.names().map(drop)
     }
 
-    fn names(&self) -> Result<Option<Texts>, (&'static str, String)> {
+    fn names(&self) -> Result<Option<StringMatcher>, ArgumentError> {
         match (self.match_type, &self.metrics[..]) {
             (None, []) => Ok(None),
             (None, _) => {
@@ -120,7 +121,7 @@ impl Choice {
             }
             (Some(_), []) => Err(("metrics", "must be set together with match_type".to_owned())),
             (Some(by), metrics) => {
-                let names = Texts::new(by, metrics);
+                let names = StringMatcher::new(by, metrics);
                 let wrong = |error| ("metrics", format!("is invalid: {error}"));
                 names.map(Some).map_err(wrong)
             }
@@ -130,20 +131,20 @@ impl Choice {
 
 /// A compiled metric selector.
 #[derive(Debug, Default)]
-struct Chosen {
-    names: Option<Texts>,
+struct MetricMatcher {
+    names: Option<StringMatcher>,
     types: Vec<MetricType>,
 }
 
-impl Chosen {
-    fn new(choice: Option<&Choice>) -> Result<Self, String> {
-        let Some(choice) = choice else {
+impl MetricMatcher {
+    fn new(filter: Option<&MetricFilter>) -> Result<Self, String> {
+        let Some(filter) = filter else {
             return Ok(Self::default());
         };
-        let names = choice.names();
+        let names = filter.names();
         Ok(Self {
             names: names.map_err(|(name, reason)| format!("{name} {reason}"))?,
-            types: choice.metric_types.clone(),
+            types: filter.metric_types.clone(),
         })
     }
 
@@ -176,15 +177,15 @@ pub struct Component {
     max_staleness: Duration,
     initial_value: InitialValue,
     /// The include and exclude selectors.
-    chosen: Arc<(Chosen, Chosen)>,
-    kept: Arc<Kept>,
+    matchers: Arc<(MetricMatcher, MetricMatcher)>,
+    state: Arc<ReloadState>,
     output: Arc<dyn Consumer>,
 }
 
 /// State that is kept across reloads.
 #[derive(Default)]
-struct Kept {
-    tenants: Tenants<Deltas>,
+struct ReloadState {
+    tenants: TenantStates<Deltas>,
     journals: Journals,
 }
 
@@ -209,10 +210,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let age = Some(self.max_staleness).filter(|age| !age.is_zero());
-        let journals = self.kept.journals.merge(&self.ctx, age, stop.clone());
+        let journals = self.state.journals.merge(&self.ctx, age, stop.clone());
         let sweep = async {
             match age {
-                Some(age) => self.kept.tenants.sweep(age, stop).await,
+                Some(age) => self.state.tenants.sweep(age, stop).await,
                 None => stop.cancelled().await,
             }
         };
@@ -223,7 +224,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
@@ -233,45 +234,45 @@ impl Component {
         ctx: ComponentContext,
         output: Arc<dyn Consumer>,
     ) -> Result<Self, String> {
-        let include = Chosen::new(arguments.include.as_ref())?;
-        let exclude = Chosen::new(arguments.exclude.as_ref())?;
+        let include = MetricMatcher::new(arguments.include.as_ref())?;
+        let exclude = MetricMatcher::new(arguments.exclude.as_ref())?;
         Ok(Self {
             max_staleness: arguments.max_staleness,
             initial_value: arguments.initial_value,
-            chosen: Arc::new((include, exclude)),
-            kept: ctx.reload_state(),
+            matchers: Arc::new((include, exclude)),
+            state: ctx.reload_state(),
             output,
             ctx,
         })
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
-        let deltas = self.kept.tenants.of(&tenant);
-        let journal = self.kept.journals.of(&self.ctx, &tenant, &deltas).await?;
+        let deltas = self.state.tenants.of(&tenant);
+        let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
         let first = match self.initial_value {
             InitialValue::Auto => First::Since(journal.begun()),
             InitialValue::Keep => First::Kept,
             InitialValue::Drop => First::Dropped,
         };
-        let chosen = self.chosen.clone();
+        let matchers = self.matchers.clone();
         let converted = convert(&self.ctx, &batch, move |body| {
-            let is_chosen = |metric: Metric<'_>| is_chosen(&chosen, metric);
-            let totals = totals(&body, is_chosen).map_or(body.clone(), Bytes::from);
-            let (converted, parts) = lock(&deltas).convert(&body, first, is_chosen);
+            let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
+            let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
+            let (converted, parts) = lock(&deltas).convert(&body, first, is_selected);
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
-            (totals, converted, Sending::new(deltas, parts))
+            (totals, converted, PendingChange::new(deltas, parts))
         });
-        let (totals, converted, sending) = converted.await?;
+        let (totals, converted, pending_change) = converted.await?;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.merge(journal.note(&tenant, totals));
-        staged.effects.then(move || sending.arrive());
+        staged.merge(journal.stage(&tenant, totals));
+        staged.effects.then(move || pending_change.commit());
         Ok(staged)
     }
 }
 
-fn is_chosen((include, exclude): &(Chosen, Chosen), metric: Metric<'_>) -> bool {
+fn is_selected((include, exclude): &(MetricMatcher, MetricMatcher), metric: Metric<'_>) -> bool {
     let (named, typed) = include.has(metric);
     let is_included = named != Some(false) && typed != Some(false);
     is_included && !matches!(exclude.has(metric), (Some(true), _) | (_, Some(true)))

@@ -21,7 +21,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::clock;
+use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext},
@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    series::{Sending, Tenants, convert, forward, lock},
+    series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
@@ -54,7 +54,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_stale.is_zero() {
             true => Err(("max_stale", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -75,7 +75,7 @@ pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
-    tenants: Arc<Tenants<Totals>>,
+    tenants: Arc<TenantStates<Totals>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -106,7 +106,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
@@ -125,18 +125,18 @@ impl Component {
         }
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
         let converted = convert(&self.ctx, &batch, move |body| {
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());
             // The guard is created here so that the change is rolled back if the caller is
             // cancelled.
-            (converted, Sending::new(totals, brought))
+            (converted, PendingChange::new(totals, brought))
         });
-        let (converted, sending) = converted.await?;
+        let (converted, pending_change) = converted.await?;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.effects.then(move || sending.arrive());
+        staged.effects.then(move || pending_change.commit());
         Ok(staged)
     }
 }

@@ -28,6 +28,7 @@
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -203,7 +204,7 @@ impl Logs {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let is_new = !self.trace_conditions.is_empty()
             || !self.metric_conditions.is_empty()
             || !self.log_conditions.is_empty();

@@ -23,6 +23,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, QueueRole, Refusal,
@@ -47,7 +48,7 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The ledger reason for superseded data points.
-const PASSED: &str = "not_latest";
+const SUPERSEDED: &str = "not_latest";
 
 /// Arguments of `otelcol.processor.interval`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -79,7 +80,7 @@ pub struct Passthrough {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.interval.is_zero() {
             true => Err(("interval", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -89,7 +90,7 @@ impl Arguments {
 
 impl Passthrough {
     /// Whether a metric is held until the next interval.
-    fn waits(self, metric: Metric<'_>) -> bool {
+    fn is_held(self, metric: Metric<'_>) -> bool {
         // `AggregationTemporality`.
         const CUMULATIVE: i32 = 2;
         match metric.kind() {
@@ -109,7 +110,7 @@ impl Passthrough {
         edit(Signal::Metrics, body, |resource| {
             resource.each(&mut |scope| {
                 scope.each(&mut |metric| {
-                    if self.waits(Metric::new(metric.bytes())) != waiting {
+                    if self.is_held(Metric::new(metric.bytes())) != waiting {
                         metric.remove();
                     }
                 });
@@ -132,11 +133,11 @@ pub struct Component {
     ctx: ComponentContext,
     passthrough: Passthrough,
     backlog: Backlog,
-    outlet: Arc<Outlet>,
+    shared: Arc<SharedState>,
 }
 
 /// State shared by the workers of all tenants.
-struct Outlet {
+struct SharedState {
     ctx: ComponentContext,
     interval: Duration,
     intake: Intake,
@@ -163,7 +164,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let work = |key, queue| Worker::run(self.outlet.clone(), key, queue, stop.clone());
+        let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
 }
@@ -173,7 +174,7 @@ impl Component {
         Self {
             passthrough: arguments.passthrough,
             backlog: Backlog::new(ctx.clone()),
-            outlet: Arc::new(Outlet {
+            shared: Arc::new(SharedState {
                 interval: arguments.interval,
                 intake: Intake::behind_backlog(&ctx),
                 output,
@@ -183,7 +184,7 @@ impl Component {
         }
     }
 
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let (signal, body) = request(&batch)?;
         if signal != Signal::Metrics {
             let message = format!("{} accepts only metrics, not {signal}", self.ctx.id());
@@ -209,7 +210,7 @@ impl Component {
                 let items = count_items(signal, &passing);
                 batch.payload = Payload::Otlp(Otlp::plain(signal, items, passing));
             }
-            staged.merge(self.outlet.output.consume(batch).await?);
+            staged.merge(self.shared.output.consume(batch).await?);
         }
         Ok(staged)
     }
@@ -217,13 +218,13 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
 /// Collects the latest data points of one tenant.
 struct Worker {
-    outlet: Arc<Outlet>,
+    shared: Arc<SharedState>,
     queue: wal::Queue,
     latest: Latest,
     /// The records read so far, each with its number of superseded data points.
@@ -234,16 +235,16 @@ struct Worker {
 
 impl Worker {
     async fn run(
-        outlet: Arc<Outlet>,
+        shared: Arc<SharedState>,
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), String> {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
-        let mut ticks = interval_at(Instant::now() + outlet.interval, outlet.interval);
+        let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut worker = Self {
-            outlet,
+            shared,
             queue,
             latest: Latest::default(),
             records: Vec::new(),
@@ -293,9 +294,9 @@ impl Worker {
                 context: self.context.clone(),
                 payload: Payload::Otlp(otlp),
             };
-            let outlet = &self.outlet;
-            while let Err(refusal) = outlet.intake.submit(&*outlet.output, batch.clone()).await {
-                let component = outlet.ctx.id();
+            let shared = &self.shared;
+            while let Err(refusal) = shared.intake.submit(&*shared.output, batch.clone()).await {
+                let component = shared.ctx.id();
                 if !refusal.is_retryable() {
                     tracing::error!(%component, "dropping metrics after a permanent error: {refusal}");
                     refused = Some(refusal.reason);
@@ -308,11 +309,11 @@ impl Worker {
             }
         }
         self.latest = Latest::default();
-        for (position, passed) in self.records.drain(..) {
-            let dropped = [(PASSED, passed)];
+        for (position, superseded) in self.records.drain(..) {
+            let dropped = [(SUPERSEDED, superseded)];
             let outcome = match refused {
                 Some(reason) => wal::Outcome::Dropped { reason },
-                None if passed == 0 => wal::Outcome::Delivered,
+                None if superseded == 0 => wal::Outcome::Delivered,
                 None => wal::Outcome::Mixed { dropped: &dropped },
             };
             self.queue.settle(position, outcome);

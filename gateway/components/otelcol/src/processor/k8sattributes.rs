@@ -34,8 +34,8 @@ mod cluster;
 mod enricher;
 mod image;
 mod metadata;
+mod metadata_wait;
 mod object;
-mod patience;
 mod rules;
 mod table;
 mod view;
@@ -66,7 +66,7 @@ use super::{
 };
 
 /// How often to evict deleted pods when there are no other events.
-const TIDY_INTERVAL: Duration = Duration::from_secs(30);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Arguments of `otelcol.processor.k8sattributes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -155,7 +155,7 @@ pub struct Pods {
     arguments: Arguments,
     enricher: Enricher,
     state: watch::Sender<State>,
-    ways: Gauge,
+    table_size: Gauge,
 }
 
 impl Processor for Pods {
@@ -172,11 +172,11 @@ impl Processor for Pods {
             "otelcol_otelsvc_k8s_ip_lookup_miss",
             "Resources that could not be matched to a pod",
         );
-        let ways = "Number of identifiers, such as IP addresses and UIDs, in the pod table";
+        let table_size = "Number of identifiers, such as IP addresses and UIDs, in the pod table";
         Ok(Self {
             enricher: Enricher::new(&arguments, misses)?,
             state: watch::Sender::default(),
-            ways: meters::gauge(ctx, "otelcol_otelsvc_k8s_pod_table_size", ways),
+            table_size: meters::gauge(ctx, "otelcol_otelsvc_k8s_pod_table_size", table_size),
             arguments,
             ctx: ctx.clone(),
         })
@@ -212,7 +212,7 @@ impl Processor for Pods {
                 Ok(())
             }
             false => stop
-                .run_until_cancelled(self.look())
+                .run_until_cancelled(self.watch_cluster())
                 .await
                 .unwrap_or(Ok(())),
         };
@@ -238,21 +238,26 @@ enum State {
 }
 
 /// The component's watches, kept across reloads so that the cache stays warm.
-type Kept = Mutex<Option<Arc<Cluster>>>;
+type SharedCluster = Mutex<Option<Arc<Cluster>>>;
 
 impl Pods {
     fn keep(&self, cluster: Option<Arc<Cluster>>) {
-        let kept = self.ctx.reload_state::<Kept>();
+        let kept = self.ctx.reload_state::<SharedCluster>();
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
 
     /// Watches the cluster and reports health until cancelled.
-    async fn look(&self) -> Result<(), String> {
-        let sight = self.arguments.filter.sight(self.arguments.auth_type)?;
-        let cluster = Cluster::seen(&sight);
+    async fn watch_cluster(&self) -> Result<(), String> {
+        let watch_scope = self
+            .arguments
+            .filter
+            .watch_scope(self.arguments.auth_type)?;
+        let cluster = Cluster::shared(&watch_scope);
         let table = self.enricher.table();
-        cluster.show(table, &self.enricher.wanted()).await?;
-        self.enricher.see(cluster.view());
+        cluster
+            .subscribe_table(table, &self.enricher.wanted())
+            .await?;
+        self.enricher.set_cache(cluster.view());
         self.keep(Some(cluster.clone()));
         let mut status = cluster.view().status();
         self.wait_for_pods(&mut status).await;
@@ -263,10 +268,10 @@ impl Pods {
                 Some(problem) => Health::unhealthy(problem),
                 None => Health::healthy(""),
             });
-            self.ways
-                .set(i64::try_from(table.tidy()).unwrap_or(i64::MAX));
+            self.table_size
+                .set(i64::try_from(table.evict_expired()).unwrap_or(i64::MAX));
             // A timeout just triggers the next eviction.
-            let _ = timeout(TIDY_INTERVAL, status.changed()).await;
+            let _ = timeout(EVICTION_INTERVAL, status.changed()).await;
         }
     }
 

@@ -1,5 +1,6 @@
 //! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
+use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
     AttributeValue, Attributes, LogRecord, Metric, Resource, Scope, Signal, Span, edit::Encoded,
@@ -78,7 +79,7 @@ pub(super) struct AttributeBlock {
 }
 
 impl AttributeBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.key.is_empty() {
             return Err(("key", "must not be empty".to_owned()));
         }
@@ -161,7 +162,7 @@ pub(super) struct Selection {
 
 /// The match state after checking an item's resource or scope.
 #[derive(Clone, Copy)]
-pub(super) struct Open {
+pub(super) struct MatchState {
     /// Whether `include` can still match.
     include: bool,
     /// Whether `exclude` can still match.
@@ -177,7 +178,7 @@ impl Selection {
         signal: Signal,
         include: Option<&MatchBlock>,
         exclude: Option<&MatchBlock>,
-    ) -> Result<Self, (&'static str, String)> {
+    ) -> Result<Self, ArgumentError> {
         let compile = |name, block: Option<&MatchBlock>| match block {
             None => Ok(None),
             Some(block) => Matcher::new(signal, block)
@@ -190,8 +191,8 @@ impl Selection {
     }
 
     /// Checks a resource. Returns `None` if none of its items can be selected.
-    pub(super) fn resource(&self, resource: Resource<'_>) -> Option<Open> {
-        let all = Open {
+    pub(super) fn resource(&self, resource: Resource<'_>) -> Option<MatchState> {
+        let all = MatchState {
             include: true,
             exclude: true,
         };
@@ -199,19 +200,19 @@ impl Selection {
     }
 
     /// Checks a scope. Returns `None` if none of its items can be selected.
-    pub(super) fn scope(&self, open: Open, scope: Scope<'_>) -> Option<Open> {
+    pub(super) fn scope(&self, open: MatchState, scope: Scope<'_>) -> Option<MatchState> {
         self.narrow(open, |matcher| matcher.has_scope(scope))
     }
 
     /// Whether a log record, span or metric is selected.
-    pub(super) fn entry(&self, open: Open, entry: &[u8]) -> bool {
+    pub(super) fn entry(&self, open: MatchState, entry: &[u8]) -> bool {
         self.narrow(open, |matcher| matcher.item.matches(entry))
             .is_some_and(|open| !open.exclude)
     }
 
-    fn narrow(&self, open: Open, matches: impl Fn(&Matcher) -> bool) -> Option<Open> {
+    fn narrow(&self, open: MatchState, matches: impl Fn(&Matcher) -> bool) -> Option<MatchState> {
         let include = open.include && self.include.as_ref().is_none_or(&matches);
-        include.then(|| Open {
+        include.then(|| MatchState {
             include,
             exclude: open.exclude && self.exclude.as_ref().is_some_and(&matches),
         })
@@ -221,9 +222,9 @@ impl Selection {
 /// A match block, compiled for a signal.
 #[derive(Debug)]
 struct Matcher {
-    services: Option<Texts>,
-    resources: Vec<Wanted>,
-    libraries: Vec<(Texts, Option<Texts>)>,
+    services: Option<StringMatcher>,
+    resources: Vec<AttributeMatcher>,
+    libraries: Vec<(StringMatcher, Option<StringMatcher>)>,
     item: Item,
 }
 
@@ -231,17 +232,17 @@ struct Matcher {
 #[derive(Debug)]
 enum Item {
     Log {
-        bodies: Option<Texts>,
-        severity_texts: Option<Texts>,
+        bodies: Option<StringMatcher>,
+        severity_texts: Option<StringMatcher>,
         severity: Option<SeverityBlock>,
-        attributes: Vec<Wanted>,
+        attributes: Vec<AttributeMatcher>,
     },
     Span {
-        names: Option<Texts>,
-        kinds: Option<Texts>,
-        attributes: Vec<Wanted>,
+        names: Option<StringMatcher>,
+        kinds: Option<StringMatcher>,
+        attributes: Vec<AttributeMatcher>,
     },
-    Metric(Texts),
+    Metric(StringMatcher),
 }
 
 impl Matcher {
@@ -251,10 +252,13 @@ impl Matcher {
         let by = block.match_type;
         let texts = |list: &[String]| match list {
             [] => Ok(None),
-            list => Texts::new(by, list).map(Some),
+            list => StringMatcher::new(by, list).map(Some),
         };
-        let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<Wanted>, String> {
-            blocks.iter().map(|block| Wanted::new(by, block)).collect()
+        let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<AttributeMatcher>, String> {
+            blocks
+                .iter()
+                .map(|block| AttributeMatcher::new(by, block))
+                .collect()
         };
         if signal == Signal::Metrics {
             let names = texts(&block.metric_names)?;
@@ -267,8 +271,13 @@ impl Matcher {
         }
         let library = |block: &LibraryBlock| -> Result<_, String> {
             let version = block.version.as_ref().map(std::slice::from_ref);
-            let version = version.map(|version| Texts::new(by, version)).transpose()?;
-            Ok((Texts::new(by, std::slice::from_ref(&block.name))?, version))
+            let version = version
+                .map(|version| StringMatcher::new(by, version))
+                .transpose()?;
+            Ok((
+                StringMatcher::new(by, std::slice::from_ref(&block.name))?,
+                version,
+            ))
         };
         let attributes = wanted(&block.attributes)?;
         let item = match signal {
@@ -297,7 +306,7 @@ impl Matcher {
     }
 
     fn has_resource(&self, resource: Resource<'_>) -> bool {
-        let serves = |services: &Texts| match resource.attribute("service.name") {
+        let serves = |services: &StringMatcher| match resource.attribute("service.name") {
             Some(name) => services.matches(&name.to_text()),
             None => services.matches(NO_SERVICE),
         };
@@ -310,7 +319,7 @@ impl Matcher {
 
     fn has_scope(&self, scope: Scope<'_>) -> bool {
         self.libraries.iter().all(|(name, version)| {
-            let is_version = |version: &Texts| version.matches(scope.version());
+            let is_version = |version: &StringMatcher| version.matches(scope.version());
             name.matches(scope.name()) && version.as_ref().is_none_or(is_version)
         })
     }
@@ -318,7 +327,7 @@ impl Matcher {
 
 impl Item {
     fn matches(&self, entry: &[u8]) -> bool {
-        let is = |texts: &Option<Texts>, text: &str| {
+        let is = |texts: &Option<StringMatcher>, text: &str| {
             texts.as_ref().is_none_or(|texts| texts.matches(text))
         };
         match self {
@@ -329,7 +338,7 @@ impl Item {
                 attributes,
             } => {
                 let record = LogRecord::new(entry);
-                let has_body = |bodies: &Texts| bodies.matches(&record.body().to_text());
+                let has_body = |bodies: &StringMatcher| bodies.matches(&record.body().to_text());
                 bodies.as_ref().is_none_or(has_body)
                     && is(severity_texts, record.severity_text())
                     && severity.as_ref().is_none_or(|range| range.has(&record))
@@ -352,7 +361,7 @@ impl Item {
     }
 }
 
-fn has_all(wanted: &[Wanted], attributes: &Attributes<'_>) -> bool {
+fn has_all(wanted: &[AttributeMatcher], attributes: &Attributes<'_>) -> bool {
     wanted.iter().all(|wanted| {
         let value = attributes.clone().get(&wanted.key);
         value.is_some_and(|value| wanted.matches(&value))
@@ -420,12 +429,12 @@ impl MatchBlock {
 
 /// Matches a string against a list of alternatives.
 #[derive(Debug)]
-pub(super) enum Texts {
+pub(super) enum StringMatcher {
     Same(Vec<String>),
     Found(Vec<Regex>),
 }
 
-impl Texts {
+impl StringMatcher {
     pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, String> {
         match by {
             MatchType::Strict => Ok(Self::Same(list.to_vec())),
@@ -447,25 +456,25 @@ impl Texts {
 
 /// A required attribute with an optional value.
 #[derive(Debug)]
-struct Wanted {
+struct AttributeMatcher {
     key: String,
-    value: Option<WantedValue>,
+    value: Option<ValueMatcher>,
 }
 
 #[derive(Debug)]
-enum WantedValue {
+enum ValueMatcher {
     Same(protos::edit::Encoded<'static>),
     Found(Regex),
 }
 
-impl Wanted {
+impl AttributeMatcher {
     fn new(by: MatchType, block: &AttributeBlock) -> Result<Self, String> {
         let value = match (by, &block.value) {
             (_, None) => None,
-            (MatchType::Strict, Some(value)) => encode(value).map(WantedValue::Same),
+            (MatchType::Strict, Some(value)) => encode(value).map(ValueMatcher::Same),
             (MatchType::Regexp, Some(Value::String(pattern))) => {
                 let pattern = search(pattern).map_err(|error| error.to_string())?;
-                Some(WantedValue::Found(pattern))
+                Some(ValueMatcher::Found(pattern))
             }
             (MatchType::Regexp, Some(_)) => {
                 let key = &block.key;
@@ -484,14 +493,14 @@ impl Wanted {
         use AttributeValue::{Bool, Double, Int, Text};
         match &self.value {
             None => true,
-            Some(WantedValue::Same(wanted)) => match (wanted.view(), value) {
+            Some(ValueMatcher::Same(wanted)) => match (wanted.view(), value) {
                 (Text(wanted), Text(text)) => wanted == *text,
                 (Bool(wanted), Bool(value)) => wanted == *value,
                 (Int(wanted), Int(number)) => wanted == *number,
                 (Double(wanted), Double(number)) => wanted == *number,
                 _ => false,
             },
-            Some(WantedValue::Found(pattern)) => match value {
+            Some(ValueMatcher::Found(pattern)) => match value {
                 // Unlike `to_text`, this never uses an exponent.
                 Double(number) if number.is_finite() => pattern.is_match(&number.to_string()),
                 Text(_) | Bool(_) | Int(_) | Double(_) => pattern.is_match(&value.to_text()),

@@ -24,6 +24,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
     graph::{self, ComponentContext},
@@ -77,7 +78,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |field, reason: &str| Err((field, reason.to_owned()));
         if self.check_interval.is_zero() {
             return refuse("check_interval", "must be greater than 0");
@@ -115,7 +116,7 @@ impl Arguments {
     }
 
     /// Validates the garbage collection intervals like Alloy, so that configurations stay portable.
-    fn check_intervals(&self) -> Result<(), (&'static str, String)> {
+    fn check_intervals(&self) -> Result<(), ArgumentError> {
         for (floor, ceiling, name) in [
             (
                 self.min_gc_interval_when_hard_limited,

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use common::clock;
+use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext},
@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    series::{Tenants, convert, forward, lock},
+    series::{TenantStates, convert, forward, lock},
 };
 
 /// Arguments of `otelcol.processor.metric_start_time`. Data points that already have a start time,
@@ -78,7 +78,7 @@ pub enum Strategy {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.gc_interval.is_zero() {
             return Err(("gc_interval", "must be greater than 0".to_owned()));
         }
@@ -102,7 +102,7 @@ pub struct Component {
     strategy: Strategy,
     /// Matches the name of the start time metric.
     name: Arc<Regex>,
-    tenants: Arc<Tenants<Starts>>,
+    tenants: Arc<TenantStates<Starts>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -136,7 +136,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
@@ -161,7 +161,7 @@ impl Component {
         })
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let starts = self.tenants.of(&batch.context.tenant);
         let (strategy, name) = (self.strategy, self.name.clone());
         // No rollback is needed if the request is refused: a retry gets the same start times.

@@ -26,6 +26,7 @@ mod tracestate;
 
 use std::{borrow::Cow, sync::Arc};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -125,7 +126,7 @@ pub enum Mode {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let share = f64::from(self.sampling_percentage) / 100.0;
         if !share.is_finite() || share < 0.0 {
             return Err(("sampling_percentage", "must not be negative".to_owned()));
@@ -188,7 +189,7 @@ impl Processor for Sampler {
             Some(Edited { body, items })
         })?;
         let tenant = &batch.context.tenant;
-        for (reason, name) in Reason::ALL {
+        for (reason, name) in DropReason::ALL {
             effects.dropped(ctx.id(), signal, tenant, name, dropped[reason as usize]);
         }
         Ok(())
@@ -197,7 +198,7 @@ impl Processor for Sampler {
 
 /// Why an item is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reason {
+enum DropReason {
     /// Its randomness is below the threshold.
     Sampled,
     /// Its priority attribute requests it.
@@ -206,7 +207,7 @@ enum Reason {
     Undecided,
 }
 
-impl Reason {
+impl DropReason {
     const ALL: [(Self, &'static str); 3] = [
         (Self::Sampled, "sampled"),
         (Self::Priority, "sampling_priority"),
@@ -215,7 +216,7 @@ impl Reason {
 }
 
 /// Number of dropped items per reason.
-type Dropped = [u64; Reason::ALL.len()];
+type Dropped = [u64; DropReason::ALL.len()];
 
 /// The compiled sampling settings.
 #[derive(Debug)]
@@ -239,7 +240,7 @@ enum Method {
 
 /// The sampling state that an item carries from earlier samplers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Past {
+struct SamplingState {
     threshold: Option<Threshold>,
     randomness: Option<Randomness>,
 }
@@ -248,16 +249,16 @@ struct Past {
 #[derive(Default)]
 struct Item<'a> {
     /// `None` if it is invalid.
-    past: Option<Past>,
+    state_before: Option<SamplingState>,
     trace_id: Option<&'a [u8; 16]>,
     /// The value to hash if there is no trace ID.
     attribute: Option<Cow<'a, [u8]>>,
     /// The threshold from its priority attribute.
-    wish: Option<Threshold>,
+    priority_threshold: Option<Threshold>,
 }
 
 /// The decision for an item: keep it with a new sampling state, keep it unchanged, or drop it.
-type Fate = Result<Option<Past>, Reason>;
+type Decision = Result<Option<SamplingState>, DropReason>;
 
 impl Sampler {
     fn of(arguments: &Arguments) -> Self {
@@ -310,24 +311,25 @@ impl Sampler {
         let span = Span::new(message.bytes());
         let mut state = TraceState::parse(span.trace_state());
         let item = Item {
-            past: state.as_ref().map(|state| Past {
+            state_before: state.as_ref().map(|state| SamplingState {
                 threshold: state.threshold,
                 randomness: state.randomness,
             }),
             trace_id: trace_id(span.trace_id()),
             attribute: None,
-            wish: span
+            priority_threshold: span
                 .attributes()
                 .get(PRIORITY)
-                .and_then(|value| wish(&value)),
+                .and_then(|value| priority_threshold(&value)),
         };
         match (self.decide(&item, true), &mut state) {
             (Err(reason), _) => {
                 dropped[reason as usize] += 1;
                 message.remove();
             }
-            (Ok(Some(past)), Some(state)) => {
-                (state.threshold, state.randomness) = (past.threshold, past.randomness);
+            (Ok(Some(state_before)), Some(state)) => {
+                (state.threshold, state.randomness) =
+                    (state_before.threshold, state_before.randomness);
                 let text = state.text();
                 if text != span.trace_state() {
                     message.set_text(TRACE_STATE, text);
@@ -340,15 +342,15 @@ impl Sampler {
     fn log_record(&self, message: &mut Message<'_, '_>, dropped: &mut Dropped) {
         let record = LogRecord::new(message.bytes());
         let attribute = |key: &str| record.attributes().get(key);
-        let past = past(attribute(THRESHOLD), attribute(RANDOMNESS));
+        let state_before = state_before(attribute(THRESHOLD), attribute(RANDOMNESS));
         let item = Item {
-            past,
+            state_before,
             trace_id: trace_id(record.trace_id()).filter(|_| self.by_trace || !self.hashes()),
             attribute: match &*self.from_attribute {
                 "" => None,
                 key => attribute(key).and_then(|value| bytes(&value)),
             },
-            wish: match &*self.priority {
+            priority_threshold: match &*self.priority {
                 "" => None,
                 key => attribute(key).and_then(|value| self.share(&value)),
             },
@@ -358,7 +360,7 @@ impl Sampler {
                 dropped[reason as usize] += 1;
                 message.remove();
             }
-            Ok(Some(new)) if Some(new) != past => message.attributes(|list| {
+            Ok(Some(new)) if Some(new) != state_before => message.attributes(|list| {
                 if let Some(threshold) = new.threshold {
                     list.set(THRESHOLD, Encoded::from(&*threshold.text()));
                 }
@@ -376,53 +378,57 @@ impl Sampler {
 
     /// Decides with the same steps as the Collector's sampler. A span records the randomness used
     /// even if it had none.
-    fn decide(&self, item: &Item<'_>, is_span: bool) -> Fate {
-        let (mut past, randomness) = self.randomness(item, is_span);
-        let mut is_decidable = randomness.is_some() && item.past.is_some();
+    fn decide(&self, item: &Item<'_>, is_span: bool) -> Decision {
+        let (mut state_before, randomness) = self.randomness(item, is_span);
+        let mut is_decidable = randomness.is_some() && item.state_before.is_some();
         if self.hashes() {
             // Hashing on top of another sampler would give wrong adjusted counts.
-            is_decidable &= item.past == Some(Past::default());
+            is_decidable &= item.state_before == Some(SamplingState::default());
         }
         let number = randomness.unwrap_or(Randomness::KEPT);
-        if let Some(past) = &mut past
+        if let Some(state_before) = &mut state_before
             && is_decidable
-            && past
+            && state_before
                 .threshold
                 .is_some_and(|threshold| !threshold.keeps(number))
         {
             // The threshold is inconsistent: it should already have dropped the item.
-            past.threshold = None;
+            state_before.threshold = None;
             is_decidable = false;
         }
         let threshold = match (is_decidable, self.fail_closed) {
-            (true, _) => self.threshold(past.unwrap_or_default()),
+            (true, _) => self.threshold(state_before.unwrap_or_default()),
             (false, true) => Threshold::NEVER,
             (false, false) => Threshold::ALWAYS,
         };
-        let threshold = item.wish.unwrap_or(threshold);
+        let threshold = item.priority_threshold.unwrap_or(threshold);
         if !threshold.keeps(number) {
-            return Err(match (item.wish, is_decidable) {
-                (Some(_), _) => Reason::Priority,
-                (None, true) => Reason::Sampled,
-                (None, false) => Reason::Undecided,
+            return Err(match (item.priority_threshold, is_decidable) {
+                (Some(_), _) => DropReason::Priority,
+                (None, true) => DropReason::Sampled,
+                (None, false) => DropReason::Undecided,
             });
         }
-        Ok(past.map(|past| Past {
+        Ok(state_before.map(|state_before| SamplingState {
             // The threshold can only increase.
-            threshold: past.threshold.max(Some(threshold)),
-            ..past
+            threshold: state_before.threshold.max(Some(threshold)),
+            ..state_before
         }))
     }
 
     /// Returns the sampling state to update, if any, and the item's randomness.
-    fn randomness(&self, item: &Item<'_>, is_span: bool) -> (Option<Past>, Option<Randomness>) {
-        let past = item.past;
+    fn randomness(
+        &self,
+        item: &Item<'_>,
+        is_span: bool,
+    ) -> (Option<SamplingState>, Option<Randomness>) {
+        let state_before = item.state_before;
         let seed = match self.method {
-            Method::Never => return (past, Some(Randomness::KEPT)),
+            Method::Never => return (state_before, Some(Randomness::KEPT)),
             Method::Equalizing(_) | Method::Proportional(_) => {
-                let stated = past.and_then(|past| past.randomness);
-                let of_trace = || past.and(item.trace_id).map(Randomness::of_trace);
-                return (past, stated.or_else(of_trace));
+                let stated = state_before.and_then(|state_before| state_before.randomness);
+                let of_trace = || state_before.and(item.trace_id).map(Randomness::of_trace);
+                return (state_before, stated.or_else(of_trace));
             }
             Method::Hash { seed, .. } => seed,
         };
@@ -430,23 +436,25 @@ impl Sampler {
         let hashed = trace_id.or(item.attribute.as_deref());
         let hashed = hashed.map(|bytes| Randomness::of_hash(bytes, seed));
         let stated = hashed.or(is_span.then_some(Randomness::KEPT));
-        let past = past
-            .filter(|past| *past == Past::default())
-            .map(|past| Past {
+        let state_before = state_before
+            .filter(|state_before| *state_before == SamplingState::default())
+            .map(|state_before| SamplingState {
                 randomness: stated,
-                ..past
+                ..state_before
             });
-        (past, hashed)
+        (state_before, hashed)
     }
 
     /// Returns the threshold for an item with the given sampling state.
-    fn threshold(&self, past: Past) -> Threshold {
+    fn threshold(&self, state_before: SamplingState) -> Threshold {
         match self.method {
             Method::Never => Threshold::NEVER,
             Method::Hash { threshold, .. } => threshold,
-            Method::Equalizing(threshold) => past.threshold.map_or(threshold, |p| p.max(threshold)),
+            Method::Equalizing(threshold) => state_before
+                .threshold
+                .map_or(threshold, |p| p.max(threshold)),
             Method::Proportional(share) => {
-                let before = past.threshold.map_or(1.0, Threshold::probability);
+                let before = state_before.threshold.map_or(1.0, Threshold::probability);
                 let threshold = Threshold::of_probability(before * share, self.precision);
                 threshold.unwrap_or(Threshold::NEVER)
             }
@@ -471,7 +479,7 @@ fn trace_id(bytes: &[u8]) -> Option<&[u8; 16]> {
 }
 
 /// Interprets a span's `sampling.priority`. Some senders encode it as a string.
-fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
+fn priority_threshold(value: &AttributeValue<'_>) -> Option<Threshold> {
     let number = match value {
         AttributeValue::Int(value) => *value as f64,
         AttributeValue::Double(value) => *value,
@@ -486,10 +494,10 @@ fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
 }
 
 /// Parses a log record's sampling attributes. Returns `None` if they are invalid.
-fn past(
+fn state_before(
     threshold: Option<AttributeValue<'_>>,
     randomness: Option<AttributeValue<'_>>,
-) -> Option<Past> {
+) -> Option<SamplingState> {
     let text = |value: Option<AttributeValue<'_>>| match value {
         Some(AttributeValue::Text(text)) if !text.is_empty() => Some(text.to_owned()),
         _ => None,
@@ -498,7 +506,7 @@ fn past(
     let randomness = text(randomness).map(|text| Randomness::parse(&text));
     match (threshold, randomness) {
         (Some(None), _) | (_, Some(None)) => None,
-        (threshold, randomness) => Some(Past {
+        (threshold, randomness) => Some(SamplingState {
             threshold: threshold.flatten(),
             randomness: randomness.flatten(),
         }),

@@ -43,6 +43,7 @@ mod summary;
 
 use std::sync::Arc;
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -114,7 +115,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         Rules::new(self).map(drop)
     }
 }

@@ -22,20 +22,21 @@
 //! }
 //! ```
 
-mod around;
 mod aws;
 mod blocks;
 mod clouds;
+mod detect;
 mod found;
 mod gcp;
+mod host_env;
 mod kubernetes;
 mod local;
-mod look;
 mod system;
 mod toggles;
 
 use std::{sync::Arc, time::Duration};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     graph::{ComponentContext, Health, Port, Processing, Processor},
@@ -44,7 +45,7 @@ use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use self::{around::Around, blocks::Blocks, found::Found};
+use self::{blocks::Blocks, found::DetectedAttributes, host_env::HostEnvironment};
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
@@ -142,7 +143,7 @@ pub enum Detector {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.detectors.is_empty() {
             return Err(("detectors", "must not be empty".to_owned()));
         }
@@ -172,9 +173,9 @@ pub type Component = Processing<Detection>;
 /// Runs the detectors and holds their result.
 pub struct Detection {
     arguments: Arguments,
-    around: Around,
+    host_env: HostEnvironment,
     /// The detected attributes. `None` if the component stopped first.
-    found: SetOnce<Option<Found>>,
+    found: SetOnce<Option<DetectedAttributes>>,
 }
 
 impl Processor for Detection {
@@ -187,7 +188,7 @@ impl Processor for Detection {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            around: Around::new(arguments.timeout)?,
+            host_env: HostEnvironment::new(arguments.timeout)?,
             arguments,
             found: SetOnce::new(),
         })
@@ -218,7 +219,7 @@ impl Processor for Detection {
 
     async fn run(&self, ctx: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
         let looked = stop
-            .run_until_cancelled(self.arguments.look(&self.around))
+            .run_until_cancelled(self.arguments.detect(&self.host_env))
             .await;
         let found = looked.map(|(found, failures)| {
             if !failures.is_empty() {
@@ -235,7 +236,7 @@ impl Processor for Detection {
     }
 }
 
-impl Found {
+impl DetectedAttributes {
     /// Adds the attributes to each resource. Returns `None` if nothing changes.
     fn add_to(&self, signal: Signal, body: &[u8], replaces: bool) -> Option<Vec<u8>> {
         edit(signal, body, |resource| {

@@ -27,15 +27,15 @@ const SWEEP: Duration = Duration::from_secs(60);
 
 /// The series state of each tenant.
 #[derive(Debug)]
-pub(super) struct Tenants<S>(Mutex<HashMap<Tenant, Arc<Mutex<S>>>>);
+pub(super) struct TenantStates<S>(Mutex<HashMap<Tenant, Arc<Mutex<S>>>>);
 
-impl<S> Default for Tenants<S> {
+impl<S> Default for TenantStates<S> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<S: Remembered> Tenants<S> {
+impl<S: Remembered> TenantStates<S> {
     pub(super) fn of(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
         let mut tenants = lock(&self.0);
         match tenants.get(tenant) {
@@ -70,29 +70,29 @@ impl<S: Remembered> Tenants<S> {
 
 /// A request's changes to the series state. They are rolled back on drop unless the request became
 /// durable.
-pub(super) struct Sending<S: Revocable> {
+pub(super) struct PendingChange<S: Revocable> {
     series: Arc<Mutex<S>>,
     parts: S::Parts,
-    has_arrived: AtomicBool,
+    is_committed: AtomicBool,
 }
 
-impl<S: Revocable> Sending<S> {
+impl<S: Revocable> PendingChange<S> {
     pub(super) fn new(series: Arc<Mutex<S>>, parts: S::Parts) -> Self {
         Self {
             series,
             parts,
-            has_arrived: AtomicBool::new(false),
+            is_committed: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn arrive(&self) {
-        self.has_arrived.store(true, Ordering::Relaxed);
+    pub(super) fn commit(&self) {
+        self.is_committed.store(true, Ordering::Relaxed);
     }
 }
 
-impl<S: Revocable> Drop for Sending<S> {
+impl<S: Revocable> Drop for PendingChange<S> {
     fn drop(&mut self) {
-        if !*self.has_arrived.get_mut() {
+        if !*self.is_committed.get_mut() {
             lock(&self.series).take_back(mem::take(&mut self.parts));
         }
     }

@@ -21,6 +21,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -123,7 +124,7 @@ pub enum Code {
 }
 
 impl ToAttributes {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.patterns()
             .map(drop)
             .map_err(|reason| ("rules", reason))
@@ -157,7 +158,7 @@ impl StatusBlock {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let has_name = self.name.as_ref().is_some_and(|name| {
             !name.from_attributes.is_empty()
                 || name
@@ -173,7 +174,7 @@ impl Arguments {
         self.selection().map(drop)
     }
 
-    fn selection(&self) -> Result<Selection, (&'static str, String)> {
+    fn selection(&self) -> Result<Selection, ArgumentError> {
         Selection::new(Signal::Traces, self.include.as_ref(), self.exclude.as_ref())
     }
 }

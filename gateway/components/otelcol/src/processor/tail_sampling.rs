@@ -47,6 +47,7 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     delivery::{Backlog, Intake},
@@ -57,10 +58,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     conditions::Conditions,
-    meters::Meters,
+    meters::SamplingMetrics,
     policies::Policies,
     traces::Rules,
-    worker::{Common, Worker},
+    worker::{SharedState, Worker},
 };
 use super::super::{
     ConsumerHandle, DebugMetrics, Output,
@@ -132,7 +133,7 @@ const SAMPLED_CACHE: &str = "sampled_cache_size";
 const NOT_SAMPLED_CACHE: &str = "non_sampled_cache_size";
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument, why: &str| Err((argument, why.to_owned()));
         if self.decision_wait < Duration::from_millis(1) {
             return refuse("decision_wait", "must be greater than 0");
@@ -205,7 +206,7 @@ pub struct Exports {
 pub struct Component {
     ctx: ComponentContext,
     backlog: Arc<Backlog>,
-    common: Arc<Common>,
+    common: Arc<SharedState>,
 }
 
 impl fmt::Debug for Component {
@@ -275,11 +276,11 @@ impl Component {
                 )
             });
         let drop_reason = |name: &str| format!("drop_policy: {name}");
-        let common = Common {
+        let common = SharedState {
             output,
             rules: arguments.rules(conditions),
             drop_reasons: policies.names().map(drop_reason).collect(),
-            meters: Meters::new(&ctx, policies.names()),
+            meters: SamplingMetrics::new(&ctx, policies.names()),
             policies: Mutex::new(policies),
             open: AtomicUsize::new(0),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
@@ -295,7 +296,7 @@ impl Component {
         })
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         if batch.signal() != Signal::Traces.into() {
             let message = format!(
                 "{} accepts only traces, not {}",
@@ -318,6 +319,6 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }

@@ -121,13 +121,13 @@ impl Output {
 }
 
 /// A component context that successive instances share.
-struct Rig {
+struct Fixture {
     ctx: ComponentContext,
     output: Arc<Output>,
     folder: tempfile::TempDir,
 }
 
-impl Rig {
+impl Fixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self {
@@ -192,7 +192,7 @@ struct Input(Arc<Aggregation<Requests>>);
 
 impl Consumer for Input {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move { self.0.take(&batch).await })
+        Box::pin(async move { self.0.accept(&batch).await })
     }
 }
 
@@ -231,84 +231,87 @@ impl Instance {
 
 #[tokio::test]
 async fn only_durable_spans_are_counted_and_flushed_on_stop() {
-    let rig = Rig::new();
-    let instance = rig.instance("requests");
+    let fixture = Fixture::new();
+    let instance = fixture.instance("requests");
     // A batch that is staged but never committed.
     drop(instance.input.consume(batch("a", &[])).await.unwrap());
     instance.count("a", &[]).await;
     instance.count("b", &[("x-one", "1"), ("x-two", "2")]).await;
     instance.count("b", &[("x-one", "1"), ("x-two", "3")]).await;
     instance.stop().await;
-    assert_eq!(rig.output.taken(), ["a||requests=1", "b|x-one|requests=2"]);
+    assert_eq!(
+        fixture.output.taken(),
+        ["a||requests=1", "b|x-one|requests=2"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn refused_metrics_are_retried() {
-    let rig = Rig::new();
+    let fixture = Fixture::new();
     // A blocking task stops the paused clock from auto-advancing.
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
-    let instance = rig.instance("requests");
+    let instance = fixture.instance("requests");
     instance.count("", &[]).await;
-    rig.output.is_full.store(true, Ordering::Relaxed);
-    rig.until_due().await;
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.until_due().await;
     instance.count("", &[]).await;
-    rig.output.is_full.store(false, Ordering::Relaxed);
-    rig.until_due().await;
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    fixture.until_due().await;
     instance.stop().await;
-    assert_eq!(rig.output.taken(), ["||requests=1", "||requests=1"]);
+    assert_eq!(fixture.output.taken(), ["||requests=1", "||requests=1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn crash_neither_loses_nor_double_counts_spans() {
-    let mut rig = Rig::new();
+    let mut fixture = Fixture::new();
     let (_stands_still, end) = mpsc::channel::<()>();
     spawn_blocking(move || end.recv());
-    let instance = rig.instance("requests");
+    let instance = fixture.instance("requests");
     instance.count("", &[]).await;
-    rig.until_due().await;
-    assert_eq!(rig.output.taken(), ["||requests=1"]);
+    fixture.until_due().await;
+    assert_eq!(fixture.output.taken(), ["||requests=1"]);
     instance.count("", &[]).await;
     instance.count("", &[]).await;
-    rig.crash(instance).await;
-    let instance = rig.instance_with("requests", Duration::ZERO);
-    rig.output.came.notified().await;
+    fixture.crash(instance).await;
+    let instance = fixture.instance_with("requests", Duration::ZERO);
+    fixture.output.came.notified().await;
     instance.stop().await;
-    assert_eq!(rig.output.taken(), ["||requests=2"]);
-    rig.instance("requests").stop().await;
-    assert_eq!(rig.output.taken(), [""; 0]);
+    assert_eq!(fixture.output.taken(), ["||requests=2"]);
+    fixture.instance("requests").stop().await;
+    assert_eq!(fixture.output.taken(), [""; 0]);
 }
 
 #[tokio::test]
 async fn reload_loses_no_metrics() {
-    let rig = Rig::new();
-    let before = rig.instance("old");
+    let fixture = Fixture::new();
+    let before = fixture.instance("old");
     before.count("", &[]).await;
     // The output refuses the metrics, so the next instance sends them.
-    rig.output.is_full.store(true, Ordering::Relaxed);
+    fixture.output.is_full.store(true, Ordering::Relaxed);
     before.stop().await;
-    assert_eq!(rig.output.taken(), [""; 0]);
-    rig.output.is_full.store(false, Ordering::Relaxed);
-    rig.instance("old").stop().await;
-    assert_eq!(rig.output.taken(), ["||old=1"]);
-    let after = rig.instance_with("new", Duration::ZERO);
+    assert_eq!(fixture.output.taken(), [""; 0]);
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    fixture.instance("old").stop().await;
+    assert_eq!(fixture.output.taken(), ["||old=1"]);
+    let after = fixture.instance_with("new", Duration::ZERO);
     after.count("", &[]).await;
     // The notification may be left over from an earlier batch.
-    while rig.output.taken.lock().unwrap().is_empty() {
-        rig.output.came.notified().await;
+    while fixture.output.taken.lock().unwrap().is_empty() {
+        fixture.output.came.notified().await;
     }
     after.stop().await;
-    assert_eq!(rig.output.taken(), ["||new=1"]);
+    assert_eq!(fixture.output.taken(), ["||new=1"]);
 }
 
 #[tokio::test]
 async fn zero_interval_flushes_after_every_batch() {
-    let rig = Rig::new();
-    let instance = rig.instance_with("requests", Duration::ZERO);
+    let fixture = Fixture::new();
+    let instance = fixture.instance_with("requests", Duration::ZERO);
     for _ in 0..2 {
         instance.count("", &[]).await;
-        rig.output.came.notified().await;
+        fixture.output.came.notified().await;
     }
     instance.stop().await;
-    assert_eq!(rig.output.taken(), ["||requests=1", "||requests=1"]);
+    assert_eq!(fixture.output.taken(), ["||requests=1", "||requests=1"]);
 }

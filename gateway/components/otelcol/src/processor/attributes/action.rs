@@ -1,5 +1,6 @@
 //! The `action` block: one modification of an item's attributes.
 
+use common::ArgumentError;
 use engine::{batch::Context, relabel::search};
 use protos::{
     AttributeValue,
@@ -50,10 +51,8 @@ pub(super) struct ActionBlock {
     value: Option<Value>,
 }
 
-type Wrong = (&'static str, String);
-
 impl ActionBlock {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.compile().map(drop)
     }
 
@@ -61,7 +60,7 @@ impl ActionBlock {
     ///
     /// # Errors
     /// Fails if an argument is missing, invalid or not used by the action.
-    pub(super) fn compile(&self) -> Result<Action, Wrong> {
+    pub(super) fn compile(&self) -> Result<Action, ArgumentError> {
         let name = self.action.to_ascii_lowercase();
         let has_pattern = !self.pattern.is_empty();
         if self.key.is_empty() && !(has_pattern && matches!(&*name, "delete" | "hash")) {
@@ -99,17 +98,17 @@ impl ActionBlock {
                 .map_err(|error| ("pattern", format!("is invalid: {error}"))),
             false => Ok(None),
         };
-        let what = match &*name {
-            "insert" => What::Insert(self.source()?),
-            "update" => What::Update(self.source()?),
-            "upsert" => What::Upsert(self.source()?),
-            "delete" => What::Delete(pattern()?),
-            "hash" => What::Hash(pattern()?),
+        let operation = match &*name {
+            "insert" => Operation::Insert(self.source()?),
+            "update" => Operation::Update(self.source()?),
+            "upsert" => Operation::Upsert(self.source()?),
+            "delete" => Operation::Delete(pattern()?),
+            "hash" => Operation::Hash(pattern()?),
             "extract" => {
                 let missing = || ("pattern", "is required for action extract".to_owned());
-                What::Extract(Extraction::new(pattern()?.ok_or_else(missing)?)?)
+                Operation::Extract(Extraction::new(pattern()?.ok_or_else(missing)?)?)
             }
-            "convert" => What::Convert(match &*self.converted_type {
+            "convert" => Operation::Convert(match &*self.converted_type {
                 "string" => Type::Text,
                 "int" => Type::Int,
                 "double" => Type::Double,
@@ -125,11 +124,11 @@ impl ActionBlock {
         };
         Ok(Action {
             key: self.key.clone(),
-            what,
+            operation,
         })
     }
 
-    fn source(&self) -> Result<Source, Wrong> {
+    fn source(&self) -> Result<Source, ArgumentError> {
         if let Some(value) = &self.value {
             let encoded = encode(value);
             let reason = "must be a string, a number or a boolean";
@@ -157,11 +156,11 @@ impl ActionBlock {
 #[derive(Debug)]
 pub(super) struct Action {
     key: String,
-    what: What,
+    operation: Operation,
 }
 
 #[derive(Debug)]
-enum What {
+enum Operation {
     Insert(Source),
     Update(Source),
     Upsert(Source),
@@ -198,7 +197,8 @@ enum Type {
 impl Action {
     /// Resolves the request context once for all items of a batch.
     pub(super) fn bind(&self, context: &Context) -> Bound<'_> {
-        let (What::Insert(source) | What::Update(source) | What::Upsert(source)) = &self.what
+        let (Operation::Insert(source) | Operation::Update(source) | Operation::Upsert(source)) =
+            &self.operation
         else {
             return Bound {
                 action: self,
@@ -235,18 +235,18 @@ impl Bound<'_> {
     /// Applies the action to an item's attributes.
     pub(super) fn apply<'a>(&'a self, list: &mut AttributeList<'a>) {
         let key = &*self.action.key;
-        match &self.action.what {
-            What::Insert(source) if list.get(key).is_none() => self.set(source, list),
-            What::Update(source) if list.get(key).is_some() => self.set(source, list),
-            What::Upsert(source) => self.set(source, list),
-            What::Insert(_) | What::Update(_) => {}
-            What::Delete(pattern) => {
+        match &self.action.operation {
+            Operation::Insert(source) if list.get(key).is_none() => self.set(source, list),
+            Operation::Update(source) if list.get(key).is_some() => self.set(source, list),
+            Operation::Upsert(source) => self.set(source, list),
+            Operation::Insert(_) | Operation::Update(_) => {}
+            Operation::Delete(pattern) => {
                 list.remove(key);
                 if let Some(pattern) = pattern {
                     list.retain(|key| !pattern.is_match(key));
                 }
             }
-            What::Hash(pattern) => {
+            Operation::Hash(pattern) => {
                 if let Some(hashed) = list.get(key).map(|value| hash(&value.view())) {
                     list.set(key, hashed);
                 }
@@ -254,8 +254,8 @@ impl Bound<'_> {
                     list.update(|key, value| pattern.is_match(key).then(|| hash(&value)));
                 }
             }
-            What::Extract(extraction) => extraction.apply(key, list),
-            What::Convert(wanted) => {
+            Operation::Extract(extraction) => extraction.apply(key, list),
+            Operation::Convert(wanted) => {
                 let found = list.get(key).map(|value| wanted.of(&value.view()));
                 if let Some(Some(converted)) = found {
                     list.set(key, converted);
@@ -276,7 +276,7 @@ impl Bound<'_> {
 }
 
 impl Extraction {
-    fn new(regex: Regex) -> Result<Self, Wrong> {
+    fn new(regex: Regex) -> Result<Self, ArgumentError> {
         let names = regex.capture_names().skip(1);
         let keys: Option<Vec<String>> = names.map(|name| name.map(str::to_owned)).collect();
         match keys {

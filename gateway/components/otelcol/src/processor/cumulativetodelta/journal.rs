@@ -26,10 +26,10 @@ use tokio_util::sync::CancellationToken;
 use super::super::series::lock;
 
 /// How often a journal is compacted.
-const MERGE: Duration = Duration::from_secs(60);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Default retention of an idle series. A series that is idle for longer has usually ended.
-const AGE: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_secs(3600);
 
 /// How long to wait for a record before rechecking the record count, because a corrupt record never
 /// arrives.
@@ -77,10 +77,14 @@ impl Journals {
         age: Option<Duration>,
         stop: CancellationToken,
     ) {
-        while stop.run_until_cancelled(sleep(MERGE)).await.is_some() {
+        while stop
+            .run_until_cancelled(sleep(COMPACTION_INTERVAL))
+            .await
+            .is_some()
+        {
             let all: Vec<_> = lock(&self.0).values().cloned().collect();
             for journal in all.iter().filter_map(|place| place.get()) {
-                let age = u64::try_from(age.unwrap_or(AGE).as_nanos()).unwrap_or(u64::MAX);
+                let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
                 if let Err(error) = journal.merge(ctx.services().log(), before).await {
                     let component = ctx.id();
@@ -121,7 +125,7 @@ impl Journal {
     }
 
     /// Stages the record that persists `totals`.
-    pub(super) fn note(&self, tenant: &Tenant, totals: Bytes) -> Staged {
+    pub(super) fn stage(&self, tenant: &Tenant, totals: Bytes) -> Staged {
         if totals.is_empty() {
             return Staged::nothing();
         }
@@ -206,7 +210,7 @@ mod tests {
         let (log, tenant) = (services.log(), Tenant::default());
         let journal = Journal::open(&ctx, &tenant).await.unwrap();
         for (names, value) in [(&["a", "b"][..], 1), (&["a"], 2), (&["a"], 3)] {
-            let staged = journal.note(&tenant, totals(names, value, value as u64));
+            let staged = journal.stage(&tenant, totals(names, value, value as u64));
             let appends = staged
                 .appends
                 .into_iter()
@@ -224,7 +228,7 @@ mod tests {
                 (expected.to_owned(), 1)
             );
         }
-        let staged = journal.note(&tenant, totals(&["a"], 4, 4));
+        let staged = journal.stage(&tenant, totals(&["a"], 4, 4));
         let (queue, record) = staged.appends.into_iter().next().unwrap();
         let append = wal::Append {
             queues: (&queue).into(),

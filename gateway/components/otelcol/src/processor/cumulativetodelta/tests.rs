@@ -16,14 +16,14 @@ use super::{
 };
 
 /// A component with its output and WAL directory.
-struct Scene {
+struct Fixture {
     ctx: ComponentContext,
     output: Arc<Output>,
     component: Component,
     folder: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     fn new(arguments: &str) -> Self {
         Self::over(tempfile::tempdir().unwrap(), arguments)
     }
@@ -70,47 +70,47 @@ fn total(name: &str, value: i64, time: u64) -> Batch {
 
 #[tokio::test]
 async fn refused_increase_is_included_in_next_delta() {
-    let mut scene = Scene::new("");
-    assert_eq!(scene.send(total("a", 3, 1)).await.unwrap(), "");
-    assert_eq!(scene.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
-    scene.output.is_full.store(true, Ordering::Relaxed);
-    scene.send(total("a", 9, 3)).await.unwrap_err();
-    scene.output.is_full.store(false, Ordering::Relaxed);
-    assert_eq!(scene.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
+    let mut fixture = Fixture::new("");
+    assert_eq!(fixture.send(total("a", 3, 1)).await.unwrap(), "");
+    assert_eq!(fixture.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(total("a", 9, 3)).await.unwrap_err();
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    assert_eq!(fixture.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
     // Tenants have separate baselines.
     let mut other = total("a", 20, 5);
     other.context = Context {
         tenant: Tenant::new("other").unwrap(),
         ..Context::default()
     };
-    assert_eq!(scene.send(other).await.unwrap(), "");
+    assert_eq!(fixture.send(other).await.unwrap(), "");
     // Baselines survive a reload, until they expire.
-    scene.component = build("initial_value = \"keep\"", &scene.ctx, &scene.output);
-    assert_eq!(scene.send(total("a", 11, 6)).await.unwrap(), "a{}=+1@6");
-    scene.component.kept.tenants.forget(7);
-    assert!(scene.component.kept.tenants.is_empty());
-    assert_eq!(scene.send(total("a", 12, 8)).await.unwrap(), "a{}=+12@8");
+    fixture.component = build("initial_value = \"keep\"", &fixture.ctx, &fixture.output);
+    assert_eq!(fixture.send(total("a", 11, 6)).await.unwrap(), "a{}=+1@6");
+    fixture.component.state.tenants.forget(7);
+    assert!(fixture.component.state.tenants.is_empty());
+    assert_eq!(fixture.send(total("a", 12, 8)).await.unwrap(), "a{}=+12@8");
 }
 
 #[tokio::test]
 async fn restart_neither_loses_nor_double_counts() {
-    let scene = Scene::new("");
-    assert_eq!(scene.send(total("a", 3, 1)).await.unwrap(), "");
-    let scene = scene.again("");
-    assert_eq!(scene.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
+    let fixture = Fixture::new("");
+    assert_eq!(fixture.send(total("a", 3, 1)).await.unwrap(), "");
+    let fixture = fixture.again("");
+    assert_eq!(fixture.send(total("a", 5, 2)).await.unwrap(), "a{}=+2@2");
     // A refused value does not become the baseline.
-    scene.output.is_full.store(true, Ordering::Relaxed);
-    scene.send(total("a", 9, 3)).await.unwrap_err();
-    let scene = scene.again("");
-    assert_eq!(scene.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(total("a", 9, 3)).await.unwrap_err();
+    let fixture = fixture.again("");
+    assert_eq!(fixture.send(total("a", 10, 4)).await.unwrap(), "a{}=+5@4");
     // A series that started later cannot have been counted before.
     let begun = clock::nanoseconds();
-    let scene = scene.again("");
+    let fixture = fixture.again("");
     let mut first = point(&[], 7, begun + 1);
     first.start_time_unix_nano = begun;
     let new = metrics(vec![sum("b", CUMULATIVE, true, vec![first])]);
     assert_eq!(
-        scene.send(new).await.unwrap(),
+        fixture.send(new).await.unwrap(),
         format!("b{{}}=+7@{}", begun + 1)
     );
 }
@@ -131,7 +131,7 @@ async fn only_selected_metrics_are_converted() {
             "a{}=1@1 b{}=2@1",
         ),
     ] {
-        let scene = Scene::new(&format!("initial_value = \"keep\"\n{arguments}"));
+        let fixture = Fixture::new(&format!("initial_value = \"keep\"\n{arguments}"));
         let sent = metrics(vec![
             sum("a", CUMULATIVE, true, vec![point(&[], 1, 1)]),
             sum("b", CUMULATIVE, true, vec![point(&[], 2, 1)]),
@@ -140,7 +140,7 @@ async fn only_selected_metrics_are_converted() {
             gauge("now", vec![point(&[], 5, 1)]),
         ]);
         let expected = format!("{expected} level{{}}=3@1 part{{}}=+4@1 now{{}}=5@1");
-        assert_eq!(scene.send(sent).await.unwrap(), expected, "{arguments}");
+        assert_eq!(fixture.send(sent).await.unwrap(), expected, "{arguments}");
     }
 }
 

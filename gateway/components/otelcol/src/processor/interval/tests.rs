@@ -11,7 +11,7 @@ use super::{
 };
 
 /// A running component.
-struct Scene {
+struct Fixture {
     output: Arc<Output>,
     intake: Intake,
     component: Arc<Component>,
@@ -19,7 +19,7 @@ struct Scene {
     running: tokio::task::JoinHandle<Result<(), String>>,
 }
 
-impl Scene {
+impl Fixture {
     fn run(services: &Services, output: &Arc<Output>, interval: &str) -> Self {
         let arguments: Arguments =
             decode(&format!("interval = \"{interval}\"\noutput {{ }}")).unwrap();
@@ -69,7 +69,7 @@ async fn forwards_latest_points_across_restart() {
     let folder = tempfile::tempdir().unwrap();
     let services = services(&folder);
     let output = Arc::<Output>::default();
-    let scene = Scene::run(&services, &output, "15s");
+    let fixture = Fixture::run(&services, &output, "15s");
     let total = |attributes: &[&str], value, time| {
         sum(
             "total",
@@ -78,34 +78,34 @@ async fn forwards_latest_points_across_restart() {
             vec![point(attributes, value, time)],
         )
     };
-    scene
+    fixture
         .send(metrics(vec![
             total(&["a", "b"], 4, 1),
             sum("part", DELTA, true, vec![point(&[], 7, 4)]),
         ]))
         .await;
     // Delta metrics pass through immediately.
-    assert_eq!(scene.arrived().await, ["part{}=+7@4"]);
-    scene
+    assert_eq!(fixture.arrived().await, ["part{}=+7@4"]);
+    fixture
         .send(metrics(vec![total(&["b", "a"], 8, 3), total(&["a"], 1, 2)]))
         .await;
-    scene.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
+    fixture.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
     // The output is full on shutdown, so the data stays in the WAL.
     output.is_full.store(true, Ordering::Relaxed);
-    scene.end().await;
+    fixture.end().await;
     assert!(output.taken.lock().unwrap().is_empty());
     output.is_full.store(false, Ordering::Relaxed);
-    let scene = Scene::run(&services, &output, "500ms");
-    scene
+    let fixture = Fixture::run(&services, &output, "500ms");
+    fixture
         .send(metrics(vec![gauge("now", vec![point(&[], 2, 10)])]))
         .await;
     let mut points = Vec::new();
     while points.len() < 3 {
-        let arrived = scene.arrived().await.join(" ");
+        let arrived = fixture.arrived().await.join(" ");
         points.extend(arrived.split(' ').map(str::to_owned));
     }
     assert_eq!(points, ["total{b,a}=8@3", "total{a}=1@2", "now{}=2@10"]);
-    scene.end().await;
+    fixture.end().await;
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 
 use common::{
+    ArgumentError,
     blocks::http_client::{HttpClientArguments, TlsConfig},
     kubernetes::{Access, watch::Selector},
 };
@@ -12,12 +13,10 @@ use syntax::stdlib::{Environment, System};
 
 use super::{
     association::{Associations, Source},
-    cluster::Sight,
+    cluster::WatchScope,
     metadata::Metadata,
     object::Kind,
 };
-
-type Wrong = (&'static str, String);
 
 /// Maximum number of sources per association. Matches Alloy.
 const SOURCES_MAX: usize = 4;
@@ -169,7 +168,7 @@ impl Field {
         pattern.map(Some).map_err(|error| error.to_string())
     }
 
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if !self.key.is_empty() && !self.key_regex.is_empty() {
             return Err((
                 "key_regex",
@@ -223,7 +222,7 @@ impl Filter {
     ///
     /// # Errors
     /// Fails if the variable in `node_from_env_var` is not set.
-    pub(super) fn sight(&self, auth_type: AuthType) -> Result<Sight, String> {
+    pub(super) fn watch_scope(&self, auth_type: AuthType) -> Result<WatchScope, String> {
         let node = match self.node_from_env_var.as_str() {
             "" => self.node.clone(),
             name => {
@@ -236,7 +235,7 @@ impl Filter {
         let place = (!node.is_empty()).then(|| format!("spec.nodeName={node}"));
         let fields = self.having.iter().map(FieldFilter::text).chain(place);
         let labels = self.labelled.iter().map(LabelFilter::text);
-        Ok(Sight {
+        Ok(WatchScope {
             auth_type,
             namespace: self.namespace.clone(),
             node,
@@ -359,7 +358,7 @@ pub(super) enum Origin {
 }
 
 impl PodAssociation {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.sources.len() {
             0..=SOURCES_MAX => Ok(()),
             many => Err((
@@ -377,7 +376,7 @@ impl PodAssociation {
 }
 
 impl SourceBlock {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (self.from, self.name.as_str()) {
             (Origin::ResourceAttribute, "") => Err((
                 "name",
@@ -413,7 +412,7 @@ pub(super) struct ExcludedPod {
 }
 
 impl ExcludedPod {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let wrong = |error| {
             (
                 "name",

@@ -31,14 +31,14 @@ use tokio::task::JoinSet;
 
 use super::{
     arguments::AuthType,
-    object::{self, Kind, Object, Wanted},
-    table::Table,
-    view::{SYSTEM, View},
+    object::{self, Kind, Object, RequiredFields},
+    table::PodTable,
+    view::{ObjectCache, SYSTEM},
 };
 
 /// The credentials and filter of a set of watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Sight {
+pub(super) struct WatchScope {
     pub(super) auth_type: AuthType,
     /// Empty means all namespaces.
     pub(super) namespace: String,
@@ -53,28 +53,28 @@ static CLUSTERS: Mutex<Vec<Weak<Cluster>>> = Mutex::new(Vec::new());
 /// A set of watches and their cache. The watches stop when the last user drops it.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    sight: Sight,
-    view: Arc<View>,
-    work: Mutex<Work>,
+    watch_scope: WatchScope,
+    view: Arc<ObjectCache>,
+    work: Mutex<WatchTasks>,
 }
 
 #[derive(Debug, Default)]
-struct Work {
-    wanted: Wanted,
+struct WatchTasks {
+    wanted: RequiredFields,
     tasks: JoinSet<()>,
 }
 
 impl Cluster {
     /// Returns the existing cache for this scope, or creates one.
-    pub(super) fn seen(sight: &Sight) -> Arc<Self> {
+    pub(super) fn shared(watch_scope: &WatchScope) -> Arc<Self> {
         let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
         clusters.retain(|cluster| cluster.strong_count() > 0);
         let mut known = clusters.iter().filter_map(Weak::upgrade);
-        if let Some(cluster) = known.find(|cluster| cluster.sight == *sight) {
+        if let Some(cluster) = known.find(|cluster| cluster.watch_scope == *watch_scope) {
             return cluster;
         }
         let cluster = Arc::new(Self {
-            sight: sight.clone(),
+            watch_scope: watch_scope.clone(),
             view: Arc::default(),
             work: Mutex::default(),
         });
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// The cached objects.
-    pub(super) fn view(&self) -> &Arc<View> {
+    pub(super) fn view(&self) -> &Arc<ObjectCache> {
         &self.view
     }
 
@@ -91,9 +91,13 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the API client cannot be created.
-    pub(super) async fn show(&self, table: &Arc<Table>, wanted: &Wanted) -> Result<(), String> {
+    pub(super) async fn subscribe_table(
+        &self,
+        table: &Arc<PodTable>,
+        wanted: &RequiredFields,
+    ) -> Result<(), String> {
         if self.work().wanted.clone().merge(wanted) {
-            let connection = Connection::to(&self.sight.auth_type.access()?).await?;
+            let connection = Connection::to(&self.watch_scope.auth_type.access()?).await?;
             let mut work = self.work();
             // Another component may have done this in the meantime.
             if work.wanted.merge(wanted) {
@@ -105,8 +109,8 @@ impl Cluster {
     }
 
     /// Starts a watch for each required kind.
-    fn watch(&self, connection: &Arc<Connection>, wanted: &Arc<Wanted>) -> JoinSet<()> {
-        let (view, sight) = (&self.view, &self.sight);
+    fn watch(&self, connection: &Arc<Connection>, wanted: &Arc<RequiredFields>) -> JoinSet<()> {
+        let (view, watch_scope) = (&self.view, &self.watch_scope);
         let (board, mut tasks) = (Arc::<WatchStatus>::default(), JoinSet::new());
         view.expect(wanted.kinds.keys().copied());
         let mut watches = Watches {
@@ -117,18 +121,18 @@ impl Cluster {
             },
             view,
             wanted,
-            namespace: Some(&*sight.namespace).filter(|name| !name.is_empty()),
+            namespace: Some(&*watch_scope.namespace).filter(|name| !name.is_empty()),
         };
         let all = Selector::default();
         for (kind, keys) in &wanted.kinds {
             match kind {
-                Kind::Pod => watches.within::<PodObject>(*kind, &sight.selector, put_pod),
+                Kind::Pod => watches.within::<PodObject>(*kind, &watch_scope.selector, put_pod),
                 // The UID of `kube-system` serves as the cluster's UID.
                 Kind::Namespace if keys.are_empty() => {
                     watches.everywhere::<Namespace>(*kind, &named(SYSTEM));
                 }
                 Kind::Namespace => watches.everywhere::<Namespace>(*kind, &all),
-                Kind::Node => watches.everywhere::<Node>(*kind, &named(&sight.node)),
+                Kind::Node => watches.everywhere::<Node>(*kind, &named(&watch_scope.node)),
                 Kind::Deployment => watches.owners::<Deployment>(*kind),
                 Kind::ReplicaSet => watches.owners::<ReplicaSet>(*kind),
                 Kind::StatefulSet => watches.owners::<StatefulSet>(*kind),
@@ -146,7 +150,7 @@ impl Cluster {
         tasks
     }
 
-    fn work(&self) -> MutexGuard<'_, Work> {
+    fn work(&self) -> MutexGuard<'_, WatchTasks> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -166,8 +170,8 @@ fn named(name: &str) -> Selector {
 /// Starts watches.
 struct Watches<'a> {
     watches: watch::Watches<'a>,
-    view: &'a Arc<View>,
-    wanted: &'a Arc<Wanted>,
+    view: &'a Arc<ObjectCache>,
+    wanted: &'a Arc<RequiredFields>,
     namespace: Option<&'a str>,
 }
 
@@ -179,8 +183,8 @@ impl Watches<'_> {
     where
         Metadata<K>: Watched,
     {
-        let keeper = self.keeper::<Metadata<K>>(kind, put_object);
-        self.watches.tell_everywhere(selector, keeper);
+        let reflector = self.reflector::<Metadata<K>>(kind, put_object);
+        self.watches.tell_everywhere(selector, reflector);
     }
 
     fn owners<K>(&mut self, kind: Kind)
@@ -194,12 +198,13 @@ impl Watches<'_> {
     where
         K: Watched + Resource<Scope = NamespaceResourceScope>,
     {
-        let keeper = self.keeper(kind, put);
-        self.watches.tell_within(self.namespace, selector, keeper);
+        let reflector = self.reflector(kind, put);
+        self.watches
+            .tell_within(self.namespace, selector, reflector);
     }
 
-    fn keeper<K>(&self, kind: Kind, put: Put<K>) -> Keeper<K> {
-        Keeper {
+    fn reflector<K>(&self, kind: Kind, put: Put<K>) -> Reflector<K> {
+        Reflector {
             view: self.view.clone(),
             wanted: self.wanted.clone(),
             kind,
@@ -210,27 +215,32 @@ impl Watches<'_> {
 }
 
 /// Stores the required fields of an object in the cache.
-type Put<K> = fn(&View, Kind, &K, &Wanted);
+type Put<K> = fn(&ObjectCache, Kind, &K, &RequiredFields);
 
-pub(super) fn put_pod(view: &View, _: Kind, pod: &PodObject, wanted: &Wanted) {
+pub(super) fn put_pod(view: &ObjectCache, _: Kind, pod: &PodObject, wanted: &RequiredFields) {
     view.put_pod(object::Pod::new(pod, wanted));
 }
 
-pub(super) fn put_object<K: Resource>(view: &View, kind: Kind, object: &K, wanted: &Wanted) {
+pub(super) fn put_object<K: Resource>(
+    view: &ObjectCache,
+    kind: Kind,
+    object: &K,
+    wanted: &RequiredFields,
+) {
     view.put(kind, Object::new(kind, object.meta(), wanted));
 }
 
 /// Mirrors the objects of one kind into the cache.
-struct Keeper<K> {
-    view: Arc<View>,
-    wanted: Arc<Wanted>,
+struct Reflector<K> {
+    view: Arc<ObjectCache>,
+    wanted: Arc<RequiredFields>,
     kind: Kind,
     put: Put<K>,
     /// The UIDs seen during the current list.
     listed: HashSet<String>,
 }
 
-impl<K: Watched> Taker<K> for Keeper<K> {
+impl<K: Watched> Taker<K> for Reflector<K> {
     fn take(&mut self, event: Event<K>) {
         let uid = |object: &K| object.uid().unwrap_or_default();
         match event {

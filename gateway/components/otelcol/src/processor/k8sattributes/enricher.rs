@@ -14,11 +14,11 @@ use super::{
     arguments::PodAssociation,
     association::{Associations, Identity},
     metadata::Metadata,
-    object::{Container, Kind, Object, Pod, Wanted},
-    patience::Patience,
+    metadata_wait::MetadataWait,
+    object::{Container, Kind, Object, Pod, RequiredFields},
     rules::{Attribute, Rules},
-    table::{Entry, Table},
-    view::View,
+    table::{Entry, PodTable},
+    view::ObjectCache,
 };
 
 /// Looks up pods and applies the extraction rules.
@@ -27,17 +27,17 @@ pub(super) struct Enricher {
     is_passthrough: bool,
     associations: Associations,
     rules: Arc<Rules>,
-    table: Arc<Table>,
-    patience: Patience,
+    table: Arc<PodTable>,
+    metadata_wait: MetadataWait,
     /// Unset until the watches have started.
-    view: OnceLock<Arc<View>>,
+    view: OnceLock<Arc<ObjectCache>>,
     /// Counts resources without a matching pod.
     misses: Counter,
 }
 
 /// The attributes to add to a resource if they are missing, in this order.
 #[derive(Default)]
-struct Found {
+struct Enrichment {
     address: Option<Attribute>,
     pod: Option<Arc<Entry>>,
     more: Vec<Attribute>,
@@ -53,7 +53,7 @@ impl Enricher {
         let grace = arguments.pod_delete_grace_period;
         Ok(Self {
             is_passthrough: arguments.passthrough,
-            table: Arc::new(Table::new(
+            table: Arc::new(PodTable::new(
                 associations.clone(),
                 rules.clone(),
                 excluded,
@@ -61,19 +61,19 @@ impl Enricher {
             )),
             associations,
             rules,
-            patience: Patience::default(),
+            metadata_wait: MetadataWait::default(),
             view: OnceLock::new(),
             misses,
         })
     }
 
     /// The pod lookup table.
-    pub(super) fn table(&self) -> &Arc<Table> {
+    pub(super) fn table(&self) -> &Arc<PodTable> {
         &self.table
     }
 
     /// The kinds and fields that must be cached.
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self) -> RequiredFields {
         let mut wanted = self.rules.wanted();
         let of_containers = ["container.id", "k8s.container.name"];
         wanted.containers |= of_containers
@@ -83,7 +83,7 @@ impl Enricher {
     }
 
     /// Sets the cache in which owners, namespaces and nodes are looked up.
-    pub(super) fn see(&self, view: &Arc<View>) {
+    pub(super) fn set_cache(&self, view: &Arc<ObjectCache>) {
         self.view.get_or_init(|| view.clone());
     }
 
@@ -103,10 +103,10 @@ impl Enricher {
                 .flatten()
                 .map(|found| &*found.key)
                 .collect();
-            self.patience.wait(&self.table, keys, client).await;
+            self.metadata_wait.wait(&self.table, keys, client).await;
         }
         let found = resources(body).zip(identities);
-        let found: Vec<Found> = found
+        let found: Vec<Enrichment> = found
             .map(|(resource, identity)| self.find(resource, identity))
             .collect();
         let mut next = found.iter();
@@ -127,8 +127,8 @@ impl Enricher {
         })
     }
 
-    fn find(&self, resource: Resource<'_>, identity: Option<Identity>) -> Found {
-        let mut found = Found::default();
+    fn find(&self, resource: Resource<'_>, identity: Option<Identity>) -> Enrichment {
+        let mut found = Enrichment::default();
         if (self.is_passthrough || self.rules.has(Metadata::PodIp))
             && let Some(address) = identity.as_ref().and_then(|found| found.address.as_deref())
         {
@@ -159,8 +159,8 @@ impl Enricher {
             }
         }
         // A resource without a pod may still name its namespace, node or owner.
-        let above = |kind: Kind| -> Option<Arc<Object>> {
-            let known = pod.as_ref().and_then(|entry| view.above(kind, &entry.pod));
+        let parent = |kind: Kind| -> Option<Arc<Object>> {
+            let known = pod.as_ref().and_then(|entry| view.parent(kind, &entry.pod));
             known.or_else(|| match kind {
                 Kind::Pod => None,
                 Kind::Namespace | Kind::Node => {
@@ -176,12 +176,12 @@ impl Enricher {
             more.push((Metadata::ServiceNamespace.as_str().into(), namespace.into()));
         }
         for kind in &rules.marked {
-            if let Some(object) = above(*kind) {
+            if let Some(object) = parent(*kind) {
                 more.extend(rules.of_marks(*kind, &object));
             }
         }
         if rules.has(Metadata::NodeUid)
-            && let Some(node) = above(Kind::Node)
+            && let Some(node) = parent(Kind::Node)
         {
             more.push((Metadata::NodeUid.as_str().into(), (&*node.uid).into()));
         }
@@ -190,7 +190,7 @@ impl Enricher {
     }
 }
 
-impl Found {
+impl Enrichment {
     fn all<'f>(&'f self, rules: &Rules) -> impl Iterator<Item = &'f Attribute> {
         let pod = self.pod.iter().flat_map(|pod| pod.attributes(rules));
         self.address.iter().chain(pod).chain(&self.more)

@@ -81,22 +81,22 @@ impl Keys {
         self.names.len() + self.patterns.len()
     }
 
-    fn pick(&self, all: Option<&BTreeMap<String, String>>) -> Marks {
+    fn pick(&self, all: Option<&BTreeMap<String, String>>) -> KeyValues {
         let all = all.into_iter().flatten();
         let picked = all.filter(|(key, _)| self.has(key));
         let picked = picked.map(|(key, value)| (key.as_str().into(), value.as_str().into()));
-        Marks(picked.collect())
+        KeyValues(picked.collect())
     }
 }
 
 /// The label and annotation keys to cache.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MarkKeys {
+pub(super) struct MetadataKeys {
     pub(super) labels: Keys,
     pub(super) annotations: Keys,
 }
 
-impl MarkKeys {
+impl MetadataKeys {
     pub(super) fn are_empty(&self) -> bool {
         self.size() == 0
     }
@@ -108,14 +108,14 @@ impl MarkKeys {
 
 /// The kinds and fields to cache.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct RequiredFields {
     /// The kinds to watch.
-    pub(super) kinds: BTreeMap<Kind, MarkKeys>,
+    pub(super) kinds: BTreeMap<Kind, MetadataKeys>,
     /// Whether to cache each pod's containers.
     pub(super) containers: bool,
 }
 
-impl Wanted {
+impl RequiredFields {
     /// Adds another component's requirements. Returns whether any were new.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
         let size = |wanted: &Self| {
@@ -135,9 +135,9 @@ impl Wanted {
 
 /// Labels or annotations.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Marks(Box<[(Box<str>, Box<str>)]>);
+pub(super) struct KeyValues(Box<[(Box<str>, Box<str>)]>);
 
-impl Marks {
+impl KeyValues {
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         let mut all = self.iter();
         all.find_map(|(found, value)| (found == key).then_some(value))
@@ -164,12 +164,12 @@ pub(super) struct Object {
     pub(super) name: Box<str>,
     pub(super) uid: Box<str>,
     pub(super) owners: Box<[Owner]>,
-    pub(super) labels: Marks,
-    pub(super) annotations: Marks,
+    pub(super) labels: KeyValues,
+    pub(super) annotations: KeyValues,
 }
 
 impl Object {
-    pub(super) fn new(kind: Kind, metadata: &ObjectMeta, wanted: &Wanted) -> Self {
+    pub(super) fn new(kind: Kind, metadata: &ObjectMeta, wanted: &RequiredFields) -> Self {
         let owners = metadata.owner_references.iter().flatten();
         let owners = owners.map(|owner| Owner {
             kind: owner.kind.as_str().into(),
@@ -177,7 +177,7 @@ impl Object {
             uid: owner.uid.as_str().into(),
             is_controller: owner.controller == Some(true),
         });
-        let nothing = MarkKeys::default();
+        let nothing = MetadataKeys::default();
         let keys = wanted.kinds.get(&kind).unwrap_or(&nothing);
         Self {
             namespace: namespace(metadata).into(),
@@ -236,7 +236,7 @@ pub(super) struct Pod {
 }
 
 impl Pod {
-    pub(super) fn new(pod: &PodObject, wanted: &Wanted) -> Self {
+    pub(super) fn new(pod: &PodObject, wanted: &RequiredFields) -> Self {
         let metadata = &pod.metadata;
         let mark = |marks: &Option<BTreeMap<String, String>>, key: &str| {
             let value = marks.as_ref()?.get(key)?;

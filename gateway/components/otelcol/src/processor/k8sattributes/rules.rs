@@ -10,8 +10,8 @@ use super::{
     arguments::{Extract, Field},
     image::Image,
     metadata::Metadata,
-    object::{Container, Keys, Kind, Marks, Object, Pod, Wanted},
-    view::{SYSTEM, View},
+    object::{Container, KeyValues, Keys, Kind, Object, Pod, RequiredFields},
+    view::{ObjectCache, SYSTEM},
 };
 
 /// An attribute name and value.
@@ -19,9 +19,9 @@ pub(super) type Attribute = (Cow<'static, str>, Encoded<'static>);
 
 /// Attributes being collected. For duplicate names, the last value wins.
 #[derive(Default)]
-pub(super) struct Texts(Vec<(Cow<'static, str>, String)>);
+pub(super) struct AttributeTexts(Vec<(Cow<'static, str>, String)>);
 
-impl Texts {
+impl AttributeTexts {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut all = self.0.iter();
         all.find_map(|(found, value)| (found == name).then_some(&**value))
@@ -94,9 +94,9 @@ impl Rules {
     }
 
     /// The kinds and fields that the rules need.
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self) -> RequiredFields {
         use Metadata as M;
-        let mut wanted = Wanted::default();
+        let mut wanted = RequiredFields::default();
         for rule in &self.labels {
             let keys = wanted.kinds.entry(rule.kind).or_default();
             rule.key.add_to(&mut keys.labels);
@@ -139,9 +139,9 @@ impl Rules {
     }
 
     /// Returns the attributes that depend only on the pod.
-    pub(super) fn of_pod(&self, pod: &Pod) -> Texts {
+    pub(super) fn of_pod(&self, pod: &Pod) -> AttributeTexts {
         use Metadata as M;
-        let mut found = Texts::default();
+        let mut found = AttributeTexts::default();
         let mut add = |metadata: Metadata, value: &str| {
             if self.has(metadata) {
                 found.set(metadata.as_str(), value);
@@ -172,7 +172,7 @@ impl Rules {
             add(name, &owner.name);
             add(uid, &owner.uid);
             add(M::ServiceName, &owner.name);
-            let above = match name {
+            let parent = match name {
                 M::ReplicaSetName => pod
                     .deployment
                     .as_deref()
@@ -180,7 +180,7 @@ impl Rules {
                 M::JobName => cron_job(&owner.name).map(|name| (M::CronJobName, name)),
                 _ => None,
             };
-            if let Some((metadata, name)) = above {
+            if let Some((metadata, name)) = parent {
                 if metadata != M::DeploymentName || !self.asks_replica_sets {
                     add(metadata, name);
                 }
@@ -205,7 +205,7 @@ impl Rules {
     }
 
     /// Returns the attributes that need the pod's owners.
-    pub(super) fn of_owners(&self, pod: &Pod, view: &View) -> Vec<Attribute> {
+    pub(super) fn of_owners(&self, pod: &Pod, view: &ObjectCache) -> Vec<Attribute> {
         use Metadata as M;
         let mut found = Vec::new();
         let mut add = |metadata: Metadata, text: &str| {
@@ -214,7 +214,7 @@ impl Rules {
             }
         };
         if (self.has(M::DeploymentUid) || self.asks_replica_sets)
-            && let Some(set) = view.above(Kind::ReplicaSet, pod)
+            && let Some(set) = view.parent(Kind::ReplicaSet, pod)
             && let Some(deployment) = set.controller("Deployment")
         {
             // Otherwise the name was already derived from the pod.
@@ -224,7 +224,7 @@ impl Rules {
             add(M::DeploymentUid, &deployment.uid);
         }
         if self.has(M::CronJobUid)
-            && let Some(job) = view.above(Kind::Job, pod)
+            && let Some(job) = view.parent(Kind::Job, pod)
             && let Some(cron_job) = job.controller("CronJob")
         {
             add(M::CronJobUid, &cron_job.uid);
@@ -279,7 +279,7 @@ impl Rules {
 
     /// Returns the attributes from the labels and annotations of an object other than a pod.
     pub(super) fn of_marks(&self, kind: Kind, object: &Object) -> Vec<Attribute> {
-        let mut found = Texts::default();
+        let mut found = AttributeTexts::default();
         mark(&self.labels, kind, "label", &object.labels, &mut found);
         mark(
             &self.annotations,
@@ -307,7 +307,7 @@ fn cron_job(job: &str) -> Option<&str> {
 }
 
 /// Adds the attributes from an object's labels or annotations.
-fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &Marks, found: &mut Texts) {
+fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut AttributeTexts) {
     // The Collector still uses the legacy plural names for these kinds.
     let plural = match kind {
         Kind::Pod | Kind::Namespace | Kind::Node => "s",

@@ -42,26 +42,26 @@ impl Entry {
 
 /// Maps association keys to pods.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct PodTable {
     associations: Associations,
     rules: Arc<Rules>,
     /// Matches the names of excluded pods.
     excluded: Vec<Regex>,
     /// How long a deleted pod stays in the table.
     grace: Duration,
-    known: RwLock<Known>,
+    known: RwLock<PodIndex>,
     /// Signals every change.
     changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct PodIndex {
     pods: HashMap<Box<str>, Arc<Entry>>,
     /// Obsolete entries, with the time at which they became obsolete.
     leaving: VecDeque<(Instant, Box<str>, Arc<Entry>)>,
 }
 
-impl Known {
+impl PodIndex {
     /// Evicts the entries that have been obsolete for longer than `grace`.
     fn forget(&mut self, grace: Duration) {
         while let Some((since, key, entry)) = self.leaving.front() {
@@ -81,7 +81,7 @@ impl Known {
     }
 }
 
-impl Table {
+impl PodTable {
     pub(super) fn new(
         associations: Associations,
         rules: Arc<Rules>,
@@ -136,7 +136,7 @@ impl Table {
     }
 
     /// Evicts expired entries and returns the number of remaining keys.
-    pub(super) fn tidy(&self) -> usize {
+    pub(super) fn evict_expired(&self) -> usize {
         let mut known = self.write();
         known.forget(self.grace);
         known.pods.len()
@@ -169,11 +169,11 @@ impl Table {
         self.associations.of_pod(pod, attribute)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
+    fn read(&self) -> RwLockReadGuard<'_, PodIndex> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
+    fn write(&self) -> RwLockWriteGuard<'_, PodIndex> {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -26,25 +26,25 @@ use tokio::time::Instant;
 use super::{
     cluster::{put_object, put_pod},
     object::Kind,
-    view::View,
+    view::ObjectCache,
     *,
 };
 
 /// An enricher and its object cache.
-struct Scene {
+struct Fixture {
     enricher: Enricher,
-    view: Arc<View>,
+    view: Arc<ObjectCache>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(arguments: &str) -> Self {
         let text = format!("{arguments}\noutput {{ }}");
         let arguments: Arguments = decode(&text).unwrap();
         let enricher = Enricher::new(&arguments, Counter::default()).unwrap();
-        let view: Arc<View> = Arc::default();
+        let view: Arc<ObjectCache> = Arc::default();
         view.settle(Kind::Pod, true);
         view.follow(enricher.table());
-        enricher.see(&view);
+        enricher.set_cache(&view);
         Self { enricher, view }
     }
 
@@ -121,8 +121,8 @@ fn shop() -> Value {
 
 /// Returns the pod with one field changed.
 fn with(mut pod: Value, place: &str, value: Value) -> Value {
-    let (above, name) = place.rsplit_once('/').unwrap();
-    pod.pointer_mut(above).unwrap()[name] = value;
+    let (parent, name) = place.rsplit_once('/').unwrap();
+    pod.pointer_mut(parent).unwrap()[name] = value;
     pod
 }
 
@@ -200,9 +200,9 @@ async fn associations_match_pods() {
             false,
         ),
     ] {
-        let scene = Scene::new(&arguments);
-        scene.put(&shop());
-        let after = scene.pass(attributes, client).await;
+        let fixture = Fixture::new(&arguments);
+        fixture.put(&shop());
+        let after = fixture.pass(attributes, client).await;
         let is_found = after.contains("k8s.deployment.name=shop");
         assert_eq!(
             is_found, is_known,
@@ -329,9 +329,9 @@ async fn extracts_configured_pod_metadata() {
             "deployment.environment=live",
         ),
     ] {
-        let scene = Scene::new(&arguments);
-        scene.put(&pod);
-        assert_eq!(scene.pass(&[], "10.0.0.1").await, expected, "{arguments}");
+        let fixture = Fixture::new(&arguments);
+        fixture.put(&pod);
+        assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected, "{arguments}");
     }
 }
 
@@ -345,22 +345,22 @@ async fn container_is_identified_by_name_or_id() {
                 k8s.container.name=main service.instance.id=prod.shop-6c45f8d6f6-x.main service.version=1.2";
     let proxy = "container.id=c2 container.image.name=envoy container.image.tag=latest \
                  k8s.container.name=proxy service.instance.id=prod.shop-6c45f8d6f6-x.proxy";
-    let scene = Scene::new(metadata);
-    scene.put(&shop());
+    let fixture = Fixture::new(metadata);
+    fixture.put(&shop());
     for (attributes, expected) in [
         (&[("k8s.container.name", "main")][..], main),
         (&[("container.id", "c2")], proxy),
         (&[("k8s.container.name", "x")], "k8s.container.name=x"),
         (&[], ""),
     ] {
-        assert_eq!(scene.pass(attributes, "10.0.0.1").await, expected);
+        assert_eq!(fixture.pass(attributes, "10.0.0.1").await, expected);
     }
     // An earlier instance had a different ID and possibly a different image.
     let old = [
         ("k8s.container.name", "main"),
         ("k8s.container.restart_count", "1"),
     ];
-    let after = scene.pass(&old, "10.0.0.1").await;
+    let after = fixture.pass(&old, "10.0.0.1").await;
     assert!(
         !after.contains("container.id=") && after.contains("container.image.tag=1.2"),
         "{after}"
@@ -371,8 +371,8 @@ async fn container_is_identified_by_name_or_id() {
         "/spec/containers",
         json!([{ "name": "main", "image": "a" }]),
     );
-    scene.put(&alone);
-    let after = scene.pass(&[], "10.0.0.1").await;
+    fixture.put(&alone);
+    let after = fixture.pass(&[], "10.0.0.1").await;
     assert!(
         after.contains("container.id=c1") && after.contains("k8s.container.name=main"),
         "{after}"
@@ -381,7 +381,7 @@ async fn container_is_identified_by_name_or_id() {
 
 #[tokio::test]
 async fn extracts_owner_namespace_and_node_metadata() {
-    let scene = Scene::new(
+    let fixture = Fixture::new(
         r#"extract {
             metadata = ["k8s.deployment.uid", "k8s.deployment.name", "k8s.cronjob.uid", "k8s.cluster.uid", "k8s.node.uid"]
             deployment_name_from_replicaset = false
@@ -400,7 +400,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
             }
         }"#,
     );
-    let wanted = scene.enricher.wanted();
+    let wanted = fixture.enricher.wanted();
     let object = |name: &str, namespace: &str, uid: &str, owners: Value| {
         let marks = json!({ "zone": name, "other": "x" });
         json!({ "metadata": { "name": name, "namespace": namespace, "uid": uid, "labels": marks,
@@ -409,7 +409,7 @@ async fn extracts_owner_namespace_and_node_metadata() {
     macro_rules! put {
         ($kind:ident, $object:expr) => {
             let object: $kind = serde_json::from_value($object).unwrap();
-            put_object(&scene.view, Kind::$kind, &object, &wanted);
+            put_object(&fixture.view, Kind::$kind, &object, &wanted);
         };
     }
     put!(Namespace, object("kube-system", "", "k1", json!([])));
@@ -424,32 +424,32 @@ async fn extracts_owner_namespace_and_node_metadata() {
         Job,
         object("backup-1", "prod", "o1", of("CronJob", "backup"))
     );
-    scene.put(&shop());
+    fixture.put(&shop());
     let places = "k8s.namespace.labels.zone=prod k8s.node.uid=m1 node.one=n1";
     let expected = format!(
         "k8s.cluster.uid=k1 k8s.deployment.annotation.zone=shop k8s.deployment.name=shop \
          k8s.deployment.uid=o1 {places}"
     );
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, expected);
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
     let job = with(shop(), "/metadata/ownerReferences", of("Job", "backup-1"));
-    scene.put(&job);
+    fixture.put(&job);
     let expected = format!("k8s.cluster.uid=k1 k8s.cronjob.uid=o1 {places}");
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, expected);
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
     // A resource without a pod can name its namespace and owner.
     let own = [("k8s.namespace.name", "prod"), ("k8s.deployment.uid", "o1")];
     let expected = "k8s.deployment.annotation.zone=shop k8s.deployment.uid=o1 k8s.namespace.labels.zone=prod \
                     k8s.namespace.name=prod";
-    assert_eq!(scene.pass(&own, "").await, expected);
+    assert_eq!(fixture.pass(&own, "").await, expected);
     // A deleted object is not found by name either.
-    scene.view.remove(Kind::Deployment, "o1");
-    assert!(!scene.pass(&own, "").await.contains("annotation"));
+    fixture.view.remove(Kind::Deployment, "o1");
+    assert!(!fixture.pass(&own, "").await.contains("annotation"));
 }
 
 #[tokio::test]
 async fn existing_attributes_are_not_overwritten() {
-    let scene = Scene::new("");
-    scene.put(&shop());
-    let after = scene
+    let fixture = Fixture::new("");
+    fixture.put(&shop());
+    let after = fixture
         .pass(
             &[("k8s.pod.name", "mine"), ("k8s.node.name", "")],
             "10.0.0.1",
@@ -462,7 +462,7 @@ async fn existing_attributes_are_not_overwritten() {
         .map(|pair| pair.split_once('=').unwrap())
         .collect();
     let client = "10.0.0.1".parse().ok();
-    let after = scene
+    let after = fixture
         .enricher
         .enrich(Signal::Logs, &request(&all), client)
         .await;
@@ -482,29 +482,29 @@ async fn excluded_pods_are_not_enriched() {
         // All pods on the host network share the node's address.
         ("", with(shop(), "/spec/hostNetwork", json!(true)), false),
     ] {
-        let scene = Scene::new(arguments);
-        scene.put(&pod);
-        let after = scene.pass(&[], "10.0.0.1").await;
+        let fixture = Fixture::new(arguments);
+        fixture.put(&pod);
+        let after = fixture.pass(&[], "10.0.0.1").await;
         assert_eq!(!after.is_empty(), is_known, "{arguments} {after}");
     }
     let by_uid =
         "pod_association {\nsource {\nfrom = \"resource_attribute\"\nname = \"k8s.pod.uid\"\n}\n}";
-    let scene = Scene::new(by_uid);
-    scene.put(&with(shop(), "/spec/hostNetwork", json!(true)));
+    let fixture = Fixture::new(by_uid);
+    fixture.put(&with(shop(), "/spec/hostNetwork", json!(true)));
     assert!(
-        scene
+        fixture
             .pass(&[("k8s.pod.uid", "u1")], "")
             .await
             .contains("k8s.pod.name=")
     );
     // Static pods have different UIDs in the kubelet and the API server.
-    scene.put(&with(
+    fixture.put(&with(
         shop(),
         "/metadata/annotations",
         json!({ "kubernetes.io/config.hash": "h1" }),
     ));
     assert!(
-        scene
+        fixture
             .pass(&[("k8s.pod.uid", "h1")], "")
             .await
             .contains("k8s.pod.name=")
@@ -513,20 +513,22 @@ async fn excluded_pods_are_not_enriched() {
 
 #[tokio::test(start_paused = true)]
 async fn passthrough_adds_only_the_address() {
-    let scene = Scene::new("passthrough = true");
-    scene.put(&shop());
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
+    let fixture = Fixture::new("passthrough = true");
+    fixture.put(&shop());
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
     assert_eq!(
-        scene.pass(&[("k8s.pod.ip", "10.0.0.9")], "10.0.0.1").await,
+        fixture
+            .pass(&[("k8s.pod.ip", "10.0.0.9")], "10.0.0.1")
+            .await,
         "k8s.pod.ip=10.0.0.9"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn deleted_pod_expires_and_its_address_is_reused() {
-    let scene = Scene::new("pod_delete_grace_period = \"1m\"");
+    let fixture = Fixture::new("pod_delete_grace_period = \"1m\"");
     let name = async || {
-        let after = scene.pass(&[], "10.0.0.1").await;
+        let after = fixture.pass(&[], "10.0.0.1").await;
         let name = after
             .split(' ')
             .find_map(|pair| pair.strip_prefix("k8s.pod.name="));
@@ -537,40 +539,40 @@ async fn deleted_pod_expires_and_its_address_is_reused() {
         let pod = with(pod, "/metadata/uid", json!(name));
         with(pod, "/status/startTime", json!(started))
     };
-    scene.put(&pod("one", "2026-01-01T00:00:00Z"));
-    scene.view.remove(Kind::Pod, "one");
+    fixture.put(&pod("one", "2026-01-01T00:00:00Z"));
+    fixture.view.remove(Kind::Pod, "one");
     assert_eq!(name().await, "one");
     tokio::time::advance(Duration::from_secs(61)).await;
-    scene.enricher.table().tidy();
+    fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "");
     // A completed pod keeps its address, but its later updates do not displace a newer pod.
-    scene.put(&pod("two", "2026-01-02T00:00:00Z"));
-    scene.put(&pod("three", "2026-01-03T00:00:00Z"));
-    scene.put(&pod("two", "2026-01-02T00:00:00Z"));
+    fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
+    fixture.put(&pod("three", "2026-01-03T00:00:00Z"));
+    fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
     assert_eq!(name().await, "three");
-    scene.view.remove(Kind::Pod, "two");
+    fixture.view.remove(Kind::Pod, "two");
     tokio::time::advance(Duration::from_secs(61)).await;
-    scene.enricher.table().tidy();
+    fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "three");
     // Deleted pods leave no entries behind.
-    scene.view.retain(Kind::Pod, &Default::default());
+    fixture.view.retain(Kind::Pod, &Default::default());
     tokio::time::advance(Duration::from_secs(61)).await;
-    assert_eq!(scene.enricher.table().tidy(), 0);
+    assert_eq!(fixture.enricher.table().evict_expired(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn telemetry_waits_for_its_pod_to_appear() {
-    let scene = Scene::new("");
+    let fixture = Fixture::new("");
     let late = async {
         tokio::time::sleep(Duration::from_millis(700)).await;
-        scene.put(&shop());
+        fixture.put(&shop());
     };
-    let (after, ()) = tokio::join!(scene.pass(&[], "10.0.0.1"), late);
+    let (after, ()) = tokio::join!(fixture.pass(&[], "10.0.0.1"), late);
     assert_eq!(after, DEFAULTS);
     // An unmatched key waits once, and a client with many such keys rarely waits.
     let waited = async |client: &str, ip: &str| {
         let before = Instant::now();
-        let after = scene.pass(&[("k8s.pod.ip", ip)], client).await;
+        let after = fixture.pass(&[("k8s.pod.ip", ip)], client).await;
         assert_eq!(after, format!("k8s.pod.ip={ip}"));
         !before.elapsed().is_zero()
     };
@@ -601,25 +603,31 @@ fn watches_only_the_required_objects() {
         }
     }"#;
     let arguments: Arguments = decode(&format!("{filter}\noutput {{ }}")).unwrap();
-    let sight = arguments.filter.sight(arguments.auth_type).unwrap();
-    assert_eq!(sight.selector.field, r"status.phase!=a\,b,spec.nodeName=n1");
-    assert_eq!(sight.selector.label, "app=web,!old");
+    let watch_scope = arguments.filter.watch_scope(arguments.auth_type).unwrap();
+    assert_eq!(
+        watch_scope.selector.field,
+        r"status.phase!=a\,b,spec.nodeName=n1"
+    );
+    assert_eq!(watch_scope.selector.label, "app=web,!old");
     let unset = "filter {\nnode_from_env_var = \"CORTEN_NO_SUCH_NODE\"\n}\noutput { }";
     let arguments: Arguments = decode(unset).unwrap();
-    let why = arguments.filter.sight(arguments.auth_type).unwrap_err();
+    let why = arguments
+        .filter
+        .watch_scope(arguments.auth_type)
+        .unwrap_err();
     assert!(
         why.contains("CORTEN_NO_SUCH_NODE, which is not set"),
         "{why}"
     );
     // Only extracted fields are cached, and only the required kinds are watched.
-    let scene = Scene::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
-    let mut wanted = scene.enricher.wanted();
+    let fixture = Fixture::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
+    let mut wanted = fixture.enricher.wanted();
     assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&Kind::Pod]);
     let pod: PodObject = serde_json::from_value(shop()).unwrap();
     let pod = object::Pod::new(&pod, &wanted);
     assert_eq!(Vec::from_iter(pod.object.labels.iter()), [("team", "a")]);
     assert_eq!(pod.object.annotations.iter().count(), 0);
-    let more = Scene::new("extract {\nmetadata = [\"k8s.deployment.uid\"]\n}")
+    let more = Fixture::new("extract {\nmetadata = [\"k8s.deployment.uid\"]\n}")
         .enricher
         .wanted();
     assert!(wanted.merge(&more) && !wanted.merge(&more));

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::{
     object::{Kind, Object, Pod},
-    table::Table,
+    table::PodTable,
 };
 
 /// The namespace whose UID serves as the cluster's UID.
@@ -29,22 +29,22 @@ pub(super) struct Status {
 
 /// The cached objects.
 #[derive(Debug, Default)]
-pub(super) struct View {
-    known: RwLock<Known>,
+pub(super) struct ObjectCache {
+    known: RwLock<CachedObjects>,
     status: watch::Sender<Status>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedObjects {
     /// Keyed by UID.
     pods: HashMap<Box<str>, Arc<Pod>>,
     /// Keyed by UID, and also by name for kinds that are looked up by name.
     objects: BTreeMap<Kind, HashMap<Box<str>, Arc<Object>>>,
     /// The tables that receive pod changes.
-    tables: Vec<Weak<Table>>,
+    tables: Vec<Weak<PodTable>>,
 }
 
-impl Known {
+impl CachedObjects {
     /// Replaces or removes the pod with this UID, and updates all tables.
     fn replace(&mut self, uid: &str, pod: Option<Arc<Pod>>) {
         let old = match &pod {
@@ -65,7 +65,7 @@ fn alias(kind: Kind, object: &Object) -> Option<Box<str>> {
     has_alias.then(|| join(&object.namespace, &object.name).into())
 }
 
-impl View {
+impl ObjectCache {
     /// Subscribes to the sync state.
     pub(super) fn status(&self) -> watch::Receiver<Status> {
         self.status.subscribe()
@@ -98,7 +98,7 @@ impl View {
     }
 
     /// Sends all current pods and future changes to a table.
-    pub(super) fn follow(&self, table: &Arc<Table>) {
+    pub(super) fn follow(&self, table: &Arc<PodTable>) {
         let mut known = self.write();
         for pod in known.pods.values() {
             table.replace(None, Some(pod));
@@ -164,7 +164,7 @@ impl View {
     }
 
     /// Returns the pod's namespace, node or owner of the given kind.
-    pub(super) fn above(&self, kind: Kind, pod: &Pod) -> Option<Arc<Object>> {
+    pub(super) fn parent(&self, kind: Kind, pod: &Pod) -> Option<Arc<Object>> {
         let place = &pod.object;
         let owner = |kind: &str| {
             let mut owners = place.owners.iter();
@@ -177,7 +177,7 @@ impl View {
             Kind::Namespace => self.object(kind, &join("", &place.namespace)),
             Kind::Node => self.object(kind, &join("", &pod.node)),
             Kind::Deployment => {
-                let set = self.above(Kind::ReplicaSet, pod);
+                let set = self.parent(Kind::ReplicaSet, pod);
                 let known = set.as_ref().and_then(|set| set.controller("Deployment"));
                 match known {
                     Some(deployment) => self.object(kind, &deployment.uid),
@@ -191,11 +191,11 @@ impl View {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Known> {
+    fn read(&self) -> RwLockReadGuard<'_, CachedObjects> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Known> {
+    fn write(&self) -> RwLockWriteGuard<'_, CachedObjects> {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use common::hmac::hmac;
+use common::{ArgumentError, hmac::hmac};
 use md5::Md5;
 use regex::{Captures, Regex};
 use sha1::Sha1;
@@ -26,10 +26,7 @@ pub(super) enum Mask {
 
 impl Mask {
     /// Selects the mask by its case-insensitive hash name.
-    pub(super) fn new(
-        function: &str,
-        key: Option<&Secret>,
-    ) -> Result<Self, (&'static str, String)> {
+    pub(super) fn new(function: &str, key: Option<&Secret>) -> Result<Self, ArgumentError> {
         let needs = |bytes: usize| {
             let key = key.filter(|key| key.expose().len() >= bytes);
             let reason = || format!("must have at least {bytes} bytes for {function}");
@@ -50,12 +47,12 @@ impl Mask {
     }
 
     /// Masks the whole text.
-    pub(super) fn cover(&self, text: &str) -> String {
-        self.cover_found(&LINES, text)
+    pub(super) fn mask_all(&self, text: &str) -> String {
+        self.mask_matches(&LINES, text)
     }
 
     /// Masks every match of `pattern`.
-    pub(super) fn cover_found(&self, pattern: &Regex, text: &str) -> String {
+    pub(super) fn mask_matches(&self, pattern: &Regex, text: &str) -> String {
         let covered = pattern.replace_all(text, |found: &Captures<'_>| self.of(&found[0]));
         covered.into_owned()
     }

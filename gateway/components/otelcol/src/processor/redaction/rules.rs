@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
+use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
     Attribute, AttributeValue, Fields, Signal, Span,
@@ -14,7 +15,7 @@ use super::{
     Arguments,
     mask::Mask,
     sanitizers::Sanitizers,
-    summary::{ATTRIBUTES, BODY, Done, Summary},
+    summary::{ATTRIBUTES, BODY, RedactionReport, Summary},
 };
 
 /// The field number of a log record's body.
@@ -62,7 +63,7 @@ enum Part {
 }
 
 impl Rules {
-    pub(super) fn new(arguments: &Arguments) -> Result<Self, (&'static str, String)> {
+    pub(super) fn new(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let patterns = |name: &'static str, list: &[String]| {
             let patterns = list.iter().map(|pattern| search(pattern));
             let patterns = patterns.collect::<Result<Vec<Regex>, _>>();
@@ -141,20 +142,20 @@ impl Rules {
     }
 
     fn redact(&self, list: &mut AttributeList<'_>) {
-        let mut done = Done::nothing(self.summary);
+        let mut report = RedactionReport::nothing(self.summary);
         let system = self
             .sanitizers
             .system(|key| list.get(key).map(Encoded::view));
         list.retain(|key| {
             let stays = self.ignores(key) || self.allows(key);
             if !stays {
-                done.removed.note(key);
+                report.removed.record(key);
             }
             stays
         });
         list.update(|key, value| {
             if self.ignores(key) {
-                done.ignored.note(key);
+                report.ignored.record(key);
                 return None;
             }
             let text = match value {
@@ -163,29 +164,29 @@ impl Rules {
                 _ => Cow::Borrowed(""),
             };
             if has(&self.allowed_values, &text) {
-                done.allowed.note(key);
+                report.allowed.record(key);
                 return None;
             }
             let masked = match has(&self.blocked_key_patterns, key) {
-                true => self.mask.cover(&text),
+                true => self.mask.mask_all(&text),
                 false => self.masked(&text, |text| {
                     self.sanitizers.attribute(key, text, system.as_deref())
                 })?,
             };
-            done.masked.note(key);
+            report.masked.record(key);
             Some(Encoded::from(&*masked))
         });
-        done.say(list, ATTRIBUTES);
+        report.write_summary(list, ATTRIBUTES);
     }
 
     fn log_record(&self, record: &mut Message<'_, '_>) {
-        let mut done = Done::nothing(self.summary);
+        let mut report = RedactionReport::nothing(self.summary);
         let body = Fields::new(record.bytes()).filter(|field| field.number == BODY_FIELD);
         let body = body.last().and_then(|field| field.value.bytes());
-        let body = body.and_then(|body| self.value("", body, &mut done));
+        let body = body.and_then(|body| self.value("", body, &mut report));
         record.attributes(|list| {
             self.redact(list);
-            done.say(list, BODY);
+            report.write_summary(list, BODY);
         });
         if let Some(body) = body {
             record.set_message(BODY_FIELD, body);
@@ -194,28 +195,30 @@ impl Rules {
 
     /// Returns the replacement for a value in a body, if it changes. `path` is empty for the body
     /// itself.
-    fn value(&self, path: &str, value: &[u8], done: &mut Done) -> Option<Vec<u8>> {
+    fn value(&self, path: &str, value: &[u8], report: &mut RedactionReport) -> Option<Vec<u8>> {
         match AttributeValue::new(value) {
             AttributeValue::Map(_) => rewrite(value, MAP, |pair| {
                 let Attribute { key, value } = Attribute::new(pair);
                 let path = join(path, key);
                 if self.ignores(key) {
-                    done.ignored.note(&path);
+                    report.ignored.record(&path);
                     return Part::Kept;
                 }
                 if !self.allows(key) {
-                    done.removed.note(&path);
+                    report.removed.record(&path);
                     return Part::Removed;
                 }
                 let changed = match has(&self.blocked_key_patterns, key) {
                     true => {
-                        done.masked.note(&path);
-                        Some(text(&self.mask.cover(value.as_str().unwrap_or_default())))
+                        report.masked.record(&path);
+                        Some(text(
+                            &self.mask.mask_all(value.as_str().unwrap_or_default()),
+                        ))
                     }
                     false => {
                         let value = Fields::new(pair).filter(|field| field.number == 2);
                         let value = value.last().and_then(|field| field.value.bytes());
-                        value.and_then(|value| self.value(&path, value, done))
+                        value.and_then(|value| self.value(&path, value, report))
                     }
                 };
                 changed.map_or(Part::Kept, |changed| {
@@ -230,7 +233,7 @@ impl Rules {
                 rewrite(value, LIST, |element| {
                     let path = join(path, &format!("[{place}]"));
                     place += 1;
-                    let changed = self.value(&path, element, done);
+                    let changed = self.value(&path, element, report);
                     changed.map_or(Part::Kept, Part::Changed)
                 })
             }
@@ -239,12 +242,12 @@ impl Rules {
                 let is_body = path.is_empty();
                 if has(&self.allowed_values, &shown) {
                     if !is_body {
-                        done.allowed.note(path);
+                        report.allowed.record(path);
                     }
                     return None;
                 }
                 let masked = self.masked(&shown, |text| self.sanitizers.body(text))?;
-                done.masked.note(if is_body { "body" } else { path });
+                report.masked.record(if is_body { "body" } else { path });
                 Some(text(&masked))
             }
         }
@@ -268,7 +271,7 @@ impl Rules {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.blocked_values {
             if pattern.is_match(&masked) {
-                masked = Cow::Owned(self.mask.cover_found(pattern, &masked));
+                masked = Cow::Owned(self.mask.mask_matches(pattern, &masked));
             }
         }
         let masked = sanitize(masked);

@@ -49,7 +49,7 @@ pub(super) const BODY: [Names; 4] = [
 
 /// The keys that were removed, masked, allowed by value, and ignored.
 #[derive(Debug)]
-pub(super) struct Done {
+pub(super) struct RedactionReport {
     summary: Summary,
     pub(super) removed: Keys,
     pub(super) masked: Keys,
@@ -65,7 +65,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) fn note(&mut self, key: &str) {
+    pub(super) fn record(&mut self, key: &str) {
         self.count += 1;
         if let Some(names) = &mut self.names {
             names.push(key.to_owned());
@@ -73,7 +73,7 @@ impl Keys {
     }
 }
 
-impl Done {
+impl RedactionReport {
     pub(super) fn nothing(summary: Summary) -> Self {
         let keys = || Keys {
             count: 0,
@@ -89,7 +89,7 @@ impl Done {
     }
 
     /// Writes the summary, adding to that of any earlier processor.
-    pub(super) fn say(self, list: &mut AttributeList<'_>, names: [Names; 4]) {
+    pub(super) fn write_summary(self, list: &mut AttributeList<'_>, names: [Names; 4]) {
         if matches!(self.summary, Summary::None | Summary::Silent) {
             return;
         }

@@ -8,13 +8,13 @@ use regex::Regex;
 use serde_json::Value as Json;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble, text},
+    found::{DetectedAttributes, DetectionError, text},
+    host_env::HostEnvironment,
     kubernetes,
-    toggles::catalogue,
+    toggles::attribute_catalog,
 };
 
-catalogue! {
+attribute_catalog! {
     Ec2: ["cloud.account.id", "cloud.availability_zone", "cloud.platform", "cloud.provider",
         "cloud.region", "host.id", "host.image.id", "host.name", "host.type"] or [];
     Ecs: ["aws.ecs.cluster.arn", "aws.ecs.launchtype", "aws.ecs.task.arn", "aws.ecs.task.family",
@@ -34,11 +34,11 @@ const METADATA: &str = "http://169.254.169.254";
 /// Initial backoff between attempts. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-type Detected = Result<Found, Trouble>;
+type Detected = Result<DetectedAttributes, DetectionError>;
 
 /// The retry policy for IMDS requests.
 #[derive(Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct RetryPolicy {
     /// Maximum number of attempts.
     pub(super) attempts: u32,
     /// Maximum backoff.
@@ -47,26 +47,26 @@ pub(super) struct Patience {
 
 /// An IMDS client, with an IMDSv2 token if one is available.
 struct Instance<'a> {
-    around: &'a Around,
+    host_env: &'a HostEnvironment,
     place: String,
     token: Option<String>,
-    patience: Patience,
+    retry: RetryPolicy,
 }
 
 impl<'a> Instance<'a> {
-    async fn open(around: &'a Around, patience: Patience) -> Self {
-        let place = around.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
+    async fn open(host_env: &'a HostEnvironment, retry: RetryPolicy) -> Self {
+        let place = host_env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
         let place = place.unwrap_or_else(|| METADATA.to_owned());
         let place = place.trim_end_matches('/').to_owned();
         let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "21600")];
         let url = format!("{place}/latest/api/token");
-        let token = around.ask(Method::PUT, &url, &lifetime).await;
+        let token = host_env.fetch(Method::PUT, &url, &lifetime).await;
         Self {
             // Fall back to IMDSv1.
             token: token.ok(),
-            around,
+            host_env,
             place,
-            patience,
+            retry,
         }
     }
 
@@ -80,9 +80,9 @@ impl<'a> Instance<'a> {
         let mut pause = BACKOFF;
         let mut attempt = 1;
         loop {
-            match self.around.get(&url, &headers).await {
-                Err(_) if attempt < self.patience.attempts => {
-                    tokio::time::sleep(pause.min(self.patience.backoff_max)).await;
+            match self.host_env.get(&url, &headers).await {
+                Err(_) if attempt < self.retry.attempts => {
+                    tokio::time::sleep(pause.min(self.retry.backoff_max)).await;
                     pause *= 2;
                     attempt += 1;
                 }
@@ -91,11 +91,11 @@ impl<'a> Instance<'a> {
         }
     }
 
-    async fn document(&self) -> Result<Json, Trouble> {
+    async fn document(&self) -> Result<Json, DetectionError> {
         let document = self.get("dynamic/instance-identity/document").await;
-        let document = document.map_err(Trouble::Failed)?;
+        let document = document.map_err(DetectionError::Failed)?;
         let wrong = |error| {
-            Trouble::Failed(format!(
+            DetectionError::Failed(format!(
                 "instance identity document is not valid JSON: {error}"
             ))
         };
@@ -103,20 +103,24 @@ impl<'a> Instance<'a> {
     }
 }
 
-pub(super) async fn ec2(around: &Around, patience: Patience, tags: &[Regex]) -> Detected {
-    let instance = Instance::open(around, patience).await;
+pub(super) async fn ec2(
+    host_env: &HostEnvironment,
+    retry: RetryPolicy,
+    tags: &[Regex],
+) -> Detected {
+    let instance = Instance::open(host_env, retry).await;
     instance.get("meta-data/instance-id").await?;
     let about = instance.document().await?;
     let name = instance
         .get("meta-data/hostname")
         .await
-        .map_err(Trouble::Failed)?;
+        .map_err(DetectionError::Failed)?;
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_ec2"),
         ("host.name", &*name),
     ];
-    let mut found = Found::conventional(fixed).pick(
+    let mut found = DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("cloud.region", "/region"),
@@ -145,18 +149,18 @@ pub(super) async fn ec2(around: &Around, patience: Patience, tags: &[Regex]) -> 
     Ok(found)
 }
 
-pub(super) async fn ecs(around: &Around) -> Detected {
-    let place = around.variable("ECS_CONTAINER_METADATA_URI_V4");
-    let place = place.or_else(|| around.variable("ECS_CONTAINER_METADATA_URI"));
+pub(super) async fn ecs(host_env: &HostEnvironment) -> Detected {
+    let place = host_env.variable("ECS_CONTAINER_METADATA_URI_V4");
+    let place = place.or_else(|| host_env.variable("ECS_CONTAINER_METADATA_URI"));
     let place = place.ok_or_else(|| {
         "ECS_CONTAINER_METADATA_URI_V4 and ECS_CONTAINER_METADATA_URI are not set".to_owned()
     })?;
-    let task = around
+    let task = host_env
         .json(&format!("{place}/task"), &[])
         .await
-        .map_err(Trouble::Failed)?;
+        .map_err(DetectionError::Failed)?;
     let fixed = [("cloud.provider", "aws"), ("cloud.platform", "aws_ecs")];
-    let mut found = Found::conventional(fixed).pick(
+    let mut found = DetectedAttributes::conventional(fixed).pick(
         &task,
         &[
             ("aws.ecs.task.arn", "/TaskARN"),
@@ -189,13 +193,13 @@ pub(super) async fn ecs(around: &Around) -> Detected {
     let launch = text(&task, "/LaunchType").to_lowercase();
     let launch = Some(launch).filter(|launch| matches!(&**launch, "ec2" | "fargate"));
     found.add_known("aws.ecs.launchtype", launch);
-    let own = around.json(&place, &[]).await?;
+    let own = host_env.json(&place, &[]).await?;
     add_logs(&mut found, &task, &text(&own, "/DockerId"), account);
     Ok(found)
 }
 
 /// Adds the log groups and streams of the task's other containers.
-fn add_logs(found: &mut Found, task: &Json, own: &str, account: &str) {
+fn add_logs(found: &mut DetectedAttributes, task: &Json, own: &str, account: &str) {
     let containers = task["Containers"].as_array().into_iter().flatten();
     let others = containers.filter(|container| {
         let is = |place, wanted: &str| text(container, place) == wanted;
@@ -227,32 +231,36 @@ fn add_logs(found: &mut Found, task: &Json, own: &str, account: &str) {
     }
 }
 
-pub(super) async fn eks(around: &Around) -> Detected {
-    if !kubernetes::is_eks(around).await? {
-        return Err(Trouble::Missing("not running on EKS".to_owned()));
+pub(super) async fn eks(host_env: &HostEnvironment) -> Detected {
+    if !kubernetes::is_eks(host_env).await? {
+        return Err(DetectionError::Missing("not running on EKS".to_owned()));
     }
-    let mut found = Found::conventional([("cloud.provider", "aws"), ("cloud.platform", "aws_eks")]);
-    let once = Patience {
+    let mut found = DetectedAttributes::conventional([
+        ("cloud.provider", "aws"),
+        ("cloud.platform", "aws_eks"),
+    ]);
+    let once = RetryPolicy {
         attempts: 1,
         backoff_max: BACKOFF,
     };
     // Nodes may block IMDS access from pods.
-    if let Ok(about) = Instance::open(around, once).await.document().await {
+    if let Ok(about) = Instance::open(host_env, once).await.document().await {
         found = found.pick(&about, &[("cloud.account.id", "/accountId")]);
     }
     Ok(found)
 }
 
-pub(super) fn elasticbeanstalk(around: &Around) -> Detected {
-    let file = around.file("/var/elasticbeanstalk/xray/environment.conf");
+pub(super) fn elasticbeanstalk(host_env: &HostEnvironment) -> Detected {
+    let file = host_env.file("/var/elasticbeanstalk/xray/environment.conf");
     let file = file.map_err(|error| format!("failed to read the X-Ray configuration: {error}"))?;
-    let wrong = |error| Trouble::Failed(format!("X-Ray configuration is not valid JSON: {error}"));
+    let wrong =
+        |error| DetectionError::Failed(format!("X-Ray configuration is not valid JSON: {error}"));
     let about: Json = serde_json::from_str(&file).map_err(wrong)?;
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_elastic_beanstalk"),
     ];
-    Ok(Found::conventional(fixed).pick(
+    Ok(DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("service.instance.id", "/deployment_id"),
@@ -262,15 +270,15 @@ pub(super) fn elasticbeanstalk(around: &Around) -> Detected {
     ))
 }
 
-pub(super) fn lambda(around: &Around) -> Detected {
-    let name = around.variable("AWS_LAMBDA_FUNCTION_NAME");
+pub(super) fn lambda(host_env: &HostEnvironment) -> Detected {
+    let name = host_env.variable("AWS_LAMBDA_FUNCTION_NAME");
     let name = name.ok_or_else(|| "AWS_LAMBDA_FUNCTION_NAME is not set".to_owned())?;
     let fixed = [
         ("cloud.provider", "aws"),
         ("cloud.platform", "aws_lambda"),
         ("faas.name", &*name),
     ];
-    let mut found = Found::conventional(fixed);
+    let mut found = DetectedAttributes::conventional(fixed);
     let (group, stream) = ("AWS_LAMBDA_LOG_GROUP_NAME", "AWS_LAMBDA_LOG_STREAM_NAME");
     for (attribute, variable) in [
         ("cloud.region", "AWS_REGION"),
@@ -278,13 +286,13 @@ pub(super) fn lambda(around: &Around) -> Detected {
         ("faas.instance", stream),
         ("faas.max_memory", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE"),
     ] {
-        found.add_known(attribute, around.variable(variable));
+        found.add_known(attribute, host_env.variable(variable));
     }
     for (attribute, variable) in [
         ("aws.log.group.names", group),
         ("aws.log.stream.names", stream),
     ] {
-        if let Some(value) = around.variable(variable) {
+        if let Some(value) = host_env.variable(variable) {
             found.add(attribute, Encoded::texts([&*value]));
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::ArgumentError;
 use engine::relabel::search;
 use regex::Regex;
 
@@ -9,23 +10,21 @@ use super::{
     aws, clouds, gcp,
     kubernetes::{self, AuthType},
     local, system,
-    toggles::{Plain, Toggles},
+    toggles::{DetectorBlock, Toggles},
 };
-
-type Wrong = (&'static str, String);
 
 /// One block per detector. A block has no effect unless its detector is listed in `detectors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Blocks {
     /// Configures the Akamai detector.
     #[block(default)]
-    pub(super) akamai: Plain<clouds::Akamai>,
+    pub(super) akamai: DetectorBlock<clouds::Akamai>,
     /// Configures the Azure Kubernetes Service detector.
     #[block(default)]
-    pub(super) aks: Plain<clouds::Aks>,
+    pub(super) aks: DetectorBlock<clouds::Aks>,
     /// Configures the Alibaba Cloud ECS detector.
     #[block(default)]
-    pub(super) alibaba_ecs: Plain<clouds::AlibabaEcs>,
+    pub(super) alibaba_ecs: DetectorBlock<clouds::AlibabaEcs>,
     /// Configures the Azure virtual machine detector.
     #[block(default)]
     pub(super) azure: AzureBlock,
@@ -34,31 +33,31 @@ pub(super) struct Blocks {
     pub(super) consul: local::ConsulBlock,
     /// Configures the DigitalOcean detector.
     #[block(default)]
-    pub(super) digitalocean: Plain<clouds::Digitalocean>,
+    pub(super) digitalocean: DetectorBlock<clouds::Digitalocean>,
     /// Configures the Docker detector.
     #[block(default)]
-    pub(super) docker: Plain<local::DockerEngine>,
+    pub(super) docker: DetectorBlock<local::DockerEngine>,
     /// Configures the Amazon EC2 detector.
     #[block(default)]
     pub(super) ec2: Ec2Block,
     /// Configures the Amazon ECS detector.
     #[block(default)]
-    pub(super) ecs: Plain<aws::Ecs>,
+    pub(super) ecs: DetectorBlock<aws::Ecs>,
     /// Configures the Amazon EKS detector.
     #[block(default)]
     pub(super) eks: EksBlock,
     /// Configures the AWS Elastic Beanstalk detector.
     #[block(default)]
-    pub(super) elasticbeanstalk: Plain<aws::Elasticbeanstalk>,
+    pub(super) elasticbeanstalk: DetectorBlock<aws::Elasticbeanstalk>,
     /// Configures the Google Cloud detector.
     #[block(default)]
-    pub(super) gcp: Plain<gcp::Gcp>,
+    pub(super) gcp: DetectorBlock<gcp::Gcp>,
     /// Configures the Heroku detector.
     #[block(default)]
-    pub(super) heroku: Plain<local::Heroku>,
+    pub(super) heroku: DetectorBlock<local::Heroku>,
     /// Configures the Hetzner detector.
     #[block(default)]
-    pub(super) hetzner: Plain<clouds::Hetzner>,
+    pub(super) hetzner: DetectorBlock<clouds::Hetzner>,
     /// Configures the kubeadm detector.
     #[block(default)]
     pub(super) kubeadm: KubeadmBlock,
@@ -67,28 +66,28 @@ pub(super) struct Blocks {
     pub(super) kubernetes_node: NodeBlock,
     /// Configures the AWS Lambda detector.
     #[block(default)]
-    pub(super) lambda: Plain<aws::Lambda>,
+    pub(super) lambda: DetectorBlock<aws::Lambda>,
     /// Configures the OpenStack Nova detector.
     #[block(default)]
     pub(super) nova: NovaBlock,
     /// Configures the Oracle Cloud detector.
     #[block(default)]
-    pub(super) oraclecloud: Plain<clouds::Oraclecloud>,
+    pub(super) oraclecloud: DetectorBlock<clouds::Oraclecloud>,
     /// Configures the Scaleway detector.
     #[block(default)]
-    pub(super) scaleway: Plain<clouds::Scaleway>,
+    pub(super) scaleway: DetectorBlock<clouds::Scaleway>,
     /// Configures the host and operating system detector.
     #[block(default)]
     pub(super) system: system::SystemBlock,
     /// Configures the Tencent Cloud CVM detector.
     #[block(default)]
-    pub(super) tencent_cvm: Plain<clouds::TencentCvm>,
+    pub(super) tencent_cvm: DetectorBlock<clouds::TencentCvm>,
     /// Configures the UpCloud detector.
     #[block(default)]
-    pub(super) upcloud: Plain<clouds::Upcloud>,
+    pub(super) upcloud: DetectorBlock<clouds::Upcloud>,
     /// Configures the Vultr detector.
     #[block(default)]
-    pub(super) vultr: Plain<clouds::Vultr>,
+    pub(super) vultr: DetectorBlock<clouds::Vultr>,
 }
 
 /// Configures the Azure virtual machine detector.
@@ -188,7 +187,10 @@ pub(super) struct NovaBlock {
 }
 
 /// Compiles the regular expressions of an argument.
-pub(super) fn patterns(argument: &'static str, sources: &[String]) -> Result<Vec<Regex>, Wrong> {
+pub(super) fn patterns(
+    argument: &'static str,
+    sources: &[String],
+) -> Result<Vec<Regex>, ArgumentError> {
     let wrong = |error| {
         (
             argument,
@@ -202,19 +204,19 @@ pub(super) fn patterns(argument: &'static str, sources: &[String]) -> Result<Vec
 }
 
 impl AzureBlock {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         patterns("tags", &self.tags).map(drop)
     }
 }
 
 impl NovaBlock {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         patterns("labels", &self.labels).map(drop)
     }
 }
 
 impl Ec2Block {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         patterns("tags", &self.tags).map(drop)
     }
 

@@ -4,12 +4,12 @@ use http::Method;
 use regex::Regex;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble, text},
-    toggles::catalogue,
+    found::{DetectedAttributes, DetectionError, text},
+    host_env::HostEnvironment,
+    toggles::attribute_catalog,
 };
 
-catalogue! {
+attribute_catalog! {
     Akamai: ["cloud.provider", "cloud.region", "host.id", "host.name"] or [];
     Aks: ["cloud.platform", "cloud.provider"] or ["k8s.cluster.name"];
     AlibabaEcs (can_fail): ["cloud.account.id", "cloud.availability_zone", "cloud.platform", "cloud.provider",
@@ -36,21 +36,21 @@ catalogue! {
 /// The metadata address of most clouds.
 const METADATA: &str = "http://169.254.169.254";
 
-type Detected = Result<Found, Trouble>;
+type Detected = Result<DetectedAttributes, DetectionError>;
 
-pub(super) async fn akamai(around: &Around) -> Detected {
+pub(super) async fn akamai(host_env: &HostEnvironment) -> Detected {
     let accept = ("Accept", "application/json");
     let url = format!("{METADATA}/v1/token");
     let headers = [accept, ("Metadata-Token-Expiry-Seconds", "3600")];
-    let answer = around.ask(Method::PUT, &url, &headers).await?;
+    let answer = host_env.fetch(Method::PUT, &url, &headers).await?;
     // The response is a JSON array with one string.
     let token = answer.trim_matches(['[', ']', '"', ' ']);
     let url = format!("{METADATA}/v1/instance");
-    let about = around
+    let about = host_env
         .json(&url, &[accept, ("Metadata-Token", token)])
         .await?;
     Ok(
-        Found::conventional([("cloud.provider", "akamai_cloud")]).pick(
+        DetectedAttributes::conventional([("cloud.provider", "akamai_cloud")]).pick(
             &about,
             &[
                 ("cloud.region", "/region"),
@@ -61,11 +61,11 @@ pub(super) async fn akamai(around: &Around) -> Detected {
     )
 }
 
-pub(super) async fn alibaba_ecs(around: &Around) -> Detected {
+pub(super) async fn alibaba_ecs(host_env: &HostEnvironment) -> Detected {
     const PLACE: &str = "http://100.100.100.200/latest";
     let url = format!("{PLACE}/api/token");
     let lifetime = [("X-aliyun-ecs-metadata-token-ttl-seconds", "21600")];
-    let token = around.ask(Method::PUT, &url, &lifetime).await?;
+    let token = host_env.fetch(Method::PUT, &url, &lifetime).await?;
     let fixed = [
         ("cloud.provider", "alibaba_cloud"),
         ("cloud.platform", "alibaba_cloud_ecs"),
@@ -81,7 +81,7 @@ pub(super) async fn alibaba_ecs(around: &Around) -> Detected {
     ];
     let header = [("X-aliyun-ecs-metadata-token", &*token)];
     texts_of(
-        around,
+        host_env,
         &format!("{PLACE}/meta-data/"),
         &header,
         fixed,
@@ -90,7 +90,7 @@ pub(super) async fn alibaba_ecs(around: &Around) -> Detected {
     .await
 }
 
-pub(super) async fn tencent_cvm(around: &Around) -> Detected {
+pub(super) async fn tencent_cvm(host_env: &HostEnvironment) -> Detected {
     let fixed = [
         ("cloud.provider", "tencent_cloud"),
         ("cloud.platform", "tencent_cloud_cvm"),
@@ -105,36 +105,36 @@ pub(super) async fn tencent_cvm(around: &Around) -> Detected {
         ("host.type", "instance/instance-type"),
     ];
     let place = "http://metadata.tencentyun.com/latest/meta-data/";
-    texts_of(around, place, &[], fixed, &texts).await
+    texts_of(host_env, place, &[], fixed, &texts).await
 }
 
 /// Fetches one attribute per path below a base URL.
 async fn texts_of(
-    around: &Around,
+    host_env: &HostEnvironment,
     place: &str,
     headers: &[(&str, &str)],
     fixed: [(&str, &str); 2],
     texts: &[(&str, &str)],
 ) -> Detected {
-    let mut found = Found::conventional(fixed);
+    let mut found = DetectedAttributes::conventional(fixed);
     for (name, path) in texts {
-        let text = around.get(&format!("{place}{path}"), headers).await?;
+        let text = host_env.get(&format!("{place}{path}"), headers).await?;
         found.add(name, &*text);
     }
     Ok(found)
 }
 
 /// Fetches Azure's compute metadata.
-async fn azure_compute(around: &Around) -> Result<serde_json::Value, String> {
+async fn azure_compute(host_env: &HostEnvironment) -> Result<serde_json::Value, String> {
     let path = "metadata/instance/compute?api-version=2020-09-01&format=json";
     let url = format!("{METADATA}/{path}");
-    around.json(&url, &[("Metadata", "true")]).await
+    host_env.json(&url, &[("Metadata", "true")]).await
 }
 
-pub(super) async fn azure(around: &Around, tags: &[Regex]) -> Detected {
-    let about = azure_compute(around).await?;
+pub(super) async fn azure(host_env: &HostEnvironment, tags: &[Regex]) -> Detected {
+    let about = azure_compute(host_env).await?;
     let fixed = [("cloud.provider", "azure"), ("cloud.platform", "azure.vm")];
-    let mut found = Found::conventional(fixed).pick(
+    let mut found = DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("cloud.region", "/location"),
@@ -156,14 +156,14 @@ pub(super) async fn azure(around: &Around, tags: &[Regex]) -> Detected {
     Ok(found)
 }
 
-pub(super) async fn aks(around: &Around) -> Detected {
-    if around.variable("KUBERNETES_SERVICE_HOST").is_none() {
-        return Ok(Found::default());
+pub(super) async fn aks(host_env: &HostEnvironment) -> Detected {
+    if host_env.variable("KUBERNETES_SERVICE_HOST").is_none() {
+        return Ok(DetectedAttributes::default());
     }
-    let about = azure_compute(around).await?;
+    let about = azure_compute(host_env).await?;
     let group = text(&about, "/resourceGroupName");
     let fixed = [("cloud.provider", "azure"), ("cloud.platform", "azure.aks")];
-    let mut found = Found::conventional(fixed);
+    let mut found = DetectedAttributes::conventional(fixed);
     found.add("k8s.cluster.name", aks_cluster(&group));
     Ok(found)
 }
@@ -177,12 +177,12 @@ fn aks_cluster(group: &str) -> &str {
     }
 }
 
-pub(super) async fn digitalocean(around: &Around) -> Detected {
-    let about = around
+pub(super) async fn digitalocean(host_env: &HostEnvironment) -> Detected {
+    let about = host_env
         .json(&format!("{METADATA}/metadata/v1.json"), &[])
         .await?;
     Ok(
-        Found::conventional([("cloud.provider", "digitalocean")]).pick(
+        DetectedAttributes::conventional([("cloud.provider", "digitalocean")]).pick(
             &about,
             &[
                 ("cloud.region", "/region"),
@@ -193,11 +193,11 @@ pub(super) async fn digitalocean(around: &Around) -> Detected {
     )
 }
 
-pub(super) async fn upcloud(around: &Around) -> Detected {
-    let about = around
+pub(super) async fn upcloud(host_env: &HostEnvironment) -> Detected {
+    let about = host_env
         .json(&format!("{METADATA}/metadata/v1.json"), &[])
         .await?;
-    Ok(Found::conventional([]).pick(
+    Ok(DetectedAttributes::conventional([]).pick(
         &about,
         &[
             ("cloud.provider", "/cloud_name"),
@@ -208,14 +208,14 @@ pub(super) async fn upcloud(around: &Around) -> Detected {
     ))
 }
 
-pub(super) async fn vultr(around: &Around) -> Detected {
-    let about = around.json(&format!("{METADATA}/v1.json"), &[]).await?;
+pub(super) async fn vultr(host_env: &HostEnvironment) -> Detected {
+    let about = host_env.json(&format!("{METADATA}/v1.json"), &[]).await?;
     let id = match text(&about, "/instance-v2-id") {
         id if id.is_empty() => text(&about, "/instanceid"),
         id => id,
     };
     let region = text(&about, "/region/regioncode").to_lowercase();
-    Ok(Found::conventional([
+    Ok(DetectedAttributes::conventional([
         ("cloud.provider", "vultr"),
         ("cloud.region", &region),
         ("host.id", &id),
@@ -223,33 +223,36 @@ pub(super) async fn vultr(around: &Around) -> Detected {
     ]))
 }
 
-pub(super) async fn hetzner(around: &Around) -> Detected {
-    let ask = async |path: &str| {
+pub(super) async fn hetzner(host_env: &HostEnvironment) -> Detected {
+    let fetch = async |path: &str| {
         let url = format!("{METADATA}/hetzner/v1/metadata/{path}");
-        around.get(&url, &[]).await
+        host_env.get(&url, &[]).await
     };
-    let name = ask("hostname").await?;
+    let name = fetch("hostname").await?;
     if name.is_empty() {
-        return Err(Trouble::Missing(
+        return Err(DetectionError::Missing(
             "Hetzner metadata has no hostname".to_owned(),
         ));
     }
-    Ok(Found::conventional([
+    Ok(DetectedAttributes::conventional([
         ("cloud.provider", "hetzner"),
         ("host.name", &name),
-        ("host.id", &ask("instance-id").await?),
-        ("cloud.region", &ask("region").await?),
-        ("cloud.availability_zone", &ask("availability-zone").await?),
+        ("host.id", &fetch("instance-id").await?),
+        ("cloud.region", &fetch("region").await?),
+        (
+            "cloud.availability_zone",
+            &fetch("availability-zone").await?,
+        ),
     ]))
 }
 
-pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
-    let about = around
+pub(super) async fn nova(host_env: &HostEnvironment, labels: &[Regex]) -> Detected {
+    let about = host_env
         .json(&format!("{METADATA}/openstack/latest/meta_data.json"), &[])
         .await?;
     for (place, what) in [("/uuid", "id"), ("/hostname", "name")] {
         if text(&about, place).is_empty() {
-            return Err(Trouble::Missing(format!(
+            return Err(DetectionError::Missing(format!(
                 "OpenStack metadata has no instance {what}"
             )));
         }
@@ -258,7 +261,7 @@ pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
         ("cloud.provider", "openstack"),
         ("cloud.platform", "openstack_nova"),
     ];
-    let mut found = Found::conventional(fixed).pick(
+    let mut found = DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("cloud.availability_zone", "/availability_zone"),
@@ -267,7 +270,7 @@ pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
         ],
     );
     // Available only if the EC2-compatible API is enabled.
-    let kind = around
+    let kind = host_env
         .get(&format!("{METADATA}/latest/meta-data/instance-type"), &[])
         .await;
     found.add_known("host.type", kind.ok().filter(|kind| !kind.is_empty()));
@@ -277,16 +280,16 @@ pub(super) async fn nova(around: &Around, labels: &[Regex]) -> Detected {
     Ok(found)
 }
 
-pub(super) async fn oraclecloud(around: &Around) -> Detected {
+pub(super) async fn oraclecloud(host_env: &HostEnvironment) -> Detected {
     let url = format!("{METADATA}/opc/v2/instance/");
-    let about = around
+    let about = host_env
         .json(&url, &[("Authorization", "Bearer Oracle")])
         .await?;
     let fixed = [
         ("cloud.provider", "oracle_cloud"),
         ("cloud.platform", "oracle_cloud_oke"),
     ];
-    Ok(Found::conventional(fixed).pick(
+    Ok(DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("cloud.region", "/canonicalRegionName"),
@@ -300,15 +303,15 @@ pub(super) async fn oraclecloud(around: &Around) -> Detected {
     ))
 }
 
-pub(super) async fn scaleway(around: &Around) -> Detected {
-    let about = around
+pub(super) async fn scaleway(host_env: &HostEnvironment) -> Detected {
+    let about = host_env
         .json("http://169.254.42.42/conf?format=json", &[])
         .await?;
     let fixed = [
         ("cloud.provider", "scaleway_cloud"),
         ("cloud.platform", "scaleway_cloud_compute"),
     ];
-    let mut found = Found::conventional(fixed).pick(
+    let mut found = DetectedAttributes::conventional(fixed).pick(
         &about,
         &[
             ("cloud.account.id", "/organization"),

@@ -4,11 +4,11 @@ use protos::edit::Encoded;
 use regex::Regex;
 use serde_json::Value as Json;
 
-use super::toggles::{Catalogue, Toggles};
+use super::toggles::{AttributeCatalog, Toggles};
 
 /// Detected attributes, in order of detection.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Found {
+pub(super) struct DetectedAttributes {
     pub(super) attributes: Vec<(String, Encoded<'static>)>,
     /// Whether the names follow OpenTelemetry's semantic conventions.
     pub(super) is_conventional: bool,
@@ -16,20 +16,20 @@ pub(super) struct Found {
 
 /// Why a detector found nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum DetectionError {
     /// The host is not in this environment. An error only with `fail_on_missing_metadata`.
     Missing(String),
     /// The host is in this environment, but detection failed.
     Failed(String),
 }
 
-impl From<String> for Trouble {
+impl From<String> for DetectionError {
     fn from(why: String) -> Self {
         Self::Missing(why)
     }
 }
 
-impl Trouble {
+impl DetectionError {
     /// The error message.
     pub(super) fn why(self) -> String {
         match self {
@@ -38,7 +38,7 @@ impl Trouble {
     }
 }
 
-impl Found {
+impl DetectedAttributes {
     /// Creates a result whose names follow the semantic conventions.
     pub(super) fn conventional<'t>(texts: impl IntoIterator<Item = (&'t str, &'t str)>) -> Self {
         let mut found = Self {
@@ -85,7 +85,7 @@ impl Found {
     }
 
     /// Removes the disabled attributes.
-    pub(super) fn only<C: Catalogue>(mut self, toggles: &Toggles<C>) -> Self {
+    pub(super) fn only<C: AttributeCatalog>(mut self, toggles: &Toggles<C>) -> Self {
         self.attributes.retain(|(name, _)| toggles.has(name));
         self
     }

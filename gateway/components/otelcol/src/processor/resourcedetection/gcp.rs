@@ -1,12 +1,12 @@
 //! The Google Cloud detector: Compute Engine, GKE, Cloud Run, Cloud Functions and App Engine.
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::catalogue,
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::attribute_catalog,
 };
 
-catalogue! {
+attribute_catalog! {
     Gcp: ["cloud.account.id", "cloud.availability_zone", "cloud.platform", "cloud.provider",
         "cloud.region", "faas.id", "faas.instance", "faas.name", "faas.version",
         "gcp.cloud_run.job.execution", "gcp.cloud_run.job.task_index",
@@ -20,33 +20,36 @@ const METADATA: &str = "169.254.169.254";
 
 /// The attributes detected so far, and the errors for missing ones.
 struct Machine<'a> {
-    around: &'a Around,
+    host_env: &'a HostEnvironment,
     place: String,
-    found: Found,
+    found: DetectedAttributes,
     missing: Vec<String>,
 }
 
 /// Maps the attribute names in Alloy's blocks to OpenTelemetry's.
-pub(super) fn rename(mut found: Found) -> Found {
+pub(super) fn rename(mut found: DetectedAttributes) -> DetectedAttributes {
     for (name, _) in &mut found.attributes {
         *name = name.replace("instance.group_manager", "instance_group_manager");
     }
     found
 }
 
-pub(super) async fn gcp(around: &Around, fails: bool) -> Result<Found, Trouble> {
-    let host = around
+pub(super) async fn gcp(
+    host_env: &HostEnvironment,
+    fails: bool,
+) -> Result<DetectedAttributes, DetectionError> {
+    let host = host_env
         .variable("GCE_METADATA_HOST")
         .unwrap_or_else(|| METADATA.to_owned());
     let mut machine = Machine {
-        around,
+        host_env,
         place: format!("http://{host}/computeMetadata/v1"),
-        found: Found::conventional([("cloud.provider", "gcp")]),
+        found: DetectedAttributes::conventional([("cloud.provider", "gcp")]),
         missing: Vec::new(),
     };
-    machine.look().await?;
+    machine.detect().await?;
     match machine.missing.first() {
-        Some(why) if fails => Err(Trouble::Missing(why.clone())),
+        Some(why) if fails => Err(DetectionError::Missing(why.clone())),
         _ => Ok(machine.found),
     }
 }
@@ -54,13 +57,13 @@ pub(super) async fn gcp(around: &Around, fails: bool) -> Result<Found, Trouble> 
 impl Machine<'_> {
     async fn get(&self, path: &str) -> Result<String, String> {
         let url = format!("{}/{path}", self.place);
-        self.around
+        self.host_env
             .get(&url, &[("Metadata-Flavor", "Google")])
             .await
     }
 
     /// Adds the last path segment of a metadata value, which may be a full resource name.
-    async fn ask(&mut self, attribute: &str, path: &str) {
+    async fn fetch(&mut self, attribute: &str, path: &str) {
         match self.get(path).await {
             Ok(text) => self
                 .found
@@ -73,7 +76,7 @@ impl Machine<'_> {
     fn read(&mut self, attribute: &str, variables: &[&str]) {
         let mut values = variables
             .iter()
-            .filter_map(|name| self.around.variable(name));
+            .filter_map(|name| self.host_env.variable(name));
         match values.next() {
             Some(value) => self.found.add(attribute, &*value),
             None => self
@@ -83,10 +86,10 @@ impl Machine<'_> {
     }
 
     fn is_set(&self, variable: &str) -> bool {
-        self.around.variable(variable).is_some()
+        self.host_env.variable(variable).is_some()
     }
 
-    async fn look(&mut self) -> Result<(), String> {
+    async fn detect(&mut self) -> Result<(), String> {
         let bare_metal = ["BMS_PROJECT_ID", "BMS_REGION", "BMS_INSTANCE_ID"];
         if bare_metal.iter().all(|variable| self.is_set(variable)) {
             self.found.add("cloud.platform", "gcp_bare_metal_solution");
@@ -127,9 +130,9 @@ impl Machine<'_> {
             1 => self.found.add("cloud.region", location),
             _ => self.found.add("cloud.availability_zone", location),
         }
-        self.ask("k8s.cluster.name", "instance/attributes/cluster-name")
+        self.fetch("k8s.cluster.name", "instance/attributes/cluster-name")
             .await;
-        self.ask("host.id", "instance/id").await;
+        self.fetch("host.id", "instance/id").await;
         // With Workload Identity, pods cannot read the node name.
         let name = self.get("instance/name").await.ok();
         self.found.add_known("host.name", name);
@@ -139,8 +142,8 @@ impl Machine<'_> {
         self.found.add("cloud.platform", platform);
         self.read("faas.name", &["K_SERVICE", "CLOUD_RUN_WORKER_POOL"]);
         self.read("faas.version", &["CLOUD_RUN_REVISION", "K_REVISION"]);
-        self.ask("faas.instance", "instance/id").await;
-        self.ask("cloud.region", "instance/region").await;
+        self.fetch("faas.instance", "instance/id").await;
+        self.fetch("cloud.region", "instance/region").await;
     }
 
     async fn job(&mut self) {
@@ -148,8 +151,8 @@ impl Machine<'_> {
         self.read("faas.name", &["CLOUD_RUN_JOB"]);
         self.read("gcp.cloud_run.job.execution", &["CLOUD_RUN_EXECUTION"]);
         self.read("gcp.cloud_run.job.task_index", &["CLOUD_RUN_TASK_INDEX"]);
-        self.ask("faas.instance", "instance/id").await;
-        self.ask("cloud.region", "instance/region").await;
+        self.fetch("faas.instance", "instance/id").await;
+        self.fetch("cloud.region", "instance/region").await;
     }
 
     async fn application(&mut self) {
@@ -157,9 +160,9 @@ impl Machine<'_> {
         self.read("faas.name", &["GAE_SERVICE"]);
         self.read("faas.version", &["GAE_VERSION"]);
         self.read("faas.instance", &["GAE_INSTANCE"]);
-        if self.around.variable("GAE_ENV").as_deref() == Some("standard") {
-            self.ask("cloud.availability_zone", "instance/zone").await;
-            self.ask("cloud.region", "instance/region").await;
+        if self.host_env.variable("GAE_ENV").as_deref() == Some("standard") {
+            self.fetch("cloud.availability_zone", "instance/zone").await;
+            self.fetch("cloud.region", "instance/region").await;
         } else {
             self.zone().await;
         }
@@ -168,10 +171,10 @@ impl Machine<'_> {
     async fn instance(&mut self) {
         self.found.add("cloud.platform", "gcp_compute_engine");
         self.zone().await;
-        self.ask("host.id", "instance/id").await;
-        self.ask("host.name", "instance/name").await;
-        self.ask("gcp.gce.instance.name", "instance/name").await;
-        self.ask("gcp.gce.instance.hostname", "instance/hostname")
+        self.fetch("host.id", "instance/id").await;
+        self.fetch("host.name", "instance/name").await;
+        self.fetch("gcp.gce.instance.name", "instance/name").await;
+        self.fetch("gcp.gce.instance.hostname", "instance/hostname")
             .await;
         // projects/<project>/zones/<zone>/instanceGroupManagers/<name>, or regions/<region>
         let manager = self

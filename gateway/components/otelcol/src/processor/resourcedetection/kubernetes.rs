@@ -6,12 +6,12 @@ use kube::{Api, Client, Config, config::KubeConfigOptions};
 use syntax::stdlib::parse_yaml_texts;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::catalogue,
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::attribute_catalog,
 };
 
-catalogue! {
+attribute_catalog! {
     Kubeadm: ["k8s.cluster.name", "k8s.cluster.uid"] or [];
     KubernetesNode: ["k8s.node.name", "k8s.node.uid"] or [];
 }
@@ -35,11 +35,11 @@ pub(super) enum AuthType {
 }
 
 impl AuthType {
-    async fn connect(self, context: &str, around: &Around) -> Result<Client, String> {
+    async fn connect(self, context: &str, host_env: &HostEnvironment) -> Result<Client, String> {
         let config = match self {
             Self::None => {
                 let part = |name: &str| {
-                    let value = around.variable(name);
+                    let value = host_env.variable(name);
                     value.ok_or_else(|| {
                         format!("Corten is not running in a pod ({name} is not set)")
                     })
@@ -75,22 +75,22 @@ impl AuthType {
 
 /// Detects the node whose name is in an environment variable.
 pub(super) async fn node(
-    around: &Around,
+    host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
     variable: &str,
-) -> Result<Found, Trouble> {
-    let name = around.variable(variable).ok_or_else(|| {
+) -> Result<DetectedAttributes, DetectionError> {
+    let name = host_env.variable(variable).ok_or_else(|| {
         let why = format!("{variable} is not set; it must contain the node name");
-        Trouble::Failed(why)
+        DetectionError::Failed(why)
     })?;
-    node_of(auth.connect(context, around).await?, &name).await
+    node_of(auth.connect(context, host_env).await?, &name).await
 }
 
-async fn node_of(client: Client, name: &str) -> Result<Found, Trouble> {
+async fn node_of(client: Client, name: &str) -> Result<DetectedAttributes, DetectionError> {
     let node = Api::<Node>::all(client).get(name).await;
     let node = node.map_err(|error| format!("failed to get node {name}: {error}"))?;
-    let mut found = Found::conventional([]);
+    let mut found = DetectedAttributes::conventional([]);
     found.add_known("k8s.node.name", node.metadata.name);
     found.add_known("k8s.node.uid", node.metadata.uid);
     Ok(found)
@@ -98,14 +98,14 @@ async fn node_of(client: Client, name: &str) -> Result<Found, Trouble> {
 
 /// Detects a cluster created by kubeadm.
 pub(super) async fn kubeadm(
-    around: &Around,
+    host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
-) -> Result<Found, Trouble> {
-    cluster_of(auth.connect(context, around).await?).await
+) -> Result<DetectedAttributes, DetectionError> {
+    cluster_of(auth.connect(context, host_env).await?).await
 }
 
-async fn cluster_of(client: Client) -> Result<Found, Trouble> {
+async fn cluster_of(client: Client) -> Result<DetectedAttributes, DetectionError> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let map = maps.get(KUBEADM).await;
     let map =
@@ -121,7 +121,7 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
         .and_then(|made| made.get("clusterName").cloned());
     let space = Api::<Namespace>::all(client).get(SYSTEM).await;
     let space = space.map_err(|error| format!("failed to get namespace {SYSTEM}: {error}"))?;
-    let mut found = Found::conventional([]);
+    let mut found = DetectedAttributes::conventional([]);
     if let Some(syntax::Value::String(name)) = name {
         found.add("k8s.cluster.name", &*name);
     }
@@ -130,12 +130,12 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
 }
 
 /// Whether Corten runs on Amazon EKS.
-pub(super) async fn is_eks(around: &Around) -> Result<bool, String> {
-    if around.variable("KUBERNETES_SERVICE_HOST").is_none() {
+pub(super) async fn is_eks(host_env: &HostEnvironment) -> Result<bool, String> {
+    if host_env.variable("KUBERNETES_SERVICE_HOST").is_none() {
         return Ok(false);
     }
     let has = |variable: &str, part: &str| {
-        around
+        host_env
             .variable(variable)
             .is_some_and(|value| value.contains(part))
     };
@@ -144,7 +144,7 @@ pub(super) async fn is_eks(around: &Around) -> Result<bool, String> {
     {
         return Ok(true);
     }
-    is_eks_behind(AuthType::ServiceAccount.connect("", around).await?).await
+    is_eks_behind(AuthType::ServiceAccount.connect("", host_env).await?).await
 }
 
 async fn is_eks_behind(client: Client) -> Result<bool, String> {
@@ -185,7 +185,7 @@ mod tests {
         Client::new(service, "default")
     }
 
-    fn texts(found: &Found) -> Vec<(&str, String)> {
+    fn texts(found: &DetectedAttributes) -> Vec<(&str, String)> {
         let texts = found.attributes.iter();
         texts
             .map(|(name, value)| (&**name, value.view().to_text().into_owned()))
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(texts(&found), expected);
         assert!(matches!(
             node_of(node, "n2").await,
-            Err(Trouble::Missing(_))
+            Err(DetectionError::Missing(_))
         ));
         let cluster = client(&[
             (

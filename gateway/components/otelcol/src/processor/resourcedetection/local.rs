@@ -5,12 +5,12 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::{Toggles, catalogue},
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::{Toggles, attribute_catalog},
 };
 
-catalogue! {
+attribute_catalog! {
     Consul: ["cloud.region", "host.id", "host.name"] or [];
     DockerEngine: ["host.name", "os.type"] or [];
     Heroku: ["cloud.provider", "heroku.app.id", "heroku.dyno.id", "heroku.release.commit",
@@ -21,19 +21,19 @@ catalogue! {
 /// The attributes to take from the Dynatrace agent's metadata.
 const DYNATRACE: [&str; 3] = ["dt.entity.host", "host.name", "dt.smartscape.host"];
 
-type Detected = Result<Found, Trouble>;
+type Detected = Result<DetectedAttributes, DetectionError>;
 
 /// Parses the comma-separated `key=value` pairs in `OTEL_RESOURCE_ATTRIBUTES`.
-pub(super) fn env(around: &Around) -> Detected {
-    let pairs = around.variable("OTEL_RESOURCE_ATTRIBUTES");
+pub(super) fn env(host_env: &HostEnvironment) -> Detected {
+    let pairs = host_env.variable("OTEL_RESOURCE_ATTRIBUTES");
     let pairs = pairs
-        .or_else(|| around.variable("OTEL_RESOURCE"))
+        .or_else(|| host_env.variable("OTEL_RESOURCE"))
         .unwrap_or_default();
-    let mut found = Found::default();
+    let mut found = DetectedAttributes::default();
     let pairs = pairs.trim().trim_end_matches(',');
     for pair in pairs.split(',').filter(|_| !pairs.is_empty()) {
         let wrong = || {
-            Trouble::Failed(format!(
+            DetectionError::Failed(format!(
                 "OTEL_RESOURCE_ATTRIBUTES contains {pair:?}, expected key=value"
             ))
         };
@@ -52,16 +52,16 @@ pub(super) fn env(around: &Around) -> Detected {
     Ok(found)
 }
 
-pub(super) fn heroku(around: &Around) -> Detected {
+pub(super) fn heroku(host_env: &HostEnvironment) -> Detected {
     let (dyno, app) = (
-        around.variable("HEROKU_DYNO_ID"),
-        around.variable("HEROKU_APP_ID"),
+        host_env.variable("HEROKU_DYNO_ID"),
+        host_env.variable("HEROKU_APP_ID"),
     );
     if dyno.is_none() && app.is_none() {
         let why = "neither HEROKU_DYNO_ID nor HEROKU_APP_ID is set";
-        return Err(Trouble::Missing(why.to_owned()));
+        return Err(DetectionError::Missing(why.to_owned()));
     }
-    let mut found = Found::conventional([]);
+    let mut found = DetectedAttributes::conventional([]);
     found.add_known("cloud.provider", app.as_ref().map(|_| "heroku"));
     found.add_known("heroku.app.id", app);
     found.add_known("service.instance.id", dyno);
@@ -74,14 +74,14 @@ pub(super) fn heroku(around: &Around) -> Detected {
         ("service.version", "HEROKU_RELEASE_VERSION"),
         ("heroku.release.commit", "HEROKU_SLUG_COMMIT"),
     ] {
-        found.add_known(attribute, around.variable(variable));
+        found.add_known(attribute, host_env.variable(variable));
     }
     Ok(found)
 }
 
-pub(super) fn dynatrace(around: &Around) -> Detected {
-    let file = around.file("/var/lib/dynatrace/enrichment/dt_host_metadata.properties");
-    let mut found = Found::default();
+pub(super) fn dynatrace(host_env: &HostEnvironment) -> Detected {
+    let file = host_env.file("/var/lib/dynatrace/enrichment/dt_host_metadata.properties");
+    let mut found = DetectedAttributes::default();
     for line in file.unwrap_or_default().lines() {
         if let Some((key, value)) = line.split_once('=')
             && DYNATRACE.contains(&key)
@@ -98,7 +98,7 @@ pub(super) async fn docker() -> Detected {
     engine::net::tls::install_provider();
     let engine = Docker::connect_with_defaults().map_err(|error| error.to_string())?;
     let about = engine.info().await.map_err(|error| error.to_string())?;
-    let mut found = Found::conventional([]);
+    let mut found = DetectedAttributes::conventional([]);
     found.add_known("host.name", about.name);
     found.add_known("os.type", about.os_type);
     Ok(found)
@@ -128,16 +128,16 @@ pub(super) struct ConsulBlock {
     pub(super) resource_attributes: Toggles<Consul>,
 }
 
-pub(super) async fn consul(around: &Around, block: &ConsulBlock) -> Detected {
+pub(super) async fn consul(host_env: &HostEnvironment, block: &ConsulBlock) -> Detected {
     let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let address = given(&block.address).or_else(|| around.variable("CONSUL_HTTP_ADDR"));
+    let address = given(&block.address).or_else(|| host_env.variable("CONSUL_HTTP_ADDR"));
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
     let address = match address.contains("://") {
         true => address,
         false => format!("http://{address}"),
     };
     let token = block.token.as_ref().and_then(|token| given(token.expose()));
-    let token = token.or_else(|| around.variable("CONSUL_HTTP_TOKEN"));
+    let token = token.or_else(|| host_env.variable("CONSUL_HTTP_TOKEN"));
     let headers: Vec<_> = token
         .iter()
         .map(|token| ("X-Consul-Token", token.as_str()))
@@ -148,13 +148,13 @@ pub(super) async fn consul(around: &Around, block: &ConsulBlock) -> Detected {
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let url = format!("{address}/v1/agent/self?{}", queries.join("&"));
-    let about = around.json(&url, &headers).await?;
+    let about = host_env.json(&url, &headers).await?;
     let places = [
         ("host.name", "/Config/NodeName"),
         ("cloud.region", "/Config/Datacenter"),
         ("host.id", "/Config/NodeID"),
     ];
-    let mut found = Found::conventional([]).pick(&about, &places);
+    let mut found = DetectedAttributes::conventional([]).pick(&about, &places);
     for key in &block.meta {
         found.add_known(key, about["Meta"].get(key).and_then(Json::as_str));
     }

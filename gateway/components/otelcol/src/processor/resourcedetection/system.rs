@@ -7,12 +7,12 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use protos::edit::Encoded;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::{Toggles, catalogue},
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::{Toggles, attribute_catalog},
 };
 
-catalogue! {
+attribute_catalog! {
     System: ["host.name", "os.type"] or ["host.arch", "host.cpu.cache.l2.size", "host.cpu.family",
         "host.cpu.model.id", "host.cpu.model.name", "host.cpu.stepping", "host.cpu.vendor.id",
         "host.id", "host.interface", "host.ip", "host.mac", "os.build.id", "os.description",
@@ -45,24 +45,31 @@ pub(super) enum NameSource {
     Lookup,
 }
 
-pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found, Trouble> {
+pub(super) async fn system(
+    host_env: &HostEnvironment,
+    block: &SystemBlock,
+) -> Result<DetectedAttributes, DetectionError> {
     let mut name = Err("hostname_sources is empty".to_owned());
     for source in &block.hostname_sources {
-        name = name_by(*source, around).await;
+        name = name_by(*source, host_env).await;
         if name.is_ok() {
             break;
         }
     }
-    let name =
-        name.map_err(|why| Trouble::Failed(format!("failed to determine the host name: {why}")))?;
-    let mut found = Found::conventional([("host.name", &*name), ("os.type", std::env::consts::OS)]);
+    let name = name.map_err(|why| {
+        DetectionError::Failed(format!("failed to determine the host name: {why}"))
+    })?;
+    let mut found = DetectedAttributes::conventional([
+        ("host.name", &*name),
+        ("os.type", std::env::consts::OS),
+    ]);
     found.add("host.arch", architecture());
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
-    let id = id.iter().find_map(|path| around.file(path).ok());
+    let id = id.iter().find_map(|path| host_env.file(path).ok());
     found.add_known("host.id", id.as_deref().map(str::trim));
-    let release = Release::read(around);
+    let release = Release::read(host_env);
     found.add_known("os.name", release.value("ID"));
-    found.add_known("os.version", release.version(around));
+    found.add_known("os.version", release.version(host_env));
     let kernel = rustix::system::uname();
     let build = release.value("BUILD_ID");
     let build = build.unwrap_or_else(|| kernel.release().to_string_lossy().into_owned());
@@ -89,21 +96,21 @@ pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found
         || block.resource_attributes.has("host.mac")
         || block.resource_attributes.has("host.interface")
     {
-        add_interfaces(&mut found, around);
+        add_interfaces(&mut found, host_env);
     }
-    add_processor(&mut found, around);
+    add_processor(&mut found, host_env);
     Ok(found)
 }
 
-async fn name_by(source: NameSource, around: &Around) -> Result<String, String> {
-    let own = around.environment.hostname();
+async fn name_by(source: NameSource, host_env: &HostEnvironment) -> Result<String, String> {
+    let own = host_env.environment.hostname();
     let own = own.ok_or_else(|| "the kernel has no host name".to_owned())?;
     match source {
         NameSource::Os => Ok(own),
         NameSource::Cname => canonical(&own).await,
         NameSource::Lookup => by_address(&own).await,
         NameSource::Dns => {
-            let hosts = around.file("/etc/hosts").unwrap_or_default();
+            let hosts = host_env.file("/etc/hosts").unwrap_or_default();
             if let Some(name) = in_hosts(&hosts, &own) {
                 return Ok(name.to_owned());
             }
@@ -162,10 +169,10 @@ fn architecture() -> &'static str {
 struct Release(String);
 
 impl Release {
-    fn read(around: &Around) -> Self {
-        let file = around.file("/etc/os-release");
+    fn read(host_env: &HostEnvironment) -> Self {
+        let file = host_env.file("/etc/os-release");
         Self(
-            file.or_else(|_| around.file("/usr/lib/os-release"))
+            file.or_else(|_| host_env.file("/usr/lib/os-release"))
                 .unwrap_or_default(),
         )
     }
@@ -177,9 +184,9 @@ impl Release {
     }
 
     /// The OS version, including the point release on Debian.
-    fn version(&self, around: &Around) -> Option<String> {
+    fn version(&self, host_env: &HostEnvironment) -> Option<String> {
         let is_debian = self.value("ID").as_deref() == Some("debian");
-        let point = around
+        let point = host_env
             .file("/etc/debian_version")
             .ok()
             .filter(|_| is_debian);
@@ -199,18 +206,18 @@ impl Release {
 
 /// Adds the network interfaces. IP and MAC addresses come from the interfaces that are up,
 /// excluding loopback.
-fn add_interfaces(found: &mut Found, around: &Around) {
+fn add_interfaces(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
     /// Interface flags in `/sys`.
     const UP: u32 = 1;
     const LOOPBACK: u32 = 8;
-    let folder = around.root.join("sys/class/net");
+    let folder = host_env.root.join("sys/class/net");
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
     let read = |name: &str, file: &str| {
-        let text = around.file(&format!("/sys/class/net/{name}/{file}"));
+        let text = host_env.file(&format!("/sys/class/net/{name}/{file}"));
         text.unwrap_or_default().trim().to_owned()
     };
     let is_used = |name: &&String| {
@@ -241,8 +248,8 @@ fn add_interfaces(found: &mut Found, around: &Around) {
 }
 
 /// Adds the first CPU's details from `/proc/cpuinfo`.
-fn add_processor(found: &mut Found, around: &Around) {
-    let file = around.file("/proc/cpuinfo").unwrap_or_default();
+fn add_processor(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
+    let file = host_env.file("/proc/cpuinfo").unwrap_or_default();
     let lines = file.lines().take_while(|line| !line.is_empty());
     let pairs: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
     let value = |name: &str| {

@@ -14,9 +14,9 @@ use syntax::stdlib::Environment;
 use super::*;
 
 /// Fake environment variables and host name.
-struct Elsewhere(HashMap<&'static str, String>);
+struct FakeEnvironment(HashMap<&'static str, String>);
 
-impl Environment for Elsewhere {
+impl Environment for FakeEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         self.0.get(name).cloned()
     }
@@ -28,7 +28,7 @@ impl Environment for Elsewhere {
 
 /// A fake host environment.
 #[derive(Default)]
-struct Scene {
+struct FakeHost {
     variables: &'static [(&'static str, &'static str)],
     files: &'static [(&'static str, &'static str)],
     /// Metadata responses by path and query.
@@ -38,10 +38,10 @@ struct Scene {
 }
 
 /// Runs detection on a fake host. Returns the attributes and errors.
-async fn look(arguments: &str, scene: Scene) -> (Vec<(String, String)>, Vec<String>) {
+async fn detect(arguments: &str, scene: FakeHost) -> (Vec<(String, String)>, Vec<String>) {
     let arguments: Arguments = decode(&format!("{arguments}\noutput {{ }}")).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let stand_in = listener.local_addr().unwrap().to_string();
+    let mock_address = listener.local_addr().unwrap().to_string();
     let (answers, header) = (scene.answers, scene.header);
     let answer = move |method: Method, uri: Uri, headers: HeaderMap| async move {
         let wanted = header.filter(|_| method == Method::GET);
@@ -70,13 +70,13 @@ async fn look(arguments: &str, scene: Scene) -> (Vec<(String, String)>, Vec<Stri
         .variables
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()));
-    let around = Around {
-        environment: Arc::new(Elsewhere(variables.collect())),
+    let host_env = HostEnvironment {
+        environment: Arc::new(FakeEnvironment(variables.collect())),
         root: root.path().to_owned(),
-        stand_in: Some(stand_in),
-        ..Around::new(Duration::from_secs(5)).unwrap()
+        mock_address: Some(mock_address),
+        ..HostEnvironment::new(Duration::from_secs(5)).unwrap()
     };
-    let (found, failures) = arguments.look(&around).await;
+    let (found, failures) = arguments.detect(&host_env).await;
     server.abort();
     let texts = found.attributes.iter();
     let texts = texts.map(|(name, value)| (name.clone(), value.view().to_text().into_owned()));
@@ -86,8 +86,8 @@ async fn look(arguments: &str, scene: Scene) -> (Vec<(String, String)>, Vec<Stri
 }
 
 /// Runs one detector with its default attributes.
-async fn found(detector: &str, scene: Scene) -> String {
-    let (found, failures) = look(&format!("detectors = [\"{detector}\"]"), scene).await;
+async fn found(detector: &str, scene: FakeHost) -> String {
+    let (found, failures) = detect(&format!("detectors = [\"{detector}\"]"), scene).await;
     assert_eq!(failures, [""; 0], "{detector}");
     let pairs = found.iter().map(|(name, value)| format!("{name}={value}"));
     pairs.collect::<Vec<_>>().join(" ")
@@ -95,7 +95,7 @@ async fn found(detector: &str, scene: Scene) -> String {
 
 #[tokio::test]
 async fn ec2_detects_instance_and_tags() {
-    let ec2 = Scene {
+    let ec2 = FakeHost {
         answers: &[
             ("/latest/api/token", "t0ken"),
             ("/latest/meta-data/instance-id", "i-1"),
@@ -110,11 +110,11 @@ async fn ec2_detects_instance_and_tags() {
             ),
         ],
         header: Some(("x-aws-ec2-metadata-token", "t0ken")),
-        ..Scene::default()
+        ..FakeHost::default()
     };
     let arguments = "detectors = [\"ec2\"]\nec2 {\ntags = [\"^te\"]\ntags_from_imds = true\n\
                      resource_attributes {\nhost.image.id {\nenabled = false\n}\n}\n}";
-    let (found, failures) = look(arguments, ec2).await;
+    let (found, failures) = detect(arguments, ec2).await;
     assert_eq!(failures, [""; 0]);
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(
@@ -135,18 +135,18 @@ async fn ec2_detects_instance_and_tags() {
 
 #[tokio::test]
 async fn detectors_match_the_collector() {
-    let answers = |answers| Scene {
+    let answers = |answers| FakeHost {
         answers,
-        ..Scene::default()
+        ..FakeHost::default()
     };
-    let variables = |variables| Scene {
+    let variables = |variables| FakeHost {
         variables,
-        ..Scene::default()
+        ..FakeHost::default()
     };
     let table = [
         (
             "ecs",
-            Scene {
+            FakeHost {
                 variables: &[("ECS_CONTAINER_METADATA_URI_V4", "http://169.254.170.2/v4/1")],
                 answers: &[
                     ("/v4/1", r#"{"DockerId": "self"}"#),
@@ -161,7 +161,7 @@ async fn detectors_match_the_collector() {
                              "awslogs-region": "r1", "awslogs-stream": "s"}}]}"#,
                     ),
                 ],
-                ..Scene::default()
+                ..FakeHost::default()
             },
             "aws.ecs.cluster.arn=arn:aws:ecs:r1:42:cluster/c1 aws.ecs.launchtype=fargate \
              aws.ecs.task.arn=arn:aws:ecs:r1:42:task/c1/t1 aws.ecs.task.family=f \
@@ -194,12 +194,12 @@ async fn detectors_match_the_collector() {
         ),
         (
             "elasticbeanstalk",
-            Scene {
+            FakeHost {
                 files: &[(
                     "/var/elasticbeanstalk/xray/environment.conf",
                     r#"{"deployment_id": 7, "environment_name": "prod", "version_label": "v1"}"#,
                 )],
-                ..Scene::default()
+                ..FakeHost::default()
             },
             "cloud.platform=aws_elastic_beanstalk cloud.provider=aws deployment.environment=prod \
              service.instance.id=7 service.version=v1",
@@ -220,12 +220,12 @@ async fn detectors_match_the_collector() {
         ),
         (
             "dynatrace",
-            Scene {
+            FakeHost {
                 files: &[(
                     "/var/lib/dynatrace/enrichment/dt_host_metadata.properties",
                     "dt.entity.host=HOST-1\nother=x\nhost.name=web\nbroken\n",
                 )],
-                ..Scene::default()
+                ..FakeHost::default()
             },
             "dt.entity.host=HOST-1 host.name=web",
         ),
@@ -239,7 +239,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "azure",
-            Scene {
+            FakeHost {
                 header: Some(("metadata", "true")),
                 ..answers(&[(
                     "/metadata/instance/compute?api-version=2020-09-01&format=json",
@@ -254,7 +254,7 @@ async fn detectors_match_the_collector() {
         ),
         (
             "gcp",
-            Scene {
+            FakeHost {
                 header: Some(("metadata-flavor", "Google")),
                 ..answers(&[
                     ("/computeMetadata/v1/project/project-id", "p"),
@@ -357,7 +357,7 @@ async fn detectors_match_the_collector() {
 
 #[tokio::test]
 async fn system_detector_reads_host_files() {
-    let scene = Scene {
+    let scene = FakeHost {
         files: &[
             (
                 "/etc/hosts",
@@ -374,7 +374,7 @@ async fn system_detector_reads_host_files() {
                 "vendor_id\t: AuthenticAMD\ncache size\t: 512 KB\n\nvendor_id\t: x\n",
             ),
         ],
-        ..Scene::default()
+        ..FakeHost::default()
     };
     let more = [
         "host.id",
@@ -388,7 +388,7 @@ async fn system_detector_reads_host_files() {
         .join("\n");
     let arguments =
         format!("detectors = [\"system\"]\nsystem {{\nresource_attributes {{\n{more}\n}}\n}}");
-    let (found, failures) = look(&arguments, scene).await;
+    let (found, failures) = detect(&arguments, scene).await;
     assert_eq!(failures, [""; 0]);
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(
@@ -408,39 +408,39 @@ async fn system_detector_reads_host_files() {
 #[tokio::test]
 async fn missing_metadata_is_an_error_only_if_configured() {
     let detectors = "detectors = [\"ec2\", \"env\", \"heroku\"]\ntimeout = \"1500ms\"";
-    let scene = || Scene {
+    let scene = || FakeHost {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "a=1")],
-        ..Scene::default()
+        ..FakeHost::default()
     };
-    let (found, failures) = look(detectors, scene()).await;
+    let (found, failures) = detect(detectors, scene()).await;
     assert_eq!((found.len(), failures.len()), (1, 0));
     let strict = format!("{detectors}\nfail_on_missing_metadata = true");
-    let (found, failures) = look(&strict, scene()).await;
+    let (found, failures) = detect(&strict, scene()).await;
     assert_eq!(found.len(), 1, "the other detectors' attributes are kept");
     assert!(
         failures.len() == 2 && failures[0].starts_with("ec2: "),
         "{failures:?}"
     );
-    let broken = Scene {
+    let broken = FakeHost {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "a")],
-        ..Scene::default()
+        ..FakeHost::default()
     };
-    let (_, failures) = look("timeout = \"100ms\"", broken).await;
+    let (_, failures) = detect("timeout = \"100ms\"", broken).await;
     assert!(failures[0].starts_with("env: "), "{failures:?}");
 }
 
 #[tokio::test]
 async fn first_detector_wins() {
-    let scene = || Scene {
+    let scene = || FakeHost {
         variables: &[("OTEL_RESOURCE_ATTRIBUTES", "host.name=mine")],
         files: &[("/etc/hosts", "10.0.0.1 web-1.example.com web-1")],
-        ..Scene::default()
+        ..FakeHost::default()
     };
     for (order, name) in [
         ("\"env\", \"system\"", "mine"),
         ("\"system\", \"env\"", "web-1.example.com"),
     ] {
-        let (found, _) = look(&format!("detectors = [{order}]"), scene()).await;
+        let (found, _) = detect(&format!("detectors = [{order}]"), scene()).await;
         assert_eq!(found[0], ("host.name".to_owned(), name.to_owned()));
     }
 }
@@ -501,7 +501,7 @@ fn detected_attributes_are_added_to_resources() {
             ResourceSpans::default(),
         ],
     };
-    let found = Found::conventional([("host.name", "new"), ("os.type", "linux")]);
+    let found = DetectedAttributes::conventional([("host.name", "new"), ("os.type", "linux")]);
     for (replaces, name) in [(true, "new"), (false, "old")] {
         let body = before.encode_to_vec();
         let after = found.add_to(Signal::Traces, &body, replaces).unwrap();

@@ -5,7 +5,9 @@ use std::{fmt, marker::PhantomData};
 use syntax::{Arguments, Field, Schema, decode::Fields};
 
 /// The attributes of a detector.
-pub(super) trait Catalogue: Clone + fmt::Debug + PartialEq + Send + Sync + 'static {
+pub(super) trait AttributeCatalog:
+    Clone + fmt::Debug + PartialEq + Send + Sync + 'static
+{
     /// Each attribute, and whether it is enabled by default.
     const ATTRIBUTES: &'static [(&'static str, bool)];
 
@@ -19,8 +21,8 @@ pub(super) trait Catalogue: Clone + fmt::Debug + PartialEq + Send + Sync + 'stat
     fn block_schema() -> &'static Schema;
 }
 
-/// Defines a [`Catalogue`] per detector, from its default and its opt-in attributes.
-macro_rules! catalogue {
+/// Defines a [`AttributeCatalog`] per detector, from its default and its opt-in attributes.
+macro_rules! attribute_catalog {
     (@) => { false };
     (@can_fail) => { true };
     ($($name:ident $(($can_fail:ident))?: [$($added:literal),*] or [$($other:literal),*];)+) => {$(
@@ -28,14 +30,14 @@ macro_rules! catalogue {
         #[derive(Clone, Debug, PartialEq)]
         pub(super) struct $name;
 
-        impl $crate::processor::resourcedetection::toggles::Catalogue
+        impl $crate::processor::resourcedetection::toggles::AttributeCatalog
             for $name
         {
             const ATTRIBUTES: &'static [(&'static str, bool)] =
                 &[$(($added, true),)* $(($other, false),)*];
 
             const CAN_FAIL: bool =
-                $crate::processor::resourcedetection::toggles::catalogue!(
+                $crate::processor::resourcedetection::toggles::attribute_catalog!(
                     @$($can_fail)?
                 );
 
@@ -54,7 +56,7 @@ macro_rules! catalogue {
     )+};
 }
 
-pub(super) use catalogue;
+pub(super) use attribute_catalog;
 
 /// The enabled attributes of a detector.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,7 +65,7 @@ pub(super) struct Toggles<C> {
     of: PhantomData<C>,
 }
 
-impl<C: Catalogue> Toggles<C> {
+impl<C: AttributeCatalog> Toggles<C> {
     /// Whether an attribute is enabled. Attributes without a toggle always are.
     pub(super) fn has(&self, attribute: &str) -> bool {
         let can_be_chosen = C::ATTRIBUTES.iter().any(|(name, _)| *name == attribute);
@@ -79,7 +81,7 @@ pub(super) struct Toggle {
     enabled: bool,
 }
 
-pub(super) fn attributes_schema<C: Catalogue>() -> Schema {
+pub(super) fn attributes_schema<C: AttributeCatalog>() -> Schema {
     let field = |(name, is_added): &(&str, bool)| {
         let doc = match is_added {
             true => "Enabled by default.",
@@ -93,7 +95,7 @@ pub(super) fn attributes_schema<C: Catalogue>() -> Schema {
     }
 }
 
-impl<C: Catalogue> Arguments for Toggles<C> {
+impl<C: AttributeCatalog> Arguments for Toggles<C> {
     fn schema() -> &'static Schema {
         C::attributes_schema()
     }
@@ -115,7 +117,7 @@ impl<C: Catalogue> Arguments for Toggles<C> {
 
 /// The block of a detector without arguments of its own.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Plain<C> {
+pub(super) struct DetectorBlock<C> {
     pub(super) fail_on_missing_metadata: bool,
     pub(super) resource_attributes: Toggles<C>,
 }
@@ -123,7 +125,7 @@ pub(super) struct Plain<C> {
 /// The argument that only some blocks have.
 const CAN_FAIL: &str = "fail_on_missing_metadata";
 
-pub(super) fn block_schema<C: Catalogue>() -> Schema {
+pub(super) fn block_schema<C: AttributeCatalog>() -> Schema {
     let mut fields = Vec::new();
     if C::CAN_FAIL {
         let doc = "Whether an unreachable metadata service is an error. The top-level argument of \
@@ -148,7 +150,7 @@ pub(super) fn block_schema<C: Catalogue>() -> Schema {
     }
 }
 
-impl<C: Catalogue> Arguments for Plain<C> {
+impl<C: AttributeCatalog> Arguments for DetectorBlock<C> {
     fn schema() -> &'static Schema {
         C::block_schema()
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
+use common::ArgumentError;
 use engine::relabel::search;
 use ottl::{Filter, Level};
 use protos::Signal;
@@ -12,8 +13,8 @@ use super::{
         failures::Failures,
         statements::{ErrorMode, explain, pattern, sentence},
     },
-    conditions::{Condition, Conditions, OttlConditions, Wanted},
-    policies::{self, Bucket, Part},
+    conditions::{Condition, Conditions, OttlConditions, StringMatcher},
+    policies::{self, Part, TokenBucket},
 };
 
 /// A sampling policy. `drop` policies are evaluated first and override all others. Otherwise, a
@@ -367,10 +368,8 @@ pub(super) struct RateAllocation {
     percent: u32,
 }
 
-type Wrong = (&'static str, String);
-
 impl NumericAttribute {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.min_value == 0 && self.max_value == 0 {
             let why = "or max_value must be non-zero, because 0 means no limit";
             return Err(("min_value", why.to_owned()));
@@ -392,7 +391,7 @@ impl NumericAttribute {
 }
 
 impl StatusCode {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.status_codes.is_empty() {
             true => Err((
                 "status_codes",
@@ -409,7 +408,7 @@ impl StatusCode {
 }
 
 impl StringAttribute {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.condition().map(drop).map_err(|why| ("values", why))
     }
 
@@ -417,12 +416,12 @@ impl StringAttribute {
         let key = self.key.clone();
         if !self.enabled_regex_matching {
             let texts = self.values.iter().filter(|text| !text.is_empty());
-            let wanted = Wanted::These(texts.cloned().collect());
+            let wanted = StringMatcher::These(texts.cloned().collect());
             return Ok(Condition::Text { key, wanted });
         }
         let patterns = self.values.iter().map(|pattern| search(pattern));
         let patterns: Result<_, _> = patterns.collect();
-        let wanted = Wanted::Like(patterns.map_err(|error| error.to_string())?);
+        let wanted = StringMatcher::Like(patterns.map_err(|error| error.to_string())?);
         Ok(Condition::Text { key, wanted })
     }
 }
@@ -437,7 +436,7 @@ impl OttlCondition {
         filter.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn filter(&self) -> Result<Filter, Vec<ottl::Wrong>> {
+    fn filter(&self) -> Result<Filter, Vec<ottl::ArgumentError>> {
         let mode = match self.error_mode {
             ErrorMode::Silent => ottl::ErrorMode::Silent,
             ErrorMode::Ignore | ErrorMode::Propagate => ottl::ErrorMode::Ignore,
@@ -463,7 +462,7 @@ impl OttlCondition {
 }
 
 impl Composite {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let names: HashSet<&String> = self.policies.iter().map(|part| &part.rule.name).collect();
         match self.policy_order.iter().find(|name| !names.contains(name)) {
             Some(name) => Err((
@@ -642,10 +641,10 @@ impl TraceState {
 /// The default burst capacity, in seconds of the rate.
 const BURST_SECONDS: u64 = 2;
 
-fn bucket(per_second: u64, capacity: u64) -> Bucket {
+fn bucket(per_second: u64, capacity: u64) -> TokenBucket {
     let capacity = match capacity {
         0 => per_second.saturating_mul(BURST_SECONDS),
         capacity => capacity,
     };
-    Bucket::new(per_second, capacity)
+    TokenBucket::new(per_second, capacity)
 }

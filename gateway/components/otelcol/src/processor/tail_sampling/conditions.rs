@@ -13,7 +13,7 @@ use super::super::super::{failures::Failures, statements::note};
 #[derive(Clone, Debug)]
 pub(super) enum Condition {
     /// A resource or span has a matching string attribute.
-    Text { key: String, wanted: Wanted },
+    Text { key: String, wanted: StringMatcher },
     /// A resource or span has an integer attribute in this inclusive range.
     Number { key: String, least: i64, most: i64 },
     /// A resource or span has a boolean attribute with this value.
@@ -41,11 +41,15 @@ pub(super) struct OttlConditions {
 
 /// The OTTL results for a request: each condition's index, and a result per span.
 #[derive(Debug, Default)]
-pub(super) struct Found(Vec<(usize, Vec<bool>)>);
+pub(super) struct OttlResults(Vec<(usize, Vec<bool>)>);
 
-impl Found {
+impl OttlResults {
     /// Combines the resource's results with a span's OTTL results.
-    pub(super) fn with<'a>(&self, of_resource: &'a Answers, span: usize) -> Cow<'a, Answers> {
+    pub(super) fn with<'a>(
+        &self,
+        of_resource: &'a ConditionBits,
+        span: usize,
+    ) -> Cow<'a, ConditionBits> {
         let mut answers = Cow::Borrowed(of_resource);
         for (condition, met) in &self.0 {
             if met.get(span) == Some(&true) {
@@ -58,7 +62,7 @@ impl Found {
 
 /// Matches attribute strings.
 #[derive(Clone, Debug)]
-pub(super) enum Wanted {
+pub(super) enum StringMatcher {
     /// By equality.
     These(HashSet<String>),
     /// By unanchored regular expression.
@@ -82,7 +86,7 @@ impl OttlConditions {
     }
 }
 
-impl Wanted {
+impl StringMatcher {
     fn has(&self, text: &str) -> bool {
         match self {
             Self::These(texts) => texts.contains(text),
@@ -168,9 +172,9 @@ pub(super) struct Conditions(Vec<Condition>);
 
 /// A bit set of the conditions that hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answers(Box<[u64]>);
+pub(super) struct ConditionBits(Box<[u64]>);
 
-impl Answers {
+impl ConditionBits {
     pub(super) fn holds(&self, condition: usize) -> bool {
         let word = self.0.get(condition / 64);
         word.is_some_and(|word| word >> (condition % 64) & 1 == 1)
@@ -195,22 +199,22 @@ impl Conditions {
     }
 
     /// Returns a set in which no condition holds.
-    pub(super) fn none(&self) -> Answers {
-        Answers(vec![0; self.0.len().div_ceil(64)].into())
+    pub(super) fn none(&self) -> ConditionBits {
+        ConditionBits(vec![0; self.0.len().div_ceil(64)].into())
     }
 
     /// Evaluates the OTTL conditions on a request.
-    pub(super) fn find(&self, body: &[u8]) -> Found {
+    pub(super) fn find(&self, body: &[u8]) -> OttlResults {
         let conditions = self.0.iter().enumerate();
         let found = conditions.filter_map(|(number, condition)| match condition {
             Condition::Ottl(conditions) => Some((number, conditions.find(body))),
             _ => None,
         });
-        Found(found.collect())
+        OttlResults(found.collect())
     }
 
     /// Evaluates the conditions on a resource.
-    pub(super) fn of_resource(&self, resource: Resource<'_>) -> Answers {
+    pub(super) fn of_resource(&self, resource: Resource<'_>) -> ConditionBits {
         let mut answers = self.none();
         for (number, condition) in self.0.iter().enumerate() {
             if condition.holds_for_resource(resource) {
@@ -221,7 +225,12 @@ impl Conditions {
     }
 
     /// Adds the results of a span and its resource to those of the trace.
-    pub(super) fn look(&self, known: &mut Answers, of_resource: &Answers, span: Span<'_>) {
+    pub(super) fn evaluate_span(
+        &self,
+        known: &mut ConditionBits,
+        of_resource: &ConditionBits,
+        span: Span<'_>,
+    ) {
         for (word, of_resource) in known.0.iter_mut().zip(&of_resource.0) {
             *word |= of_resource;
         }
@@ -266,7 +275,7 @@ mod tests {
         let mut known = conditions.none();
         // Status { code: 1 }
         let span = [0x7a, 2, 0x18, 1];
-        conditions.look(&mut known, &conditions.none(), Span::new(&span));
+        conditions.evaluate_span(&mut known, &conditions.none(), Span::new(&span));
         let holding: Vec<usize> = (0..80).filter(|number| known.holds(*number)).collect();
         assert_eq!(holding, [1]);
         known.set(69);

@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::trail::TraceId;
 use tokio::time::timeout;
 
-use super::traces::{Decisions, Past};
+use super::traces::{Decisions, RecoveredDecisions};
 
 /// Maximum number of pages kept only for the decision cache. Each costs memory in the WAL index.
 const PAGES_MAX: usize = 4096;
@@ -66,7 +66,7 @@ impl Journal {
         log: &wal::Log,
         name: String,
         keep: usize,
-    ) -> Result<(Self, Past), String> {
+    ) -> Result<(Self, RecoveredDecisions), String> {
         let opened = {
             let log = log.clone();
             // Creating a queue does an fsync.
@@ -93,12 +93,12 @@ impl Journal {
             decisions: 0,
             keep,
         };
-        let past = journal.read().await?;
-        Ok((journal, past))
+        let recovered = journal.read().await?;
+        Ok((journal, recovered))
     }
 
-    async fn read(&mut self) -> Result<Past, String> {
-        let (mut past, mut last) = (Past::default(), wal::Position::default());
+    async fn read(&mut self) -> Result<RecoveredDecisions, String> {
+        let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
         while (self.pages.len() as u64) < self.queue.owed_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
@@ -107,15 +107,15 @@ impl Journal {
             let (mark, read, decisions) = decode(entry.record.payload);
             let is_own = mark == self.mark;
             if is_own {
-                past.done = std::mem::replace(&mut last, read);
-                past.undone = decisions.iter().map(|(id, _)| *id).collect();
+                recovered.done = std::mem::replace(&mut last, read);
+                recovered.undone = decisions.iter().map(|(id, _)| *id).collect();
             }
             // The span records of an adopted WAL precede its pages.
             let read = if is_own { read } else { entry.position };
             self.add(entry.position, read, decisions.len());
-            past.decisions.extend(decisions);
+            recovered.decisions.extend(decisions);
         }
-        Ok(past)
+        Ok(recovered)
     }
 
     fn add(&mut self, position: wal::Position, read: wal::Position, decisions: usize) {
@@ -216,20 +216,20 @@ mod tests {
     #[tokio::test]
     async fn recovery_separates_completed_from_pending_decisions() {
         let folder = tempfile::tempdir().unwrap();
-        for (life, expected) in [(0, 0), (1, 3), (2, 3)] {
+        for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
             let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
             let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
-            let (mut journal, past) = opened.unwrap();
-            assert_eq!(past.decisions.len(), expected, "run {life}");
-            if life == 0 {
+            let (mut journal, recovered) = opened.unwrap();
+            assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
+            if run_number == 0 {
                 journal
                     .note(at(10), &[(id(1), true), (id(2), false)])
                     .await
                     .unwrap();
                 journal.note(at(20), &[(id(3), true)]).await.unwrap();
             } else {
-                assert_eq!(past.decisions[1], (id(2), false));
-                assert_eq!((past.done, past.undone), (at(10), [id(3)].into()));
+                assert_eq!(recovered.decisions[1], (id(2), false));
+                assert_eq!((recovered.done, recovered.undone), (at(10), [id(3)].into()));
             }
             drop(journal);
             log.close();
@@ -247,8 +247,11 @@ mod tests {
         };
         open().await.0.note(at(10), &[(id(1), true)]).await.unwrap();
         open().await.0.note(at(10), &[]).await.unwrap();
-        let (mut journal, past) = open().await;
-        assert_eq!((past.done, past.decisions), (at(0), vec![(id(1), true)]));
+        let (mut journal, recovered) = open().await;
+        assert_eq!(
+            (recovered.done, recovered.decisions),
+            (at(0), vec![(id(1), true)])
+        );
         // This run gets past its first page.
         for read in [10, 20] {
             journal.note(at(read), &[]).await.unwrap();
@@ -260,19 +263,19 @@ mod tests {
     #[tokio::test]
     async fn adopted_pages_contribute_only_decisions() {
         let folder = tempfile::tempdir().unwrap();
-        for life in 0..2 {
+        for run_number in 0..2 {
             let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
             let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
-            let (mut journal, past) = opened.unwrap();
-            if life == 0 {
+            let (mut journal, recovered) = opened.unwrap();
+            if run_number == 0 {
                 journal.note(at(10), &[(id(1), true)]).await.unwrap();
                 journal.note(at(20), &[(id(2), true)]).await.unwrap();
                 journal.mark += 1;
                 journal.note(at(990), &[(id(3), true)]).await.unwrap();
                 journal.note(at(999), &[(id(4), true)]).await.unwrap();
             } else {
-                assert_eq!(past.decisions.len(), 4);
-                assert_eq!((past.done, past.undone), (at(10), [id(2)].into()));
+                assert_eq!(recovered.decisions.len(), 4);
+                assert_eq!((recovered.done, recovered.undone), (at(10), [id(2)].into()));
             }
             drop(journal);
             log.close();

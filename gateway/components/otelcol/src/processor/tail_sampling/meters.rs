@@ -7,7 +7,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 
-use super::{policies::Answer, traces::End};
+use super::{policies::PolicyResult, traces::SpanOutcome};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
@@ -25,18 +25,18 @@ struct PolicyLabels {
 }
 
 #[derive(Debug)]
-pub(super) struct Meters {
+pub(super) struct SamplingMetrics {
     /// Undecided traces.
     pub(super) open: Gauge,
     /// Traces that were decided early.
     pub(super) early: Counter,
     /// Indexed by decision.
-    decided: [Counter; Answer::ALL.len()],
+    decided: [Counter; PolicyResult::ALL.len()],
     /// Indexed by policy and result.
-    answered: Vec<[Counter; Answer::ALL.len()]>,
+    answered: Vec<[Counter; PolicyResult::ALL.len()]>,
 }
 
-impl Answer {
+impl PolicyResult {
     /// The values of the `sampled` and `decision` labels.
     fn words(self) -> (&'static str, &'static str) {
         match self {
@@ -47,7 +47,7 @@ impl Answer {
     }
 }
 
-impl Meters {
+impl SamplingMetrics {
     pub(super) fn new<'a>(ctx: &ComponentContext, policies: impl Iterator<Item = &'a str>) -> Self {
         let metrics = ctx.services().metrics();
         let decided: Family<Labels, Counter> = metrics.family(
@@ -59,7 +59,7 @@ impl Meters {
             "Traces evaluated, by policy and decision",
         );
         let component_id = || ctx.id().to_string();
-        let of_decision = |answer: Answer| {
+        let of_decision = |answer: PolicyResult| {
             let (sampled, decision) = answer.words();
             let labels = Labels {
                 component_id: component_id(),
@@ -69,7 +69,7 @@ impl Meters {
             decided.get_or_create(&labels).clone()
         };
         let of_policy = |policy: &str| {
-            Answer::ALL.map(|answer| {
+            PolicyResult::ALL.map(|answer| {
                 let (sampled, decision) = answer.words();
                 let labels = PolicyLabels {
                     component_id: component_id(),
@@ -91,21 +91,21 @@ impl Meters {
                 "corten_tail_sampling_early_decisions",
                 "Traces decided early because num_traces was exceeded",
             ),
-            decided: Answer::ALL.map(of_decision),
+            decided: PolicyResult::ALL.map(of_decision),
             answered: policies.map(of_policy).collect(),
         }
     }
 
-    pub(super) fn decided(&self, end: End) {
+    pub(super) fn decided(&self, end: SpanOutcome) {
         let answer = match end {
-            End::HandedOn => Answer::Sampled,
-            End::Dropped(_) => Answer::Dropped,
-            _ => Answer::NotSampled,
+            SpanOutcome::Forwarded => PolicyResult::Sampled,
+            SpanOutcome::Dropped(_) => PolicyResult::Dropped,
+            _ => PolicyResult::NotSampled,
         };
         self.decided[answer as usize].inc();
     }
 
-    pub(super) fn answered(&self, answers: &[[u64; Answer::ALL.len()]]) {
+    pub(super) fn answered(&self, answers: &[[u64; PolicyResult::ALL.len()]]) {
         for (counters, answers) in self.answered.iter().zip(answers) {
             for (counter, answers) in counters.iter().zip(answers) {
                 counter.inc_by(*answers);

@@ -8,11 +8,11 @@ use std::time::Duration;
 use engine::trail::TraceId;
 use tokio::time::Instant;
 
-use super::conditions::Answers;
+use super::conditions::ConditionBits;
 
 /// The summary of a trace that policies evaluate.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Facts {
+pub(super) struct TraceSummary {
     /// The number of spans received.
     pub(super) spans: u32,
     /// Their approximate encoded size.
@@ -22,10 +22,10 @@ pub(super) struct Facts {
     /// The latest span end.
     pub(super) ended: u64,
     /// The conditions that any span meets.
-    pub(super) answers: Answers,
+    pub(super) answers: ConditionBits,
 }
 
-impl Facts {
+impl TraceSummary {
     fn milliseconds(&self) -> i64 {
         let nanoseconds = self.ended.saturating_sub(self.began);
         i64::try_from(nanoseconds / 1_000_000).unwrap_or(i64::MAX)
@@ -34,13 +34,13 @@ impl Facts {
 
 /// The result of one policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PolicyResult {
     Sampled,
     NotSampled,
     Dropped,
 }
 
-impl Answer {
+impl PolicyResult {
     pub(super) const ALL: [Self; 3] = [Self::Sampled, Self::NotSampled, Self::Dropped];
 
     fn sampled_if(sampled: bool) -> Self {
@@ -65,9 +65,9 @@ pub(super) enum Policy {
     /// Traces with a span count in this range.
     SpanCount { least: u32, most: Option<u32> },
     /// Traces that fit in a token bucket of spans.
-    Spans(Bucket),
+    Spans(TokenBucket),
     /// Traces that fit in a token bucket of bytes.
-    Bytes(Bucket),
+    Bytes(TokenBucket),
     /// Traces that all of these sample.
     And(Vec<Self>),
     /// Traces that this one does not sample.
@@ -80,7 +80,7 @@ pub(super) enum Policy {
 
 /// A token bucket.
 #[derive(Clone, Debug)]
-pub(super) struct Bucket {
+pub(super) struct TokenBucket {
     per_second: f64,
     capacity: f64,
     tokens: f64,
@@ -124,40 +124,45 @@ impl Policy {
         }
     }
 
-    pub(super) fn answer(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> Answer {
-        Answer::sampled_if(match self {
+    pub(super) fn answer(
+        &mut self,
+        id: &TraceId,
+        summary: &TraceSummary,
+        now: Instant,
+    ) -> PolicyResult {
+        PolicyResult::sampled_if(match self {
             Self::Always => true,
             Self::Latency { above, up_to } => {
-                let took = facts.milliseconds();
+                let took = summary.milliseconds();
                 took > *above && up_to.is_none_or(|most| took <= most)
             }
             Self::Meets {
                 condition,
                 inverted,
-            } => facts.answers.holds(*condition) != *inverted,
+            } => summary.answers.holds(*condition) != *inverted,
             Self::Probabilistic { salted, threshold } => fnv1a(*salted, id) <= *threshold,
             Self::SpanCount { least, most } => {
-                facts.spans >= *least && most.is_none_or(|most| facts.spans <= most)
+                summary.spans >= *least && most.is_none_or(|most| summary.spans <= most)
             }
-            Self::Spans(bucket) => bucket.take(facts.spans.into(), now),
-            Self::Bytes(bucket) => bucket.take(facts.bytes, now),
-            Self::And(policies) => all_sample(policies, id, facts, now),
-            Self::Not(policy) => policy.answer(id, facts, now) != Answer::Sampled,
+            Self::Spans(bucket) => bucket.take(summary.spans.into(), now),
+            Self::Bytes(bucket) => bucket.take(summary.bytes, now),
+            Self::And(policies) => all_sample(policies, id, summary, now),
+            Self::Not(policy) => policy.answer(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
-                return match all_sample(policies, id, facts, now) {
-                    true => Answer::Dropped,
-                    false => Answer::NotSampled,
+                return match all_sample(policies, id, summary, now) {
+                    true => PolicyResult::Dropped,
+                    false => PolicyResult::NotSampled,
                 };
             }
-            Self::Composite(composite) => composite.samples(id, facts, now),
+            Self::Composite(composite) => composite.samples(id, summary, now),
         })
     }
 }
 
 /// Whether all policies sample a trace. Evaluation short-circuits, so later policies spend no
 /// tokens.
-fn all_sample(policies: &mut [Policy], id: &TraceId, facts: &Facts, now: Instant) -> bool {
-    let samples = |policy: &mut Policy| policy.answer(id, facts, now) == Answer::Sampled;
+fn all_sample(policies: &mut [Policy], id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
+    let samples = |policy: &mut Policy| policy.answer(id, summary, now) == PolicyResult::Sampled;
     policies.iter_mut().all(samples)
 }
 
@@ -170,7 +175,7 @@ fn fnv1a(state: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(state, step)
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Creates a full bucket.
     pub(super) fn new(per_second: u64, capacity: u64) -> Self {
         let capacity = capacity as f64;
@@ -199,7 +204,7 @@ impl Bucket {
 
 impl Composite {
     /// The first sub-policy that matches decides, based on its remaining allocation.
-    fn samples(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> bool {
+    fn samples(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
         let second = Duration::from_secs(1);
         let is_new = |since: Instant| now.saturating_duration_since(since) >= second;
         if self.since.is_none_or(is_new) {
@@ -210,13 +215,13 @@ impl Composite {
         }
         let mut parts = self.parts.iter_mut();
         let part = parts.find_map(|part| {
-            let answer = part.policy.answer(id, facts, now);
-            (answer == Answer::Sampled).then_some(part)
+            let answer = part.policy.answer(id, summary, now);
+            (answer == PolicyResult::Sampled).then_some(part)
         });
         let Some(part) = part else {
             return false;
         };
-        let spans = part.spans + u64::from(facts.spans);
+        let spans = part.spans + u64::from(summary.spans);
         let is_within = spans <= part.spans_max.min(self.spans_max);
         if is_within {
             part.spans = spans;
@@ -240,18 +245,18 @@ pub(super) enum Verdict {
 #[derive(Clone, Debug)]
 pub(super) struct Policies {
     /// `drop` policies come first.
-    list: Vec<Named>,
+    list: Vec<NamedPolicy>,
     /// Whether evaluation stops at the first policy that samples.
     first_match: bool,
 }
 
 /// A policy with its name.
 #[derive(Clone, Debug)]
-struct Named {
+struct NamedPolicy {
     name: String,
     policy: Policy,
     /// The count of each result since the last metrics update.
-    answers: [u64; Answer::ALL.len()],
+    answers: [u64; PolicyResult::ALL.len()],
 }
 
 impl Policies {
@@ -259,12 +264,12 @@ impl Policies {
         policies: impl IntoIterator<Item = (String, Policy)>,
         first_match: bool,
     ) -> Self {
-        let named = |(name, policy)| Named {
+        let named = |(name, policy)| NamedPolicy {
             name,
             policy,
             answers: Default::default(),
         };
-        let mut list: Vec<Named> = policies.into_iter().map(named).collect();
+        let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
         list.sort_by_key(|named| !matches!(named.policy, Policy::Drop(_)));
         Self { list, first_match }
@@ -276,21 +281,21 @@ impl Policies {
     }
 
     /// Returns and resets each policy's result counts.
-    pub(super) fn take_answers(&mut self) -> Vec<[u64; Answer::ALL.len()]> {
-        let take = |named: &mut Named| std::mem::take(&mut named.answers);
+    pub(super) fn take_answers(&mut self) -> Vec<[u64; PolicyResult::ALL.len()]> {
+        let take = |named: &mut NamedPolicy| std::mem::take(&mut named.answers);
         self.list.iter_mut().map(take).collect()
     }
 
     /// Decides a trace. Without `first_match`, all policies are evaluated, so rate limits also
     /// count traces that other policies sample, as in the Collector.
-    pub(super) fn decide(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> Verdict {
+    pub(super) fn decide(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> Verdict {
         let mut verdict = Verdict::NotSampled;
         for (number, named) in self.list.iter_mut().enumerate() {
-            let answer = named.policy.answer(id, facts, now);
+            let answer = named.policy.answer(id, summary, now);
             named.answers[answer as usize] += 1;
             match answer {
-                Answer::Dropped => return Verdict::Dropped(number),
-                Answer::Sampled if verdict == Verdict::NotSampled => {
+                PolicyResult::Dropped => return Verdict::Dropped(number),
+                PolicyResult::Sampled if verdict == Verdict::NotSampled => {
                     verdict = Verdict::Sampled(number);
                 }
                 _ => continue,

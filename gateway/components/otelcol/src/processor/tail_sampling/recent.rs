@@ -5,13 +5,13 @@ use std::{collections::HashMap, hash::Hash};
 /// An approximate LRU cache with two generations. It keeps between `size` and twice `size` entries,
 /// and evicts the older generation at once, so it needs no linked list.
 #[derive(Clone, Debug)]
-pub(super) struct Recent<K, V> {
+pub(super) struct RecentCache<K, V> {
     size: usize,
     young: HashMap<K, V>,
     old: HashMap<K, V>,
 }
 
-impl<K: Eq + Hash, V> Recent<K, V> {
+impl<K: Eq + Hash, V> RecentCache<K, V> {
     pub(super) fn new(size: usize) -> Self {
         let (young, old) = (HashMap::new(), HashMap::new());
         Self { size, young, old }
@@ -38,7 +38,7 @@ impl<K: Eq + Hash, V> Recent<K, V> {
     }
 
     /// Looks up a key without counting it as a use.
-    pub(super) fn look(&self, key: &K) -> Option<&V> {
+    pub(super) fn peek(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 }
@@ -49,12 +49,12 @@ mod tests {
 
     #[test]
     fn keeps_recent_keys_within_twice_the_size() {
-        let mut recent = Recent::new(10);
+        let mut recent = RecentCache::new(10);
         for number in 0..1000 {
             recent.add(number, number);
             assert!(recent.has(&0), "recently used");
             let from = (number + 1_i32).saturating_sub(9).max(0);
-            let remembered = (from..=number).filter(|number| recent.look(number) == Some(number));
+            let remembered = (from..=number).filter(|number| recent.peek(number) == Some(number));
             assert_eq!(remembered.count() as i32, number + 1 - from);
             assert!(recent.young.len() + recent.old.len() <= 20);
         }

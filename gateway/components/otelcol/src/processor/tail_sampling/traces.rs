@@ -19,9 +19,9 @@ use protos::Span;
 use tokio::time::Instant;
 
 use super::{
-    conditions::{Answers, Conditions},
-    policies::Facts,
-    recent::Recent,
+    conditions::{ConditionBits, Conditions},
+    policies::TraceSummary,
+    recent::RecentCache,
 };
 
 /// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
@@ -45,9 +45,9 @@ pub(super) struct Rules {
 
 /// The outcome for spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum SpanOutcome {
     /// They were forwarded.
-    HandedOn,
+    Forwarded,
     /// No policy samples their trace.
     NotSampled,
     /// The policy with this index drops their trace.
@@ -63,9 +63,9 @@ pub(super) enum End {
 /// A trace with spans that wait for a decision or for forwarding.
 #[derive(Debug)]
 pub(super) struct Trace {
-    pub(super) facts: Facts,
+    pub(super) summary: TraceSummary,
     /// The outcome, if it was determined earlier or without the policies.
-    pub(super) end: Option<End>,
+    pub(super) end: Option<SpanOutcome>,
     /// The second in which the trace is due.
     due: u64,
     /// The sequence number of the last scope in which it had a span.
@@ -82,7 +82,7 @@ pub(super) struct Record {
     /// The number of spans without an outcome.
     left: u32,
     /// The number of spans per outcome, excluding forwarded ones.
-    pub(super) lost: Vec<(End, u64)>,
+    pub(super) lost: Vec<(SpanOutcome, u64)>,
 }
 
 /// The reason for a decision.
@@ -100,7 +100,7 @@ pub(super) enum Reason {
 
 /// The state of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum TraceStatus {
     /// Undecided, with the number of spans and the remaining wait.
     Waits { spans: u32, left: Duration },
     /// Whether it is sampled, and why.
@@ -112,7 +112,7 @@ pub(super) type Decisions = Vec<(TraceId, bool)>;
 
 /// The decisions recovered from the journal, and how far they were carried out.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct RecoveredDecisions {
     pub(super) decisions: Decisions,
     /// Sampled spans in records up to this position were forwarded, unless their trace is in
     /// `undone`.
@@ -130,9 +130,9 @@ pub(super) struct Traces {
     open: HashMap<TraceId, Trace>,
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u64, Vec<TraceId>>,
-    sampled: Recent<TraceId, Reason>,
-    not_sampled: Recent<TraceId, Reason>,
-    past: Past,
+    sampled: RecentCache<TraceId, Reason>,
+    not_sampled: RecentCache<TraceId, Reason>,
+    recovered: RecoveredDecisions,
     /// Records in WAL order. Acknowledged ones are `None`.
     records: VecDeque<Option<Record>>,
     /// The number of the first record.
@@ -145,23 +145,23 @@ pub(super) struct Traces {
 
 impl Traces {
     /// Creates a tracker with the recovered decisions.
-    pub(super) fn new(rules: Rules, mut past: Past, now: Instant) -> Self {
+    pub(super) fn new(rules: Rules, mut recovered: RecoveredDecisions, now: Instant) -> Self {
         let mut traces = Self {
-            sampled: Recent::new(rules.sampled_max),
-            not_sampled: Recent::new(rules.not_sampled_max),
+            sampled: RecentCache::new(rules.sampled_max),
+            not_sampled: RecentCache::new(rules.not_sampled_max),
             rules,
             began: now,
             open: HashMap::new(),
             due: BTreeMap::new(),
-            past: Past::default(),
+            recovered: RecoveredDecisions::default(),
             records: VecDeque::new(),
             first: 0,
             scopes: 0,
         };
-        for (id, is_sampled) in std::mem::take(&mut past.decisions) {
+        for (id, is_sampled) in std::mem::take(&mut recovered.decisions) {
             traces.remember(id, is_sampled, Reason::Unknown);
         }
-        traces.past = past;
+        traces.recovered = recovered;
         traces
     }
 
@@ -221,22 +221,22 @@ impl Traces {
 
     /// Returns a span's outcome if it needs no processing: its trace is not sampled, or it was
     /// forwarded before a restart.
-    fn known(&mut self, position: wal::Position, id: &TraceId) -> Option<End> {
+    fn known(&mut self, position: wal::Position, id: &TraceId) -> Option<SpanOutcome> {
         if self.open.contains_key(id) {
             return None;
         }
         if self.not_sampled.has(id) {
-            return Some(End::NotSampled);
+            return Some(SpanOutcome::NotSampled);
         }
-        let was_done = position <= self.past.done && !self.past.undone.contains(id);
-        (was_done && self.sampled.has(id)).then_some(End::HandedOn)
+        let was_done = position <= self.recovered.done && !self.recovered.undone.contains(id);
+        (was_done && self.sampled.has(id)).then_some(SpanOutcome::Forwarded)
     }
 
     /// Adds a span to its trace.
     fn add(
         &mut self,
         record: u32,
-        known: &Answers,
+        known: &ConditionBits,
         wrappers: usize,
         id: TraceId,
         span: Span<'_>,
@@ -250,17 +250,27 @@ impl Traces {
                 false => second_after(seconds + rules.wait),
             };
             due.entry(at).or_default().push(id);
-            Trace::new(&rules.conditions, follows.then_some(End::HandedOn), at)
+            Trace::new(
+                &rules.conditions,
+                follows.then_some(SpanOutcome::Forwarded),
+                at,
+            )
         });
         if trace.scope != self.scopes {
             trace.scope = self.scopes;
-            trace.facts.bytes += wrappers as u64;
+            trace.summary.bytes += wrappers as u64;
         }
         trace.add(record, span);
-        rules.conditions.look(&mut trace.facts.answers, known, span);
+        rules
+            .conditions
+            .evaluate_span(&mut trace.summary.answers, known, span);
         let mut at = trace.due;
-        if trace.end.is_none() && rules.bytes_max.is_some_and(|most| trace.facts.bytes > most) {
-            trace.end = Some(End::TooLarge);
+        if trace.end.is_none()
+            && rules
+                .bytes_max
+                .is_some_and(|most| trace.summary.bytes > most)
+        {
+            trace.end = Some(SpanOutcome::TooLarge);
             at = 0;
         }
         if let Some(wait) = rules.wait_after_root
@@ -290,7 +300,7 @@ impl Traces {
     }
 
     /// Makes the `count` oldest traces due immediately.
-    pub(super) fn hasten(&mut self, count: usize) {
+    pub(super) fn expedite(&mut self, count: usize) {
         let mut hastened = Vec::new();
         while hastened.len() < count
             && let Some(mut first) = self.due.first_entry()
@@ -334,18 +344,18 @@ impl Traces {
     }
 
     /// Returns the state of a trace, if it is known.
-    pub(super) fn fate(&self, id: &TraceId, now: Instant) -> Option<Fate> {
+    pub(super) fn trace_status(&self, id: &TraceId, now: Instant) -> Option<TraceStatus> {
         if let Some(trace) = self.open.get(id).filter(|trace| trace.end.is_none()) {
             let passed = now.saturating_duration_since(self.began);
-            return Some(Fate::Waits {
-                spans: trace.facts.spans,
+            return Some(TraceStatus::Waits {
+                spans: trace.summary.spans,
                 left: Duration::from_secs(trace.due).saturating_sub(passed),
             });
         }
-        let sampled = self.sampled.look(id).map(|reason| (true, *reason));
-        let not_sampled = || self.not_sampled.look(id).map(|reason| (false, *reason));
+        let sampled = self.sampled.peek(id).map(|reason| (true, *reason));
+        let not_sampled = || self.not_sampled.peek(id).map(|reason| (false, *reason));
         let (is_sampled, reason) = sampled.or_else(not_sampled)?;
-        Some(Fate::Decided(is_sampled, reason))
+        Some(TraceStatus::Decided(is_sampled, reason))
     }
 
     /// Looks up an unacknowledged record.
@@ -355,7 +365,7 @@ impl Traces {
 
     /// Records the outcome for some of a record's spans. Returns the record once it can be
     /// acknowledged.
-    pub(super) fn end(&mut self, number: u32, spans: u32, end: End) -> Option<Record> {
+    pub(super) fn end(&mut self, number: u32, spans: u32, end: SpanOutcome) -> Option<Record> {
         let index = self.index(number);
         let place = self.records.get_mut(index)?;
         let record = place.as_mut()?;
@@ -379,13 +389,13 @@ impl Traces {
 // === impl Trace ===
 
 impl Trace {
-    fn new(conditions: &Conditions, end: Option<End>, due: u64) -> Self {
-        let facts = Facts {
+    fn new(conditions: &Conditions, end: Option<SpanOutcome>, due: u64) -> Self {
+        let summary = TraceSummary {
             answers: conditions.none(),
-            ..Facts::default()
+            ..TraceSummary::default()
         };
         Self {
-            facts,
+            summary,
             end,
             due,
             scope: 0,
@@ -398,23 +408,23 @@ impl Trace {
             Some((last, spans)) if *last == record => *spans += 1,
             _ => self.pieces.push((record, 1)),
         }
-        let facts = &mut self.facts;
-        facts.spans += 1;
-        facts.bytes += (span.bytes().len() + HEADER_BYTES) as u64;
+        let summary = &mut self.summary;
+        summary.spans += 1;
+        summary.bytes += (span.bytes().len() + HEADER_BYTES) as u64;
         let began = span.start_time_unix_nano();
-        if facts.began == 0 || began < facts.began {
-            facts.began = began;
+        if summary.began == 0 || began < summary.began {
+            summary.began = began;
         }
-        facts.ended = facts.ended.max(span.end_time_unix_nano());
+        summary.ended = summary.ended.max(span.end_time_unix_nano());
     }
 }
 
 // === impl Record ===
 
 impl Record {
-    fn end(&mut self, spans: u32, end: End) {
+    fn end(&mut self, spans: u32, end: SpanOutcome) {
         self.left -= spans;
-        if end == End::HandedOn {
+        if end == SpanOutcome::Forwarded {
             return;
         }
         match self.lost.iter_mut().find(|(other, _)| *other == end) {

@@ -29,9 +29,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     journal::Journal,
-    meters::Meters,
+    meters::SamplingMetrics,
     policies::{Policies, Verdict},
-    traces::{Decisions, End, Fate, Reason, Record, Rules, Trace, Traces},
+    traces::{Decisions, Reason, Record, Rules, SpanOutcome, Trace, TraceStatus, Traces},
 };
 use crate::sharing::Sharing;
 
@@ -53,13 +53,13 @@ const EARLY_PART: usize = 10;
 
 /// How long to keep handing off other nodes' traces after a membership change or a failed forward,
 /// until all nodes agree on ownership.
-const MOVING: Duration = Duration::from_secs(10);
+const REBALANCE_WINDOW: Duration = Duration::from_secs(10);
 
 /// Delay before retrying a failed WAL read.
 const READ_RETRY: Duration = Duration::from_secs(1);
 
 /// State shared by the workers of all tenants.
-pub(super) struct Common {
+pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
     pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
@@ -70,7 +70,7 @@ pub(super) struct Common {
     pub(super) policies: Mutex<Policies>,
     /// The ledger reason for each policy, by index.
     pub(super) drop_reasons: Vec<String>,
-    pub(super) meters: Meters,
+    pub(super) meters: SamplingMetrics,
     /// Undecided traces of all tenants.
     pub(super) open: AtomicUsize,
     pub(super) open_max: usize,
@@ -82,7 +82,7 @@ pub(super) struct Common {
 struct Stopped;
 
 pub(super) struct Worker {
-    common: Arc<Common>,
+    common: Arc<SharedState>,
     key: QueueKey,
     queue: wal::Queue,
     traces: Traces,
@@ -91,14 +91,14 @@ pub(super) struct Worker {
     read: wal::Position,
     /// Whether spans were forwarded since the last journal page.
     carried_out: bool,
-    /// This tenant's contribution to `Common::open`.
+    /// This tenant's contribution to `SharedState::open`.
     counted: usize,
-    moving: Option<Moving>,
+    rebalance: Option<Rebalance>,
     stop: CancellationToken,
 }
 
 /// Tracks when traces need to be handed off to other nodes.
-struct Moving {
+struct Rebalance {
     sharing: Sharing,
     owners: watch::Receiver<Arc<Owners>>,
     /// The end of the current handoff period.
@@ -111,7 +111,7 @@ struct Moving {
 }
 
 /// A batch of spans with the same destination and context.
-struct Lot {
+struct SpanBatch {
     to: u64,
     context: Context,
     /// The encoded requests, with their total size and span count.
@@ -123,7 +123,7 @@ struct Lot {
 }
 
 /// The destination of spans.
-enum Way {
+enum Destination {
     /// The component's output, regardless of the destination index.
     On,
     /// The cluster member at the destination index.
@@ -135,11 +135,11 @@ struct Failure {
     to: u64,
     records: Vec<u32>,
     /// Their outcome, or `None` if they stay pending on this node.
-    end: Option<End>,
+    end: Option<SpanOutcome>,
 }
 
 /// The destination index of spans without a destination.
-const NOBODY: u64 = u64::MAX;
+const NO_DESTINATION: u64 = u64::MAX;
 
 // === impl Worker ===
 
@@ -149,7 +149,7 @@ impl Worker {
     /// # Errors
     /// Fails if the WAL cannot be read.
     pub(super) async fn new(
-        common: Arc<Common>,
+        common: Arc<SharedState>,
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
@@ -160,11 +160,11 @@ impl Worker {
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
-        let (journal, past) = Journal::open(log, name, keep).await?;
-        let moving = common.sharing.clone().map(|sharing| {
+        let (journal, recovered) = Journal::open(log, name, keep).await?;
+        let rebalance = common.sharing.clone().map(|sharing| {
             let mut owners = sharing.owners();
             owners.mark_changed();
-            Moving {
+            Rebalance {
                 sharing,
                 owners,
                 until: None,
@@ -173,7 +173,7 @@ impl Worker {
             }
         });
         Ok(Self {
-            traces: Traces::new(rules, past, Instant::now()),
+            traces: Traces::new(rules, recovered, Instant::now()),
             common,
             key,
             queue,
@@ -181,7 +181,7 @@ impl Worker {
             read: wal::Position::default(),
             carried_out: false,
             counted: 0,
-            moving,
+            rebalance,
             stop,
         })
     }
@@ -206,9 +206,9 @@ impl Worker {
                     self.answer(question);
                     Ok(())
                 }
-                entry = reader.next(), if !self.waits_for_room() => {
+                entry = reader.next(), if !self.is_blocked() => {
                     self.take(&entry.map_err(|error| error.to_string())?)?;
-                    self.make_room().await
+                    self.handle_overflow().await
                 }
             };
             if ended.is_err() {
@@ -220,11 +220,11 @@ impl Worker {
 
     /// Responds to a query about a trace.
     fn answer(&self, question: Question) {
-        let fate = self.traces.fate(&question.trace, Instant::now());
+        let trace_status = self.traces.trace_status(&question.trace, Instant::now());
         // The caller may have stopped waiting.
         let _ = question
             .answer
-            .send(fate.map(|fate| self.common.tell(fate)));
+            .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
     }
 
     /// Indexes the spans of a record.
@@ -243,12 +243,12 @@ impl Worker {
     }
 
     /// Whether reading is paused until traces are decided.
-    fn waits_for_room(&self) -> bool {
+    fn is_blocked(&self) -> bool {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
     }
 
     /// Decides the oldest traces early if there are too many.
-    async fn make_room(&mut self) -> Result<(), Stopped> {
+    async fn handle_overflow(&mut self) -> Result<(), Stopped> {
         let common = &self.common;
         if common.blocks || common.open.load(Ordering::Relaxed) <= common.open_max {
             return Ok(());
@@ -258,13 +258,13 @@ impl Worker {
             return Ok(());
         }
         common.meters.early.inc_by(early as u64);
-        self.traces.hasten(early);
+        self.traces.expedite(early);
         self.round().await
     }
 
     /// Decides the due traces and forwards the sampled ones.
     async fn round(&mut self) -> Result<(), Stopped> {
-        self.move_away().await?;
+        self.hand_off().await?;
         let due = self.traces.due(Instant::now());
         if !due.is_empty() || self.carried_out {
             let ended = self.decide(due).await;
@@ -276,16 +276,18 @@ impl Worker {
     }
 
     async fn decide(&mut self, due: Vec<(TraceId, Trace)>) -> Result<(), Stopped> {
-        let (ended, decisions, reasons) = self.ask_policies(due);
+        let (ended, decisions, reasons) = self.evaluate(due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.note(self.read, &decisions).await {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
-        let sampled = ended.iter().filter(|(.., end)| *end == End::HandedOn);
+        let sampled = ended
+            .iter()
+            .filter(|(.., end)| *end == SpanOutcome::Forwarded);
         let sampled: Vec<_> = sampled.map(|(id, trace, _)| (*id, 0, trace)).collect();
         self.carried_out = false;
-        let failures = self.carry(&sampled, &Way::On).await?;
+        let failures = self.carry(&sampled, &Destination::On).await?;
         self.carried_out = !sampled.is_empty();
         let failed = ends(&failures);
         for (_, trace, end) in &ended {
@@ -298,10 +300,10 @@ impl Worker {
     }
 
     /// Returns each trace's outcome, and the new decisions with their reasons.
-    fn ask_policies(
+    fn evaluate(
         &self,
         due: Vec<(TraceId, Trace)>,
-    ) -> (Vec<(TraceId, Trace, End)>, Decisions, Vec<Reason>) {
+    ) -> (Vec<(TraceId, Trace, SpanOutcome)>, Decisions, Vec<Reason>) {
         let now = Instant::now();
         let mut policies = self
             .common
@@ -312,16 +314,16 @@ impl Worker {
         let mut decide = |(id, trace): (TraceId, Trace)| {
             let by = |policy| u16::try_from(policy).map_or(Reason::Unknown, Reason::Policy);
             let (end, reason) = match trace.end {
-                Some(End::HandedOn) => return (id, trace, End::HandedOn),
+                Some(SpanOutcome::Forwarded) => return (id, trace, SpanOutcome::Forwarded),
                 Some(end) => (end, Reason::TooLarge),
-                None => match policies.decide(&id, &trace.facts, now) {
-                    Verdict::Sampled(policy) => (End::HandedOn, by(policy)),
-                    Verdict::NotSampled => (End::NotSampled, Reason::NoPolicy),
-                    Verdict::Dropped(policy) => (End::Dropped(policy), by(policy)),
+                None => match policies.decide(&id, &trace.summary, now) {
+                    Verdict::Sampled(policy) => (SpanOutcome::Forwarded, by(policy)),
+                    Verdict::NotSampled => (SpanOutcome::NotSampled, Reason::NoPolicy),
+                    Verdict::Dropped(policy) => (SpanOutcome::Dropped(policy), by(policy)),
                 },
             };
             reasons.push(reason);
-            decisions.push((id, end == End::HandedOn));
+            decisions.push((id, end == SpanOutcome::Forwarded));
             self.common.meters.decided(end);
             (id, trace, end)
         };
@@ -334,7 +336,7 @@ impl Worker {
     async fn carry(
         &self,
         traces: &[(TraceId, u64, &Trace)],
-        way: &Way,
+        destination: &Destination,
     ) -> Result<Vec<Failure>, Stopped> {
         let wanted: HashMap<TraceId, u64> = traces.iter().map(|(id, to, _)| (*id, *to)).collect();
         let wanted = Arc::new(wanted);
@@ -355,8 +357,10 @@ impl Worker {
                 bytes += length;
                 at_once.insert(position, number);
             }
-            let lots = self.gather(at_once, wanted.clone(), &mut failures).await?;
-            let deliveries = lots.into_iter().map(|lot| self.deliver(lot, way));
+            let span_batches = self.gather(at_once, wanted.clone(), &mut failures).await?;
+            let deliveries = span_batches
+                .into_iter()
+                .map(|span_batch| self.deliver(span_batch, destination));
             let mut deliveries = stream::iter(deliveries).buffer_unordered(BATCHES_AT_ONCE);
             while let Some(delivered) = deliveries.next().await {
                 failures.extend(delivered?);
@@ -372,16 +376,16 @@ impl Worker {
         records: BTreeMap<wal::Position, u32>,
         wanted: Arc<HashMap<TraceId, u64>>,
         failures: &mut Vec<Failure>,
-    ) -> Result<Vec<Lot>, Stopped> {
+    ) -> Result<Vec<SpanBatch>, Stopped> {
         loop {
             let (queue, key) = (self.queue.clone(), self.key.clone());
             let (numbers, wanted) = (records.clone(), wanted.clone());
             let gather = move || gather(&queue, &key, &numbers, &wanted);
             let gathered = tokio::task::spawn_blocking(gather).await;
             match gathered.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok((lots, damaged)) => {
+                Ok((span_batches, damaged)) => {
                     failures.extend(damaged);
-                    return Ok(lots);
+                    return Ok(span_batches);
                 }
                 Err(error) => {
                     let component = self.common.ctx.id();
@@ -394,14 +398,18 @@ impl Worker {
 
     /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
     /// member gets one attempt.
-    async fn deliver(&self, lot: Lot, way: &Way) -> Result<Option<Failure>, Stopped> {
-        let (to, records) = (lot.to, lot.records);
-        let body = protos::merge(&lot.bodies);
+    async fn deliver(
+        &self,
+        span_batch: SpanBatch,
+        destination: &Destination,
+    ) -> Result<Option<Failure>, Stopped> {
+        let (to, records) = (span_batch.to, span_batch.records);
+        let body = protos::merge(&span_batch.bodies);
         let batch = Batch {
-            context: lot.context,
-            payload: Payload::Otlp(Otlp::plain(Signal::Traces, lot.spans, body)),
+            context: span_batch.context,
+            payload: Payload::Otlp(Otlp::plain(Signal::Traces, span_batch.spans, body)),
         };
-        if let Way::Members(members) = way {
+        if let Destination::Members(members) = destination {
             let given = match (&self.common.sharing, members.get(to as usize)) {
                 (Some(sharing), Some(member)) => sharing.give(member, &batch).await.is_ok(),
                 _ => false,
@@ -421,7 +429,7 @@ impl Worker {
             else {
                 let component = self.common.ctx.id();
                 tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
-                let end = Some(End::Refused(refusal.reason));
+                let end = Some(SpanOutcome::Refused(refusal.reason));
                 return Ok(Some(Failure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
@@ -441,8 +449,8 @@ impl Worker {
 
     /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
     /// and are decided here if they become due first.
-    async fn move_away(&mut self) -> Result<(), Stopped> {
-        let Some(owners) = self.moving.as_mut().and_then(Moving::look) else {
+    async fn hand_off(&mut self) -> Result<(), Stopped> {
+        let Some(owners) = self.rebalance.as_mut().and_then(Rebalance::active_owners) else {
             return Ok(());
         };
         let Some((me, ring)) = owners.shared() else {
@@ -458,20 +466,20 @@ impl Worker {
         if leaving.is_empty() {
             return Ok(());
         }
-        let to = |id: &TraceId| owner(id).map_or(NOBODY, |index| index as u64);
+        let to = |id: &TraceId| owner(id).map_or(NO_DESTINATION, |index| index as u64);
         let traces: Vec<_> = leaving
             .iter()
             .map(|(id, trace)| (*id, to(id), trace))
             .collect();
-        let way = Way::Members(ring.members().to_vec());
-        let failures = self.carry(&traces, &way).await?;
+        let destination = Destination::Members(ring.members().to_vec());
+        let failures = self.carry(&traces, &destination).await?;
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
         let failed = ends(&failures);
         for (id, trace) in leaving {
             match staying.contains(&to(&id)) {
                 true => self.traces.put_back(id, trace),
-                false => self.close(&trace, End::HandedOn, &failed),
+                false => self.close(&trace, SpanOutcome::Forwarded, &failed),
             }
         }
         self.count();
@@ -480,10 +488,10 @@ impl Worker {
 
     /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
     /// it.
-    fn close(&mut self, trace: &Trace, end: End, failed: &HashMap<u32, End>) {
+    fn close(&mut self, trace: &Trace, end: SpanOutcome, failed: &HashMap<u32, SpanOutcome>) {
         for (record, spans) in &trace.pieces {
             let end = match end {
-                End::HandedOn => failed.get(record).copied().unwrap_or(end),
+                SpanOutcome::Forwarded => failed.get(record).copied().unwrap_or(end),
                 end => end,
             };
             let settled = self.traces.end(*record, *spans, end);
@@ -521,7 +529,7 @@ impl Worker {
     /// twice.
     async fn end(&mut self) {
         // The worker is already stopping.
-        let _ = self.move_away().await;
+        let _ = self.hand_off().await;
         if self.carried_out {
             let _ = self.journal.note(self.read, &[]).await;
         }
@@ -529,14 +537,14 @@ impl Worker {
     }
 }
 
-impl Moving {
+impl Rebalance {
     /// Returns the current ownership if this node may hold other nodes' traces.
-    fn look(&mut self) -> Option<Arc<Owners>> {
+    fn active_owners(&mut self) -> Option<Arc<Owners>> {
         let now = Instant::now();
         let taken = self.sharing.taken_for_others();
         let were_taken = std::mem::replace(&mut self.taken_for_others, taken) != taken;
         if were_taken || self.owners.has_changed().unwrap_or_default() {
-            self.until = Some(now + MOVING);
+            self.until = Some(now + REBALANCE_WINDOW);
         }
         let owners = self.owners.borrow_and_update().clone();
         let is_member = owners.shared().is_none_or(|(me, ring)| {
@@ -549,17 +557,17 @@ impl Moving {
     }
 }
 
-impl Common {
+impl SharedState {
     /// Describes the state of a trace for users.
-    fn tell(&self, fate: Fate) -> Decision {
-        let (is_sampled, reason) = match fate {
-            Fate::Waits { spans, left } => {
+    fn describe(&self, trace_status: TraceStatus) -> Decision {
+        let (is_sampled, reason) = match trace_status {
+            TraceStatus::Waits { spans, left } => {
                 let left = left.as_secs();
                 return Decision::Waits(format!(
                     "holds {spans} of its spans and will decide in {left} s"
                 ));
             }
-            Fate::Decided(is_sampled, reason) => (is_sampled, reason),
+            TraceStatus::Decided(is_sampled, reason) => (is_sampled, reason),
         };
         let name = |number: u16| {
             let policies = self.policies.lock();
@@ -586,17 +594,17 @@ impl Common {
     }
 
     /// The ledger reason for spans that were not forwarded.
-    fn reason(&self, end: End) -> &str {
+    fn reason(&self, end: SpanOutcome) -> &str {
         match end {
-            End::HandedOn => "",
-            End::NotSampled => "not_sampled",
-            End::Dropped(policy) => self
+            SpanOutcome::Forwarded => "",
+            SpanOutcome::NotSampled => "not_sampled",
+            SpanOutcome::Dropped(policy) => self
                 .drop_reasons
                 .get(policy)
                 .map_or("dropped", String::as_str),
-            End::TooLarge => "trace_too_large",
-            End::Damaged => "damaged",
-            End::Refused(reason) => reason,
+            SpanOutcome::TooLarge => "trace_too_large",
+            SpanOutcome::Damaged => "damaged",
+            SpanOutcome::Refused(reason) => reason,
         }
     }
 }
@@ -607,13 +615,13 @@ fn gather(
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
     wanted: &HashMap<TraceId, u64>,
-) -> Result<(Vec<Lot>, Option<Failure>), String> {
+) -> Result<(Vec<SpanBatch>, Option<Failure>), String> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
         .read_again(&positions)
         .map_err(|error| error.to_string())?;
     let mut missing = numbers.clone();
-    let mut lots: Vec<Lot> = Vec::new();
+    let mut span_batches: Vec<SpanBatch> = Vec::new();
     for (position, record) in records {
         let Some(number) = missing.remove(&position) else {
             continue;
@@ -626,36 +634,40 @@ fn gather(
         let body = otlp.bytes().map_err(|error| error.to_string())?;
         let parts = protos::split(Signal::Traces, &body, Grain::Entry, |span| {
             let to = wanted.get(&trace_id(Span::new(span)));
-            to.copied().unwrap_or(NOBODY)
+            to.copied().unwrap_or(NO_DESTINATION)
         });
-        for part in parts.into_iter().filter(|part| part.bucket != NOBODY) {
-            add(&mut lots, &batch.context, number, part);
+        for part in parts
+            .into_iter()
+            .filter(|part| part.bucket != NO_DESTINATION)
+        {
+            add(&mut span_batches, &batch.context, number, part);
         }
     }
     let damaged = (!missing.is_empty()).then(|| Failure {
-        to: NOBODY,
+        to: NO_DESTINATION,
         records: missing.into_values().collect(),
-        end: Some(End::Damaged),
+        end: Some(SpanOutcome::Damaged),
     });
-    Ok((lots, damaged))
+    Ok((span_batches, damaged))
 }
 
 /// Appends part of a record to the last compatible batch, or starts a new batch.
-fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
+fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: Part) {
     let bytes = part.body.len();
-    let fits = |lot: &&mut Lot| {
-        lot.to == part.bucket
-            && lot.bytes + bytes <= BATCH_BYTES
-            && (&lot.context.metadata, lot.context.merging) == (&context.metadata, context.merging)
+    let fits = |span_batch: &&mut SpanBatch| {
+        span_batch.to == part.bucket
+            && span_batch.bytes + bytes <= BATCH_BYTES
+            && (&span_batch.context.metadata, span_batch.context.merging)
+                == (&context.metadata, context.merging)
     };
-    if let Some(lot) = lots.iter_mut().rev().find(fits) {
-        lot.bodies.push(part.body);
-        lot.bytes += bytes;
-        lot.spans += part.items;
-        lot.records.push(record);
+    if let Some(span_batch) = span_batches.iter_mut().rev().find(fits) {
+        span_batch.bodies.push(part.body);
+        span_batch.bytes += bytes;
+        span_batch.spans += part.items;
+        span_batch.records.push(record);
         return;
     }
-    lots.push(Lot {
+    span_batches.push(SpanBatch {
         to: part.bucket,
         context: context.clone(),
         bodies: vec![part.body],
@@ -666,7 +678,7 @@ fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
 }
 
 /// Maps each record with undelivered spans to their outcome.
-fn ends(failures: &[Failure]) -> HashMap<u32, End> {
+fn ends(failures: &[Failure]) -> HashMap<u32, SpanOutcome> {
     let ends = failures
         .iter()
         .filter_map(|failure| Some((failure.end?, &failure.records)));

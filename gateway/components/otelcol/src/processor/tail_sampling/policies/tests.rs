@@ -11,7 +11,7 @@ use protos::otlp::{
 use super::{
     super::{
         Arguments,
-        traces::{Past, Trace, Traces},
+        traces::{RecoveredDecisions, Trace, Traces},
     },
     *,
 };
@@ -68,10 +68,18 @@ fn arguments(blocks: &str) -> Arguments {
 }
 
 /// Compiles the policies and summarizes a trace with the given resource and spans.
-fn facts(arguments: &Arguments, resource: &[(&str, Value)], spans: Vec<Span>) -> (Policies, Facts) {
+fn summary(
+    arguments: &Arguments,
+    resource: &[(&str, Value)],
+    spans: Vec<Span>,
+) -> (Policies, TraceSummary) {
     let (conditions, policies) = arguments.policies().unwrap();
     let now = Instant::now();
-    let mut traces = Traces::new(arguments.rules(conditions), Past::default(), now);
+    let mut traces = Traces::new(
+        arguments.rules(conditions),
+        RecoveredDecisions::default(),
+        now,
+    );
     let request = ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
             resource: Some(Resource {
@@ -92,14 +100,14 @@ fn facts(arguments: &Arguments, resource: &[(&str, Value)], spans: Vec<Span>) ->
             .is_none()
     );
     let mut due = traces.due(now + Duration::from_secs(60));
-    let (id, Trace { facts, .. }) = due.pop().unwrap();
+    let (id, Trace { summary, .. }) = due.pop().unwrap();
     assert_eq!((id, due.len()), (ID, 0));
-    (policies, facts)
+    (policies, summary)
 }
 
 fn verdict(blocks: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> Verdict {
-    let (mut policies, facts) = facts(&arguments(blocks), resource, spans);
-    policies.decide(&ID, &facts, Instant::now())
+    let (mut policies, summary) = summary(&arguments(blocks), resource, spans);
+    policies.decide(&ID, &summary, Instant::now())
 }
 
 fn is_sampled(policy: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> bool {
@@ -265,7 +273,7 @@ fn probabilistic_sampling_is_deterministic() {
             let mut id = ID;
             // Vary the middle bytes, because the last bytes barely affect this hash's high bits.
             id[8..12].copy_from_slice(&number.to_be_bytes());
-            policy.answer(&id, &Facts::default(), now) == Answer::Sampled
+            policy.answer(&id, &TraceSummary::default(), now) == PolicyResult::Sampled
         };
         (0..10_000).filter(&mut samples).collect()
     };
@@ -296,10 +304,11 @@ async fn rate_limits_are_enforced_and_refill() {
     ] {
         let kind = policy.split(' ').next().unwrap();
         let blocks = format!("policy {{\n name = \"it\"\n type = \"{kind}\"\n {policy}\n}}");
-        let (mut policies, facts) = facts(&arguments(&blocks), &[], vec![span(ID); spans]);
+        let (mut policies, summary) = summary(&arguments(&blocks), &[], vec![span(ID); spans]);
         let mut sampled = || {
             let now = Instant::now();
-            let decide = |_: &u32| matches!(policies.decide(&ID, &facts, now), Verdict::Sampled(_));
+            let decide =
+                |_: &u32| matches!(policies.decide(&ID, &summary, now), Verdict::Sampled(_));
             (0..100).filter(decide).count()
         };
         assert_eq!((sampled(), sampled()), (in_burst, 0), "{policy}");
@@ -367,11 +376,11 @@ async fn composite_allocates_rate_in_policy_order() {
          rate_allocation {{\n policy = \"rest\"\n percent = 0\n}}\n}}\n}}"
     );
     let arguments = arguments(&composite);
-    let (mut policies, error) = facts(&arguments, &[], spans(true, false));
-    let (_, other) = facts(&arguments, &[], spans(false, false));
-    let mut sampled = |facts: &Facts| {
+    let (mut policies, error) = summary(&arguments, &[], spans(true, false));
+    let (_, other) = summary(&arguments, &[], spans(false, false));
+    let mut sampled = |summary: &TraceSummary| {
         let now = Instant::now();
-        let decide = |_: &u32| matches!(policies.decide(&ID, facts, now), Verdict::Sampled(_));
+        let decide = |_: &u32| matches!(policies.decide(&ID, summary, now), Verdict::Sampled(_));
         (0..100).filter(decide).count()
     };
     // Errors get 60%. The other policy gets an equal share, which is half.
@@ -424,8 +433,8 @@ fn first_match_skips_later_rate_limits() {
              name = \"r\"\n type = \"rate_limiting\"\n rate_limiting {{\n spans_per_second = 1\n burst_capacity = 1\n}}\n}}"
         );
         let arguments = arguments(&blocks);
-        let (mut policies, error) = facts(&arguments, &[], spans(true, false));
-        let (_, other) = facts(&arguments, &[], spans(false, false));
+        let (mut policies, error) = summary(&arguments, &[], spans(true, false));
+        let (_, other) = summary(&arguments, &[], spans(false, false));
         let now = Instant::now();
         assert_eq!(policies.decide(&ID, &error, now), Verdict::Sampled(0));
         assert_eq!(policies.decide(&ID, &other, now), expected, "{first_match}");

@@ -49,28 +49,28 @@ const RULES: Rules = Rules {
 };
 
 /// A tracker with a fake clock and the last record's position.
-struct Rig {
+struct Fixture {
     traces: Traces,
     now: Instant,
     last: u64,
 }
 
-impl Rig {
+impl Fixture {
     fn new(rules: Rules) -> Self {
-        Self::after(rules, Past::default())
+        Self::after(rules, RecoveredDecisions::default())
     }
 
-    fn after(rules: Rules, past: Past) -> Self {
+    fn after(rules: Rules, recovered: RecoveredDecisions) -> Self {
         let now = Instant::now();
         Self {
-            traces: Traces::new(rules, past, now),
+            traces: Traces::new(rules, recovered, now),
             now,
             last: 0,
         }
     }
 
     /// Adds a record. Returns its spans' outcomes if it needs no decision.
-    fn take(&mut self, traces: &[i64]) -> Option<Vec<(End, u64)>> {
+    fn take(&mut self, traces: &[i64]) -> Option<Vec<(SpanOutcome, u64)>> {
         self.last += 1;
         let settled = self
             .traces
@@ -97,14 +97,18 @@ impl Rig {
     }
 
     /// Completes traces and returns the records that can be acknowledged.
-    fn end(&mut self, traces: Vec<(u64, Trace)>, end: End) -> Vec<(u64, Vec<(End, u64)>)> {
+    fn end(
+        &mut self,
+        traces: Vec<(u64, Trace)>,
+        end: SpanOutcome,
+    ) -> Vec<(u64, Vec<(SpanOutcome, u64)>)> {
         let mut settled = Vec::new();
         for (number, trace) in traces {
             for (record, spans) in trace.pieces {
                 settled.extend(self.traces.end(record, spans, end));
             }
             self.traces
-                .remember(id(number), end == End::HandedOn, Reason::Unknown);
+                .remember(id(number), end == SpanOutcome::Forwarded, Reason::Unknown);
         }
         settled
             .into_iter()
@@ -115,40 +119,43 @@ impl Rig {
 
 #[test]
 fn wait_starts_at_first_span() {
-    let mut rig = Rig::new(RULES);
-    assert_eq!(rig.take(&[1, 1, 2]), None);
-    assert!(rig.due(10).is_empty());
-    rig.take(&[2, 3]);
-    assert!(rig.due(19).is_empty());
-    let due = rig.due(1);
+    let mut fixture = Fixture::new(RULES);
+    assert_eq!(fixture.take(&[1, 1, 2]), None);
+    assert!(fixture.due(10).is_empty());
+    fixture.take(&[2, 3]);
+    assert!(fixture.due(19).is_empty());
+    let due = fixture.due(1);
     let found: Vec<_> = due
         .iter()
-        .map(|(number, trace)| (*number, trace.facts.spans))
+        .map(|(number, trace)| (*number, trace.summary.spans))
         .collect();
     assert_eq!(found, [(1, 2), (2, 2)]);
-    assert_eq!(rig.traces.len(), 1);
-    assert_eq!(rig.numbers(10), [3]);
+    assert_eq!(fixture.traces.len(), 1);
+    assert_eq!(fixture.numbers(10), [3]);
 }
 
 #[test]
 fn record_is_acknowledged_when_all_its_traces_are_decided() {
-    let mut rig = Rig::new(RULES);
-    rig.take(&[1, 1, 2]);
-    rig.due(10);
-    rig.take(&[2, 3]);
-    let mut due = rig.due(20);
+    let mut fixture = Fixture::new(RULES);
+    fixture.take(&[1, 1, 2]);
+    fixture.due(10);
+    fixture.take(&[2, 3]);
+    let mut due = fixture.due(20);
     let second = due.pop().unwrap();
-    assert_eq!(rig.end(due, End::HandedOn), []);
-    assert_eq!(rig.traces.cursor(), Some(at(1)));
+    assert_eq!(fixture.end(due, SpanOutcome::Forwarded), []);
+    assert_eq!(fixture.traces.cursor(), Some(at(1)));
     assert_eq!(
-        rig.end(vec![second], End::Dropped(0)),
-        [(1, vec![(End::Dropped(0), 1)])]
+        fixture.end(vec![second], SpanOutcome::Dropped(0)),
+        [(1, vec![(SpanOutcome::Dropped(0), 1)])]
     );
-    assert_eq!(rig.traces.cursor(), Some(at(2)));
-    let due = rig.due(10);
-    let lost = vec![(End::Dropped(0), 1), (End::NotSampled, 1)];
-    assert_eq!(rig.end(due, End::NotSampled), [(2, lost)]);
-    assert_eq!((rig.traces.cursor(), rig.traces.records.len()), (None, 0));
+    assert_eq!(fixture.traces.cursor(), Some(at(2)));
+    let due = fixture.due(10);
+    let lost = vec![(SpanOutcome::Dropped(0), 1), (SpanOutcome::NotSampled, 1)];
+    assert_eq!(fixture.end(due, SpanOutcome::NotSampled), [(2, lost)]);
+    assert_eq!(
+        (fixture.traces.cursor(), fixture.traces.records.len()),
+        (None, 0)
+    );
 }
 
 #[test]
@@ -157,70 +164,79 @@ fn root_span_can_shorten_the_wait() {
         wait_after_root: Some(Duration::from_secs(5)),
         ..RULES
     };
-    let mut rig = Rig::new(rules);
-    rig.take(&[1, -2, 3]);
-    assert_eq!(rig.numbers(5), [2]);
-    rig.due(22);
-    rig.take(&[-1, 3]);
+    let mut fixture = Fixture::new(rules);
+    fixture.take(&[1, -2, 3]);
+    assert_eq!(fixture.numbers(5), [2]);
+    fixture.due(22);
+    fixture.take(&[-1, 3]);
     // The remaining wait is already shorter.
-    assert_eq!(rig.numbers(3), [1, 3]);
-    assert!(rig.due(60).is_empty());
+    assert_eq!(fixture.numbers(3), [1, 3]);
+    assert!(fixture.due(60).is_empty());
 }
 
 #[test]
 fn late_spans_follow_the_decision() {
-    let mut rig = Rig::new(RULES);
-    rig.take(&[1, 2]);
-    let mut due = rig.due(30);
+    let mut fixture = Fixture::new(RULES);
+    fixture.take(&[1, 2]);
+    let mut due = fixture.due(30);
     let second = due.pop().unwrap();
-    rig.end(due, End::HandedOn);
-    rig.end(vec![second], End::NotSampled);
-    assert_eq!(rig.take(&[2, 2]), Some(vec![(End::NotSampled, 2)]));
-    assert_eq!(rig.take(&[1, 2]), None);
-    let due = rig.due(0);
+    fixture.end(due, SpanOutcome::Forwarded);
+    fixture.end(vec![second], SpanOutcome::NotSampled);
+    assert_eq!(
+        fixture.take(&[2, 2]),
+        Some(vec![(SpanOutcome::NotSampled, 2)])
+    );
+    assert_eq!(fixture.take(&[1, 2]), None);
+    let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
-        (1, 1, Some(End::HandedOn))
+        (1, 1, Some(SpanOutcome::Forwarded))
     );
     assert_eq!(
-        rig.end(due, End::HandedOn),
-        [(3, vec![(End::NotSampled, 1)])]
+        fixture.end(due, SpanOutcome::Forwarded),
+        [(3, vec![(SpanOutcome::NotSampled, 1)])]
     );
 }
 
 #[test]
 fn decision_cache_is_bounded() {
-    let mut rig = Rig::new(RULES);
+    let mut fixture = Fixture::new(RULES);
     for number in 1..=100 {
-        rig.take(&[number]);
+        fixture.take(&[number]);
     }
-    let due = rig.due(30);
-    rig.end(due, End::NotSampled);
-    assert!(rig.take(&[100]).is_some() && rig.take(&[91]).is_some());
-    assert!(rig.take(&[50]).is_none(), "evicted, so it is decided again");
-    assert_eq!(rig.numbers(30), [50]);
+    let due = fixture.due(30);
+    fixture.end(due, SpanOutcome::NotSampled);
+    assert!(fixture.take(&[100]).is_some() && fixture.take(&[91]).is_some());
+    assert!(
+        fixture.take(&[50]).is_none(),
+        "evicted, so it is decided again"
+    );
+    assert_eq!(fixture.numbers(30), [50]);
 }
 
 #[test]
 fn spans_forwarded_before_restart_are_not_repeated() {
-    let past = || Past {
+    let recovered = || RecoveredDecisions {
         decisions: vec![(id(1), true), (id(2), false), (id(3), true)],
         done: at(2),
         undone: [id(3)].into(),
     };
-    let mut rig = Rig::after(RULES, past());
-    assert_eq!(rig.take(&[1, 2, 1]), Some(vec![(End::NotSampled, 1)]));
+    let mut fixture = Fixture::after(RULES, recovered());
+    assert_eq!(
+        fixture.take(&[1, 2, 1]),
+        Some(vec![(SpanOutcome::NotSampled, 1)])
+    );
     // The last decisions may not have been carried out.
-    assert_eq!(rig.take(&[1, 3]), None);
-    let due = rig.due(0);
+    assert_eq!(fixture.take(&[1, 3]), None);
+    let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
-        (1, 3, Some(End::HandedOn))
+        (1, 3, Some(SpanOutcome::Forwarded))
     );
-    assert_eq!(rig.end(due, End::HandedOn), [(2, vec![])]);
+    assert_eq!(fixture.end(due, SpanOutcome::Forwarded), [(2, vec![])]);
     // Later records were not forwarded.
-    assert_eq!(rig.take(&[1]), None);
-    assert_eq!(rig.numbers(0), [1]);
+    assert_eq!(fixture.take(&[1]), None);
+    assert_eq!(fixture.numbers(0), [1]);
 }
 
 #[test]
@@ -229,38 +245,38 @@ fn oversized_trace_is_decided_immediately() {
         bytes_max: Some(200),
         ..RULES
     };
-    let mut rig = Rig::new(rules);
-    rig.take(&[1, 1, 2, 1, 1, 1, 1]);
-    let due = rig.due(0);
+    let mut fixture = Fixture::new(rules);
+    fixture.take(&[1, 1, 2, 1, 1, 1, 1]);
+    let due = fixture.due(0);
     assert_eq!(
         (due.len(), due[0].0, due[0].1.end),
-        (1, 1, Some(End::TooLarge))
+        (1, 1, Some(SpanOutcome::TooLarge))
     );
-    assert_eq!(rig.end(due, End::TooLarge), []);
-    assert_eq!(rig.take(&[1]), Some(vec![(End::NotSampled, 1)]));
+    assert_eq!(fixture.end(due, SpanOutcome::TooLarge), []);
+    assert_eq!(fixture.take(&[1]), Some(vec![(SpanOutcome::NotSampled, 1)]));
 }
 
 #[test]
 fn oldest_traces_are_decided_early() {
-    let mut rig = Rig::new(RULES);
+    let mut fixture = Fixture::new(RULES);
     for number in 1..=5 {
-        rig.take(&[number]);
-        rig.due(1);
+        fixture.take(&[number]);
+        fixture.due(1);
     }
-    rig.traces.hasten(2);
-    assert_eq!(rig.numbers(0), [1, 2]);
-    rig.traces.hasten(9);
-    assert_eq!(rig.numbers(0), [3, 4, 5]);
-    assert!(rig.due(60).is_empty());
+    fixture.traces.expedite(2);
+    assert_eq!(fixture.numbers(0), [1, 2]);
+    fixture.traces.expedite(9);
+    assert_eq!(fixture.numbers(0), [3, 4, 5]);
+    assert!(fixture.due(60).is_empty());
 }
 
 #[test]
 fn traces_can_be_removed_and_reinserted() {
-    let mut rig = Rig::new(RULES);
-    rig.take(&[1, 2, 3]);
-    let mut leaving = rig.traces.leaving(|trace| *trace != id(1));
-    assert_eq!((leaving.len(), rig.traces.len()), (2, 1));
+    let mut fixture = Fixture::new(RULES);
+    fixture.take(&[1, 2, 3]);
+    let mut leaving = fixture.traces.leaving(|trace| *trace != id(1));
+    assert_eq!((leaving.len(), fixture.traces.len()), (2, 1));
     let (back, trace) = leaving.pop().unwrap();
-    rig.traces.put_back(back, trace);
-    assert_eq!(rig.due(30).len(), 2);
+    fixture.traces.put_back(back, trace);
+    assert_eq!(fixture.due(30).len(), 2);
 }

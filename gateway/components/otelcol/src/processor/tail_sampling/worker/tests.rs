@@ -57,7 +57,7 @@ impl Consumer for Output {
 }
 
 /// A running component with its services.
-struct Rig {
+struct Fixture {
     services: Services,
     component: Arc<Component>,
     output: Arc<Output>,
@@ -67,7 +67,7 @@ struct Rig {
     _stands_still: mpsc::Sender<()>,
 }
 
-impl Rig {
+impl Fixture {
     fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
@@ -139,7 +139,7 @@ impl Rig {
         self.component.common.open.load(Ordering::Relaxed)
     }
 
-    fn handed_on(&self) -> Vec<(u64, u64)> {
+    fn forwarded(&self) -> Vec<(u64, u64)> {
         let spans = self.output.spans.lock().unwrap();
         spans
             .iter()
@@ -196,30 +196,30 @@ async fn later(what: &str, is_so: impl Fn() -> bool) {
 #[tokio::test(start_paused = true)]
 async fn sampled_traces_are_forwarded_and_the_rest_counted() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::new(&folder, ERRORS);
-    rig.send(&[1, 2, 2, 3]).await;
-    rig.send(&[-1, 3, 4]).await;
-    until("all are read", || rig.open() == 4).await;
+    let fixture = Fixture::new(&folder, ERRORS);
+    fixture.send(&[1, 2, 2, 3]).await;
+    fixture.send(&[-1, 3, 4]).await;
+    until("all are read", || fixture.open() == 4).await;
     wait(29).await;
-    rig.send(&[1, 2, 5]).await;
-    until("a further one is read", || rig.open() == 5).await;
-    assert_eq!(rig.handed_on(), []);
+    fixture.send(&[1, 2, 5]).await;
+    until("a further one is read", || fixture.open() == 5).await;
+    assert_eq!(fixture.forwarded(), []);
     wait(2).await;
-    until("the trace is there", || rig.handed_on() == [(1, 3)]).await;
+    until("the trace is there", || fixture.forwarded() == [(1, 3)]).await;
     until("two records are settled", || {
-        rig.queue().unwrap().items == 3
+        fixture.queue().unwrap().items == 3
     })
     .await;
-    later("all is settled", || rig.queue().unwrap().items == 0).await;
-    let account = rig.queue().unwrap();
+    later("all is settled", || fixture.queue().unwrap().items == 0).await;
+    let account = fixture.queue().unwrap();
     assert!(account.balances(), "{account:?}");
     assert_eq!((account.accepted, account.delivered), (10, 3));
     assert_eq!(account.dropped.get("not_sampled"), Some(&7));
 
-    rig.send(&[1, 2]).await;
-    later("a late span follows", || rig.handed_on() == [(1, 4)]).await;
-    until("the other one, too", || rig.queue().unwrap().items == 0).await;
-    let metrics = rig.services.metrics().encode().unwrap();
+    fixture.send(&[1, 2]).await;
+    later("a late span follows", || fixture.forwarded() == [(1, 4)]).await;
+    until("the other one, too", || fixture.queue().unwrap().items == 0).await;
+    let metrics = fixture.services.metrics().encode().unwrap();
     for row in [
         "otelcol_processor_tail_sampling_global_count_traces_sampled_total{component_id=\"otelcol.processor.tail_sampling.x\",sampled=\"true\",decision=\"sampled\"} 1",
         "policy=\"errors\",sampled=\"false\",decision=\"not_sampled\"} 4",
@@ -227,7 +227,7 @@ async fn sampled_traces_are_forwarded_and_the_rest_counted() {
     ] {
         assert!(metrics.contains(row), "{row} is not in {metrics}");
     }
-    rig.end(true).await;
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -246,55 +246,58 @@ async fn crash_neither_loses_nor_splits_traces() {
             }
         }
     }";
-    let rig = Rig::new(&folder, fine);
-    rig.send(&[-1, 2]).await;
-    until("both are read", || rig.open() == 2).await;
+    let fixture = Fixture::new(&folder, fine);
+    fixture.send(&[-1, 2]).await;
+    until("both are read", || fixture.open() == 2).await;
     wait(20).await;
     // This record also has a trace that stays undecided for longer.
-    rig.send(&[1, 2, 3]).await;
-    until("all are read", || rig.open() == 3).await;
+    fixture.send(&[1, 2, 3]).await;
+    until("all are read", || fixture.open() == 3).await;
     wait(11).await;
-    until("the first two are decided", || rig.open() == 1).await;
-    assert_eq!(rig.handed_on(), [(2, 2)]);
-    rig.end(false).await;
+    until("the first two are decided", || fixture.open() == 1).await;
+    assert_eq!(fixture.forwarded(), [(2, 2)]);
+    fixture.end(false).await;
 
     // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
     // ones never appear.
-    let rig = Rig::new(&folder, fine);
-    until("what was not settled is read", || rig.open() == 2).await;
-    rig.send(&[3, 4]).await;
-    until("what follows, too", || rig.open() == 3).await;
+    let fixture = Fixture::new(&folder, fine);
+    until("what was not settled is read", || fixture.open() == 2).await;
+    fixture.send(&[3, 4]).await;
+    until("what follows, too", || fixture.open() == 3).await;
     later("it is whole", || {
-        rig.handed_on() == [(2, 1), (3, 2), (4, 1)]
+        fixture.forwarded() == [(2, 1), (3, 2), (4, 1)]
     })
     .await;
-    until("all is settled", || rig.queue().unwrap().items == 0).await;
-    rig.end(true).await;
+    until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
 
-    let rig = Rig::new(&folder, fine);
-    rig.send(&[1, 2]).await;
+    let fixture = Fixture::new(&folder, fine);
+    fixture.send(&[1, 2]).await;
     later("decisions are remembered", || {
-        rig.queue().unwrap().items == 0
+        fixture.queue().unwrap().items == 0
     })
     .await;
-    assert_eq!(rig.handed_on(), [(2, 1)]);
-    rig.end(true).await;
+    assert_eq!(fixture.forwarded(), [(2, 1)]);
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn full_output_is_retried() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::new(&folder, ERRORS);
-    rig.output.is_full.store(true, Ordering::Relaxed);
-    rig.send(&[-1, 2]).await;
-    until("both are read", || rig.open() == 2).await;
+    let fixture = Fixture::new(&folder, ERRORS);
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(&[-1, 2]).await;
+    until("both are read", || fixture.open() == 2).await;
     wait(31).await;
-    rig.send(&[-1, 3]).await;
-    assert_eq!((rig.handed_on(), rig.queue().unwrap().items), (vec![], 4));
-    rig.output.is_full.store(false, Ordering::Relaxed);
-    later("all is there", || rig.handed_on() == [(1, 2)]).await;
-    later("all is settled", || rig.queue().unwrap().items == 0).await;
-    rig.end(true).await;
+    fixture.send(&[-1, 3]).await;
+    assert_eq!(
+        (fixture.forwarded(), fixture.queue().unwrap().items),
+        (vec![], 4)
+    );
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    later("all is there", || fixture.forwarded() == [(1, 2)]).await;
+    later("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -302,19 +305,19 @@ async fn overflow_decides_early_or_blocks() {
     for blocks in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let bound = format!("num_traces = 10\n block_on_overflow = {blocks}\n {ERRORS}");
-        let rig = Rig::new(&folder, &bound);
+        let fixture = Fixture::new(&folder, &bound);
         for trace in 1..=20 {
-            rig.send(&[-trace]).await;
+            fixture.send(&[-trace]).await;
         }
         let early = if blocks { 0 } else { 10 };
         until("there are as many as there may be", || {
-            rig.open() == 10 && rig.handed_on().len() == early
+            fixture.open() == 10 && fixture.forwarded().len() == early
         })
         .await;
         if !blocks {
-            assert_eq!(rig.handed_on()[9], (10, 1), "the oldest");
+            assert_eq!(fixture.forwarded()[9], (10, 1), "the oldest");
         }
-        later("all are there", || rig.handed_on().len() == 20).await;
-        rig.end(true).await;
+        later("all are there", || fixture.forwarded().len() == 20).await;
+        fixture.end(true).await;
     }
 }

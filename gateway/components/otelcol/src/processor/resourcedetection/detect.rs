@@ -7,12 +7,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     Arguments, Detector,
-    around::Around,
-    aws::{self, Patience},
+    aws::{self, RetryPolicy},
     blocks::{Blocks, patterns},
     clouds,
-    found::{Found, Trouble},
-    gcp, kubernetes, local, system,
+    found::{DetectedAttributes, DetectionError},
+    gcp,
+    host_env::HostEnvironment,
+    kubernetes, local, system,
 };
 
 /// Initial backoff after a detector fails. It doubles each time.
@@ -20,13 +21,16 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Arguments {
     /// Runs all detectors. Returns the merged attributes and the errors.
-    pub(super) async fn look(&self, around: &Around) -> (Found, Vec<String>) {
+    pub(super) async fn detect(
+        &self,
+        host_env: &HostEnvironment,
+    ) -> (DetectedAttributes, Vec<String>) {
         let until = Instant::now() + self.timeout;
         let asked = self
             .detectors
             .iter()
-            .map(|one| self.ask_until(*one, around, until));
-        let (mut all, mut failures) = (Found::default(), Vec::new());
+            .map(|one| self.detect_until(*one, host_env, until));
+        let (mut all, mut failures) = (DetectedAttributes::default(), Vec::new());
         for (detector, answer) in self.detectors.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(found) => all.merge(found),
@@ -37,27 +41,27 @@ impl Arguments {
     }
 
     /// Runs one detector, with retries.
-    async fn ask_until(
+    async fn detect_until(
         &self,
         detector: Detector,
-        around: &Around,
+        host_env: &HostEnvironment,
         until: Instant,
-    ) -> Result<Found, String> {
+    ) -> Result<DetectedAttributes, String> {
         let fails = self.fail_on_missing_metadata || self.blocks.fails(detector);
-        let late = Trouble::Missing(format!("timed out after {:?}", self.timeout));
+        let late = DetectionError::Missing(format!("timed out after {:?}", self.timeout));
         let (mut last, mut pause) = (late, RETRY_AFTER);
         let asked = timeout_at(until, async {
             loop {
-                match self.blocks.ask(detector, around, fails).await {
+                match self.blocks.detect_once(detector, host_env, fails).await {
                     Ok(found) => return found,
-                    Err(Trouble::Missing(why)) if !fails => {
+                    Err(DetectionError::Missing(why)) if !fails => {
                         tracing::debug!(
                             detector = detector.as_str(),
                             "metadata is not available: {why}"
                         );
-                        return Found::default();
+                        return DetectedAttributes::default();
                     }
-                    Err(trouble) => last = trouble,
+                    Err(error) => last = error,
                 }
                 sleep(pause).await;
                 pause *= 2;
@@ -65,8 +69,8 @@ impl Arguments {
         });
         match (asked.await, last) {
             (Ok(found), _) => Ok(found),
-            (Err(_), Trouble::Missing(_)) if !fails => Ok(Found::default()),
-            (Err(_), trouble) => Err(trouble.why()),
+            (Err(_), DetectionError::Missing(_)) if !fails => Ok(DetectedAttributes::default()),
+            (Err(_), error) => Err(error.why()),
         }
     }
 }
@@ -86,106 +90,110 @@ impl Blocks {
     }
 
     /// Runs one detector once and removes the disabled attributes.
-    async fn ask(
+    async fn detect_once(
         &self,
         detector: Detector,
-        around: &Around,
+        host_env: &HostEnvironment,
         fails: bool,
-    ) -> Result<Found, Trouble> {
+    ) -> Result<DetectedAttributes, DetectionError> {
         let compile =
-            |(argument, why): (&str, String)| Trouble::Failed(format!("{argument} {why}"));
+            |(argument, why): (&str, String)| DetectionError::Failed(format!("{argument} {why}"));
         Ok(match detector {
-            Detector::Akamai => clouds::akamai(around)
+            Detector::Akamai => clouds::akamai(host_env)
                 .await?
                 .only(&self.akamai.resource_attributes),
-            Detector::Aks => clouds::aks(around)
+            Detector::Aks => clouds::aks(host_env)
                 .await?
                 .only(&self.aks.resource_attributes),
             Detector::AlibabaEcs => {
-                let found = clouds::alibaba_ecs(around).await?;
+                let found = clouds::alibaba_ecs(host_env).await?;
                 found.only(&self.alibaba_ecs.resource_attributes)
             }
             Detector::Azure => {
                 let tags = patterns("tags", &self.azure.tags).map_err(compile)?;
-                clouds::azure(around, &tags)
+                clouds::azure(host_env, &tags)
                     .await?
                     .only(&self.azure.resource_attributes)
             }
             Detector::Consul => {
-                let found = local::consul(around, &self.consul).await?;
+                let found = local::consul(host_env, &self.consul).await?;
                 found.only(&self.consul.resource_attributes)
             }
             Detector::Digitalocean => {
-                let found = clouds::digitalocean(around).await?;
+                let found = clouds::digitalocean(host_env).await?;
                 found.only(&self.digitalocean.resource_attributes)
             }
             Detector::Docker => local::docker()
                 .await?
                 .only(&self.docker.resource_attributes),
-            Detector::Dynatrace => local::dynatrace(around)?,
+            Detector::Dynatrace => local::dynatrace(host_env)?,
             Detector::Ec2 => {
                 let tags = patterns("tags", &self.ec2.tags).map_err(compile)?;
-                let patience = Patience {
+                let retry = RetryPolicy {
                     attempts: self.ec2.max_attempts,
                     backoff_max: self.ec2.max_backoff,
                 };
-                let found = aws::ec2(around, patience, &tags).await?;
+                let found = aws::ec2(host_env, retry, &tags).await?;
                 found.only(&self.ec2.resource_attributes)
             }
-            Detector::Ecs => aws::ecs(around).await?.only(&self.ecs.resource_attributes),
-            Detector::Eks => aws::eks(around).await?.only(&self.eks.resource_attributes),
+            Detector::Ecs => aws::ecs(host_env)
+                .await?
+                .only(&self.ecs.resource_attributes),
+            Detector::Eks => aws::eks(host_env)
+                .await?
+                .only(&self.eks.resource_attributes),
             Detector::Elasticbeanstalk => {
-                let found = aws::elasticbeanstalk(around)?;
+                let found = aws::elasticbeanstalk(host_env)?;
                 found.only(&self.elasticbeanstalk.resource_attributes)
             }
-            Detector::Env => local::env(around)?,
+            Detector::Env => local::env(host_env)?,
             Detector::Gcp => {
-                let found = gcp::gcp(around, fails).await?;
+                let found = gcp::gcp(host_env, fails).await?;
                 gcp::rename(found.only(&self.gcp.resource_attributes))
             }
-            Detector::Heroku => local::heroku(around)?.only(&self.heroku.resource_attributes),
-            Detector::Hetzner => clouds::hetzner(around)
+            Detector::Heroku => local::heroku(host_env)?.only(&self.heroku.resource_attributes),
+            Detector::Hetzner => clouds::hetzner(host_env)
                 .await?
                 .only(&self.hetzner.resource_attributes),
             Detector::Kubeadm => {
                 let block = &self.kubeadm;
-                let found = kubernetes::kubeadm(around, block.auth_type, &block.context).await?;
+                let found = kubernetes::kubeadm(host_env, block.auth_type, &block.context).await?;
                 found.only(&block.resource_attributes)
             }
             Detector::KubernetesNode => {
                 let block = &self.kubernetes_node;
                 let (context, variable) = (&block.context, &block.node_from_env_var);
-                let found = kubernetes::node(around, block.auth_type, context, variable).await?;
+                let found = kubernetes::node(host_env, block.auth_type, context, variable).await?;
                 found.only(&block.resource_attributes)
             }
-            Detector::Lambda => aws::lambda(around)?.only(&self.lambda.resource_attributes),
+            Detector::Lambda => aws::lambda(host_env)?.only(&self.lambda.resource_attributes),
             Detector::Nova => {
                 let labels = patterns("labels", &self.nova.labels).map_err(compile)?;
-                clouds::nova(around, &labels)
+                clouds::nova(host_env, &labels)
                     .await?
                     .only(&self.nova.resource_attributes)
             }
             // Validation already warned that it is not supported.
-            Detector::Openshift => Found::default(),
+            Detector::Openshift => DetectedAttributes::default(),
             Detector::Oraclecloud => {
-                let found = clouds::oraclecloud(around).await?;
+                let found = clouds::oraclecloud(host_env).await?;
                 found.only(&self.oraclecloud.resource_attributes)
             }
-            Detector::Scaleway => clouds::scaleway(around)
+            Detector::Scaleway => clouds::scaleway(host_env)
                 .await?
                 .only(&self.scaleway.resource_attributes),
             Detector::System => {
-                let found = system::system(around, &self.system).await?;
+                let found = system::system(host_env, &self.system).await?;
                 found.only(&self.system.resource_attributes)
             }
             Detector::TencentCvm => {
-                let found = clouds::tencent_cvm(around).await?;
+                let found = clouds::tencent_cvm(host_env).await?;
                 found.only(&self.tencent_cvm.resource_attributes)
             }
-            Detector::Upcloud => clouds::upcloud(around)
+            Detector::Upcloud => clouds::upcloud(host_env)
                 .await?
                 .only(&self.upcloud.resource_attributes),
-            Detector::Vultr => clouds::vultr(around)
+            Detector::Vultr => clouds::vultr(host_env)
                 .await?
                 .only(&self.vultr.resource_attributes),
         })

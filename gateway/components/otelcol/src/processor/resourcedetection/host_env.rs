@@ -9,11 +9,11 @@ use serde_json::Value as Json;
 use syntax::stdlib::{Environment, System};
 
 /// Maximum response size. Instance metadata is a few kilobytes.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The host environment that detectors inspect.
 #[derive(Clone)]
-pub(super) struct Around {
+pub(super) struct HostEnvironment {
     pub(super) environment: Arc<dyn Environment>,
     /// The root of the file system.
     pub(super) root: PathBuf,
@@ -21,10 +21,10 @@ pub(super) struct Around {
     /// Timeout for each request.
     pub(super) limit: Duration,
     /// The `host:port` of a mock server that replaces all services in tests.
-    pub(super) stand_in: Option<String>,
+    pub(super) mock_address: Option<String>,
 }
 
-impl Around {
+impl HostEnvironment {
     /// Creates the real host environment.
     ///
     /// # Errors
@@ -35,7 +35,7 @@ impl Around {
             root: PathBuf::from("/"),
             client: HttpClient::new(&HttpClientArguments::default())?,
             limit,
-            stand_in: None,
+            mock_address: None,
         })
     }
 
@@ -54,7 +54,7 @@ impl Around {
     ///
     /// # Errors
     /// Fails if the request fails or the status is not a success.
-    pub(super) async fn ask(
+    pub(super) async fn fetch(
         &self,
         method: Method,
         url: &str,
@@ -69,7 +69,7 @@ impl Around {
             .map_err(|error| error.to_string())?;
         let answer = self
             .client
-            .send_whole(request, self.limit, ANSWER_BYTES_MAX);
+            .send_whole(request, self.limit, RESPONSE_BYTES_MAX);
         let answer = answer.await?;
         if !answer.status().is_success() {
             return Err(format!("{url} returned {}", answer.status()));
@@ -81,15 +81,15 @@ impl Around {
     /// Sends a GET request.
     ///
     /// # Errors
-    /// See [`Around::ask`].
+    /// See [`HostEnvironment::fetch`].
     pub(super) async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<String, String> {
-        self.ask(Method::GET, url, headers).await
+        self.fetch(Method::GET, url, headers).await
     }
 
     /// Sends a GET request and parses the response as JSON.
     ///
     /// # Errors
-    /// See [`Around::ask`]. Also fails on invalid JSON.
+    /// See [`HostEnvironment::fetch`]. Also fails on invalid JSON.
     pub(super) async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, String> {
         let text = self.get(url, headers).await?;
         serde_json::from_str(&text).map_err(|error| format!("invalid JSON from {url}: {error}"))
@@ -98,11 +98,11 @@ impl Around {
     fn place(&self, url: &str) -> Result<Uri, String> {
         let wrong = |error: String| format!("{url:?} is not a valid URL: {error}");
         let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
-        let Some(stand_in) = &self.stand_in else {
+        let Some(mock_address) = &self.mock_address else {
             return Ok(uri);
         };
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let elsewhere = format!("http://{stand_in}{path}").parse();
+        let elsewhere = format!("http://{mock_address}{path}").parse();
         elsewhere.map_err(|error: http::uri::InvalidUri| wrong(error.to_string()))
     }
 }

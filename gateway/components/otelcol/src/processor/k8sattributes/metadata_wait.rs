@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Instant, timeout};
 
-use super::table::Table;
+use super::table::PodTable;
 
 /// Maximum wait. The kubelet reports pod addresses about once per second.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -19,25 +19,25 @@ const LIMIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(20);
 
 /// Maximum number of unmatched keys to remember. Above it, the cache is cleared.
-const STRANGERS_MAX: usize = 10_000;
+const UNMATCHED_MAX: usize = 10_000;
 
 /// Remembers the keys and clients whose wait timed out.
 #[derive(Debug, Default)]
-pub(super) struct Patience(Mutex<Vain>);
+pub(super) struct MetadataWait(Mutex<NegativeCache>);
 
 #[derive(Debug, Default)]
-struct Vain {
+struct NegativeCache {
     /// Lookup keys that matched no pod.
-    strangers: HashSet<Box<str>>,
+    unmatched: HashSet<Box<str>>,
     /// When each client's last wait timed out.
     clients: HashMap<Option<IpAddr>, Instant>,
 }
 
-impl Patience {
+impl MetadataWait {
     /// Waits until every key has a pod, unless a recent wait for it timed out.
     pub(super) async fn wait<'k>(
         &self,
-        table: &Table,
+        table: &PodTable,
         keys: impl IntoIterator<Item = &'k str>,
         client: Option<IpAddr>,
     ) {
@@ -46,10 +46,12 @@ impl Patience {
             return;
         }
         {
-            let mut vain = self.vain();
-            vain.clients.retain(|_, since| since.elapsed() < PAUSE);
-            unknown.retain(|key| !vain.strangers.contains(*key));
-            if unknown.is_empty() || vain.clients.contains_key(&client) {
+            let mut negative_cache = self.negative_cache();
+            negative_cache
+                .clients
+                .retain(|_, since| since.elapsed() < PAUSE);
+            unknown.retain(|key| !negative_cache.unmatched.contains(*key));
+            if unknown.is_empty() || negative_cache.clients.contains_key(&client) {
                 return;
             }
         }
@@ -64,17 +66,18 @@ impl Patience {
             }
         };
         if timeout(LIMIT, news).await.is_err() {
-            let mut vain = self.vain();
-            if vain.strangers.len() + unknown.len() > STRANGERS_MAX {
-                vain.strangers.clear();
+            let mut negative_cache = self.negative_cache();
+            if negative_cache.unmatched.len() + unknown.len() > UNMATCHED_MAX {
+                negative_cache.unmatched.clear();
             }
-            vain.strangers
-                .extend(unknown.into_iter().take(STRANGERS_MAX).map(Box::from));
-            vain.clients.insert(client, Instant::now());
+            negative_cache
+                .unmatched
+                .extend(unknown.into_iter().take(UNMATCHED_MAX).map(Box::from));
+            negative_cache.clients.insert(client, Instant::now());
         }
     }
 
-    fn vain(&self) -> MutexGuard<'_, Vain> {
+    fn negative_cache(&self) -> MutexGuard<'_, NegativeCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
