@@ -84,8 +84,9 @@ pub struct Arguments {
     #[attr(default = 50000)]
     num_traces: u64,
     /// What to do above `num_traces`. If `true`, further spans stay unread in the WAL until traces
-    /// are decided. If `false`, the oldest traces of the tenant with the most undecided traces are
-    /// decided early, based on the spans received so far. The Collector drops traces instead.
+    /// are decided. If `false`, the oldest traces are decided early, based on the spans received so
+    /// far; the Collector drops them instead. This affects only tenants that hold more than an
+    /// equal share of `num_traces`.
     #[attr(default = false)]
     block_on_overflow: bool,
     /// Expected number of new traces per second.
@@ -237,6 +238,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
+        self.common.tenants.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
         let tier = self.ctx.services().tier();
         let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
@@ -283,6 +285,8 @@ impl Component {
             meters: SamplingMetrics::new(&ctx, policies.names()),
             policies: Mutex::new(policies),
             open: AtomicUsize::new(0),
+            tenants: AtomicUsize::new(0),
+            overflow: tokio::sync::watch::Sender::new(()),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             ctx: ctx.clone(),

@@ -74,6 +74,10 @@ pub(super) struct SharedState {
     /// Undecided traces of all tenants.
     pub(super) open: AtomicUsize,
     pub(super) open_max: usize,
+    /// The number of tenants that have undecided traces.
+    pub(super) tenants: AtomicUsize,
+    /// Wakes all workers when `open` exceeds `open_max`.
+    pub(super) overflow: watch::Sender<()>,
     /// Whether reading pauses on overflow instead of deciding traces early.
     pub(super) blocks: bool,
 }
@@ -197,6 +201,7 @@ impl Worker {
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
         let mut questions = ctx.services().trail().decider(ctx.id());
+        let mut overflow = self.common.overflow.subscribe();
         loop {
             let ended = tokio::select! {
                 biased;
@@ -206,9 +211,13 @@ impl Worker {
                     self.answer(question);
                     Ok(())
                 }
+                Ok(()) = overflow.changed() => self.handle_overflow().await,
                 entry = reader.next(), if !self.is_blocked() => {
                     self.take(&entry.map_err(|error| error.to_string())?)?;
-                    self.handle_overflow().await
+                    if self.common.is_overflowing() {
+                        self.common.overflow.send_replace(());
+                    }
+                    Ok(())
                 }
             };
             if ended.is_err() {
@@ -247,16 +256,16 @@ impl Worker {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
     }
 
-    /// Decides the oldest traces early if there are too many.
+    /// Decides the oldest traces early if there are too many and this tenant has more than an equal
+    /// share of them. A flood from one tenant therefore never shortens the wait of a quiet one.
     async fn handle_overflow(&mut self) -> Result<(), Stopped> {
         let common = &self.common;
-        if common.blocks || common.open.load(Ordering::Relaxed) <= common.open_max {
+        let share = common.open_max / common.tenants.load(Ordering::Relaxed).max(1);
+        if !common.is_overflowing() || self.traces.len() <= share {
             return Ok(());
         }
-        let early = (common.open_max / EARLY_PART).max(1).min(self.traces.len());
-        if early == 0 {
-            return Ok(());
-        }
+        let excess = self.traces.len() - (share - share / EARLY_PART);
+        let early = (common.open_max / EARLY_PART).max(1).min(excess);
         common.meters.early.inc_by(early as u64);
         self.traces.expedite(early);
         self.round().await
@@ -518,10 +527,19 @@ impl Worker {
 
     /// Updates the count of undecided traces across all tenants.
     fn count(&mut self) {
-        let open = &self.common.open;
-        open.fetch_add(self.traces.len(), Ordering::Relaxed);
+        self.set_count(self.traces.len());
+    }
+
+    fn set_count(&mut self, traces: usize) {
+        let (open, tenants) = (&self.common.open, &self.common.tenants);
+        open.fetch_add(traces, Ordering::Relaxed);
         let all = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
-        self.counted = self.traces.len();
+        if self.counted == 0 && traces > 0 {
+            tenants.fetch_add(1, Ordering::Relaxed);
+        } else if self.counted > 0 && traces == 0 {
+            tenants.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.counted = traces;
         self.common.meters.open.set(all as i64);
     }
 
@@ -533,7 +551,7 @@ impl Worker {
         if self.carried_out {
             let _ = self.journal.note(self.read, &[]).await;
         }
-        self.common.open.fetch_sub(self.counted, Ordering::Relaxed);
+        self.set_count(0);
     }
 }
 
@@ -558,6 +576,11 @@ impl Rebalance {
 }
 
 impl SharedState {
+    /// Whether traces must be decided early.
+    fn is_overflowing(&self) -> bool {
+        !self.blocks && self.open.load(Ordering::Relaxed) > self.open_max
+    }
+
     /// Describes the state of a trace for users.
     fn describe(&self, trace_status: TraceStatus) -> Decision {
         let (is_sampled, reason) = match trace_status {

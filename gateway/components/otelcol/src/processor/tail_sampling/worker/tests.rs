@@ -91,6 +91,12 @@ impl Fixture {
 
     /// Submits one span per trace. A negative number gives the span an error status.
     async fn send(&self, traces: &[i64]) {
+        let before = self.queue().map_or(0, |stats| stats.accepted);
+        self.send_as("", traces).await;
+        assert_eq!(self.queue().unwrap().accepted, before + traces.len() as u64);
+    }
+
+    async fn send_as(&self, tenant: &str, traces: &[i64]) {
         let span = |trace: &i64| {
             let code = if *trace < 0 { 2 } else { 0 };
             let mut trace_id = vec![0; 8];
@@ -115,17 +121,17 @@ impl Fixture {
         let request = ExportTraceServiceRequest { resource_spans };
         let body = request.encode_to_vec().into();
         let batch = Batch {
-            context: Context::default(),
+            context: Context {
+                tenant: engine::batch::Tenant::new(tenant).unwrap(),
+                ..Context::default()
+            },
             payload: Payload::Otlp(Otlp::plain(Signal::Traces, traces.len() as u64, body)),
         };
         let intake = Intake::new(&ComponentContext::alone(
             "otelcol.receiver.otlp.x",
             self.services.clone(),
         ));
-        let before = self.queue().map_or(0, |stats| stats.accepted);
         intake.submit(&*self.component, batch).await.unwrap();
-        let sent = traces.len() as u64;
-        assert_eq!(self.queue().unwrap().accepted, before + sent);
     }
 
     fn queue(&self) -> Option<wal::QueueStats> {
@@ -320,4 +326,20 @@ async fn overflow_decides_early_or_blocks() {
         later("all are there", || fixture.forwarded().len() == 20).await;
         fixture.end(true).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overflow_spares_tenants_below_their_share() {
+    let folder = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&folder, &format!("num_traces = 100\n{ERRORS}"));
+    fixture.send_as("noisy", &Vec::from_iter(1..=99)).await;
+    until("the flood is read", || fixture.open() == 99).await;
+
+    fixture.send_as("quiet", &[101, 102, 103]).await;
+    until("ten traces are decided early", || fixture.open() == 92).await;
+
+    fixture.send_as("quiet", &[-101, -102, -103]).await;
+    let complete = [(101, 2), (102, 2), (103, 2)];
+    later("the errors are sampled", || fixture.forwarded() == complete).await;
+    fixture.end(true).await;
 }
