@@ -3,6 +3,7 @@
 use std::{borrow::Cow, rc::Rc, sync::Arc};
 
 use engine::batch::{Entry, Labels, Stream};
+use indexmap::IndexMap;
 
 use super::sets::LabelSets;
 
@@ -46,7 +47,8 @@ pub(super) enum Value {
 pub(super) struct Extracted {
     /// Values shared by all lines of a stream. Empty once the line has its own copy.
     shared: Arc<[(String, Value)]>,
-    own: Vec<(String, Value)>,
+    /// A map, because the author of a log line controls the number of keys.
+    own: IndexMap<String, Value>,
 }
 
 impl Line {
@@ -69,7 +71,7 @@ impl Line {
                 entry: entry.clone(),
                 extracted: Extracted {
                     shared: shared.clone(),
-                    own: Vec::new(),
+                    own: IndexMap::new(),
                 },
                 origin,
                 joined: Vec::new(),
@@ -185,9 +187,10 @@ impl Value {
 
 impl Extracted {
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
-        self.iter()
-            .find(|(found, _)| *found == name)
+        let shared = self.shared.iter().find(|(found, _)| found == name);
+        shared
             .map(|(_, value)| value)
+            .or_else(|| self.own.get(name))
     }
 
     /// Returns a value as a string.
@@ -202,10 +205,7 @@ impl Extracted {
             Some(_) => self.unshare(),
             None => {}
         }
-        match self.own.iter_mut().find(|(found, _)| found == name) {
-            Some((_, present)) => *present = value,
-            None => self.own.push((name.to_owned(), value)),
-        }
+        self.own.insert(name.to_owned(), value);
     }
 
     pub(super) fn set_text(&mut self, name: &str, text: impl Into<String>) {
@@ -216,12 +216,13 @@ impl Extracted {
         if self.shared.iter().any(|(found, _)| found == name) {
             self.unshare();
         }
-        self.own.retain(|(found, _)| found != name);
+        self.own.shift_remove(name);
     }
 
     /// Iterates in insertion order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
-        let all = self.shared.iter().chain(&self.own);
+        let shared = self.shared.iter().map(|(name, value)| (name, value));
+        let all = shared.chain(&self.own);
         all.map(|(name, value)| (name.as_str(), value))
     }
 
@@ -235,6 +236,9 @@ impl Extracted {
     /// Copies the shared values so that they can be modified.
     fn unshare(&mut self) {
         let shared = std::mem::take(&mut self.shared);
-        self.own.splice(..0, shared.iter().cloned());
+        if !shared.is_empty() {
+            let own = std::mem::take(&mut self.own);
+            self.own = shared.iter().cloned().chain(own).collect();
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! The stages that change structured metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use common::ArgumentError;
+use indexmap::IndexMap;
 use regex::Regex;
 
 use super::{
@@ -67,6 +68,25 @@ fn set(line: &mut Line, name: &str, value: String) {
     }
 }
 
+/// Sets many keys in linear time. The author of a log line controls their number.
+fn set_all(line: &mut Line, pairs: Vec<(String, String)>) {
+    let metadata = &mut line.entry.metadata;
+    let mut added: IndexMap<String, String> = pairs.into_iter().collect();
+    let mut replaced = HashSet::new();
+    for (name, value) in metadata.iter_mut() {
+        if let Some(new) = added.get_mut(name.as_str())
+            && replaced.insert(name.clone())
+        {
+            *value = std::mem::take(new);
+        }
+    }
+    metadata.extend(
+        added
+            .into_iter()
+            .filter(|(name, _)| !replaced.contains(name)),
+    );
+}
+
 impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, source) in &self.values {
@@ -85,9 +105,7 @@ impl LineStage for Stage {
             let mut found: Vec<(String, String)> = found.collect();
             // Alloy's order is random; sorting makes the output deterministic.
             found.sort();
-            for (name, value) in found {
-                set(line, &name, value);
-            }
+            set_all(line, found);
         }
         let labels = line.labels.clone();
         for (name, source) in &self.values {

@@ -735,3 +735,22 @@ fn forgetting_a_label_value_keeps_other_components_counters() {
         "{left:?}"
     );
 }
+
+/// With a linear search per key, this takes minutes instead of a fraction of a second.
+#[test]
+fn line_with_many_keys_keeps_each_key_once() {
+    const KEYS: usize = 100_000;
+    let pairs: Vec<String> = (0..KEYS).map(|key| format!("k{key:06}=old")).collect();
+    let line = format!("{} k000000=new", pairs.join(" "));
+    let stages = r#"stage.logfmt { regex = ".*" }
+        stage.structured_metadata { values = { k000001 = "k000000" } }
+        stage.structured_metadata { regex = "^k" }"#;
+
+    let metadata = entry(stages, &line).metadata;
+    let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+    assert_eq!(metadata.len(), KEYS);
+    assert_eq!(
+        metadata[..2],
+        [pair("k000001", "old"), pair("k000000", "new")]
+    );
+}
