@@ -21,7 +21,10 @@ pub(super) enum Format {
 
 /// Returns the Unix time in nanoseconds of an event's most recent occurrence.
 pub(super) fn time(event: &Event) -> u64 {
+    let series = event.series.as_ref();
+    let observed = series.and_then(|series| series.last_observed_time.as_ref());
     let last = event.last_timestamp.as_ref().map(|time| time.0);
+    let last = last.max(observed.map(|time| time.0));
     let created = || {
         event
             .metadata
@@ -120,5 +123,18 @@ mod tests {
             ..event
         };
         assert_eq!(time(&newer), 1_767_225_600_000_000_000);
+    }
+
+    #[test]
+    fn repeated_event_has_the_time_of_its_last_occurrence() {
+        for last_timestamp in [None, Some("1970-01-01T00:00:02Z")] {
+            let event: Event = serde_json::from_value(json!({
+                "metadata": {}, "involvedObject": {},
+                "eventTime": "1970-01-01T00:00:01.000000Z", "lastTimestamp": last_timestamp,
+                "series": { "count": 36, "lastObservedTime": "1970-01-01T00:00:09.000000Z" },
+            }))
+            .unwrap();
+            assert_eq!(time(&event), 9_000_000_000);
+        }
     }
 }
