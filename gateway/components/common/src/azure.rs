@@ -1,4 +1,4 @@
-//! Tokens of Microsoft Entra, by which services of Azure know who we are.
+//! Fetches Microsoft Entra ID access tokens for Azure services.
 
 use std::{
     sync::Arc,
@@ -19,78 +19,79 @@ use syntax::Secret;
 
 use crate::blocks::http_client::HttpClientArguments;
 
-/// How long one who gives out tokens may take.
+/// Timeout for token requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who gives out tokens for secrets and for pods, unless `AZURE_AUTHORITY_HOST` says otherwise.
+/// The default authority for client secrets and workload identity. `AZURE_AUTHORITY_HOST` overrides
+/// it.
 pub const AUTHORITY: &str = "https://login.microsoftonline.com";
 
-/// Who gives out tokens for a machine.
+/// The token endpoint for managed identities.
 const MACHINE: &str = "http://169.254.169.254/metadata/identity/oauth2/token";
 
-/// Where a pod has its token, unless `AZURE_FEDERATED_TOKEN_FILE` says otherwise.
+/// The default workload identity token file. `AZURE_FEDERATED_TOKEN_FILE` overrides it.
 const POD_TOKEN: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
 
-/// A variable of the environment, if there is something in it.
+/// Looks up a non-empty environment variable.
 type Variable = dyn Fn(&str) -> Option<String> + Send + Sync;
 
-/// As whom tokens are asked for.
+/// The identity to request tokens for.
 #[derive(Clone, Debug)]
 pub enum Identity {
-    /// As whom the environment says, by a secret or by the token of a pod; else as the machine.
+    /// A client secret or workload identity from the environment, or else the managed identity.
     Environment {
-        /// The tenant, if the environment does not say it.
+        /// The tenant to use if the environment has none.
         tenant: String,
     },
-    /// As the machine: as one of those that it can be, or as itself if the name is empty.
+    /// A user-assigned managed identity, or the system-assigned one if `client` is empty.
     Machine { client: String },
-    /// As an application that has a secret.
+    /// An application with a client secret.
     Application {
         tenant: String,
         client: String,
         secret: Secret,
     },
-    /// As a pod, by the token that its cluster puts into a file.
+    /// A workload identity, with the token file that Kubernetes projects into the pod.
     Pod {
         tenant: String,
         client: String,
-        /// The file, if it is not where it usually is.
+        /// The token file. Empty means the default location.
         file: String,
     },
 }
 
-/// A token.
+/// An access token and its expiry time.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Token {
     pub text: String,
     pub until: SystemTime,
 }
 
-/// Who gives out tokens.
+/// Fetches tokens for one identity.
 pub struct Bank {
     identity: Identity,
     authority: &'static str,
     scopes: Vec<String>,
     variable: Box<Variable>,
     client: Client,
-    /// Asks the machine, through no proxy.
+    /// A client without a proxy, for the local metadata service.
     near: Client,
 }
 
-/// What is asked, where, and with which headers.
+/// A token request.
 #[derive(Debug, PartialEq, Eq)]
 struct Question {
     url: String,
-    /// A body, where something is sent.
+    /// The form body of a POST request.
     form: Option<String>,
     header: Option<(&'static str, String)>,
 }
 
 impl Bank {
-    /// One that gives out tokens for these scopes.
+    /// Creates a token source for `scopes`.
     ///
     /// # Errors
-    /// If no client can be made.
+    /// Fails if the HTTP client cannot be created.
     pub fn new(
         identity: Identity,
         authority: &'static str,
@@ -113,10 +114,10 @@ impl Bank {
         })
     }
 
-    /// A new token.
+    /// Fetches a new token.
     ///
     /// # Errors
-    /// Why none is given out.
+    /// Fails if the credentials are unavailable or the request fails.
     #[boxed]
     pub async fn token(&self) -> Result<Token, String> {
         let question = self.question()?;
@@ -125,10 +126,10 @@ impl Bank {
             None => &self.near,
         };
         let token = ask(client, question).await;
-        token.map_err(|why| format!("no token from Azure: {why}"))
+        token.map_err(|why| format!("failed to get a token from Azure: {why}"))
     }
 
-    /// Whom to ask, and how.
+    /// Builds the token request for the identity.
     fn question(&self) -> Result<Question, String> {
         match &self.identity {
             Identity::Environment { tenant } => self.of_environment(tenant),
@@ -188,7 +189,7 @@ impl Bank {
     }
 
     fn of_machine(&self, client: &str) -> Question {
-        // Machines give out tokens for a resource, which is a scope without its end.
+        // Managed identity endpoints take a resource, which is the scope without `/.default`.
         let scope = self.scopes.first().map(String::as_str).unwrap_or_default();
         let resource = encode(scope.strip_suffix("/.default").unwrap_or(scope));
         let identity = match client {
@@ -211,10 +212,10 @@ impl Bank {
     }
 }
 
-/// Tokens for a cluster of Kafka, as whom the environment says.
+/// Returns a Kafka token provider that uses the identity from the environment.
 ///
 /// # Errors
-/// If no client can be made.
+/// Fails if the HTTP client cannot be created.
 pub fn tokens(scopes: &[String]) -> Result<Tokens, String> {
     let tenant = String::new();
     let bank = Bank::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
@@ -229,12 +230,12 @@ fn encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-/// What shows that an application is the one that it says.
+/// Returns the form field for a client secret.
 fn of_secret(secret: &str) -> String {
     format!("client_secret={}", encode(secret))
 }
 
-/// What shows that a pod is the one that it says. The file is read anew for each token: it changes.
+/// Returns the form fields for a federated token. The file is read every time because it rotates.
 fn of_file(file: &str) -> Result<String, String> {
     let token = std::fs::read_to_string(file);
     let token = token.map_err(|error| format!("cannot read {file}: {error}"))?;
@@ -249,12 +250,12 @@ async fn ask(client: &Client, question: Question) -> Result<Token, String> {
     let url: Uri = question
         .url
         .parse()
-        .map_err(|_| format!("{} is no URL", question.url))?;
+        .map_err(|_| format!("{} is not a valid URL", question.url))?;
     let place = url.authority().map(ToString::to_string).unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Some((name, value)) = question.header {
         let mut value = HeaderValue::from_str(&value)
-            .map_err(|_| "IDENTITY_HEADER cannot stand in a header".to_owned())?;
+            .map_err(|_| "IDENTITY_HEADER is not a valid HTTP header value".to_owned())?;
         value.set_sensitive(true);
         headers.insert(HeaderName::from_static(name), value);
     }
@@ -283,12 +284,13 @@ fn token(place: &str, answer: &Answer) -> Result<Token, String> {
         _ => {
             let why = said["error_description"].as_str().unwrap_or_default();
             let why = why.lines().next().unwrap_or_default();
-            Err(format!("{place} answers {}: {why}", answer.status))
+            Err(format!("{place} returned {}: {why}", answer.status))
         }
     }
 }
 
-/// Until when a token is good. Some say the time, others how many seconds there are, and some as a text.
+/// Returns a token's expiry. Responses have either a timestamp or a lifetime, as a number or a
+/// string.
 fn until(said: &Value) -> SystemTime {
     let seconds = |name: &str| {
         let number = said[name].as_str().and_then(|text| text.parse().ok());
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_is_in_the_configuration() {
+    fn request_uses_configured_identity() {
         let (tenant, client) = ("us".to_owned(), "me".to_owned());
         let application = Identity::Application {
             tenant: tenant.clone(),
@@ -357,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_is_in_the_environment() {
+    fn request_uses_identity_from_environment() {
         let secret = asked(&[
             ("AZURE_CLIENT_ID", "me"),
             ("AZURE_TENANT_ID", "us"),
@@ -387,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_without_the_token() {
+    fn parses_token_and_error_responses() {
         let answer = |status: u16, body: &'static str| Answer {
             status: status.try_into().unwrap(),
             headers: HeaderMap::new(),
@@ -410,6 +412,6 @@ mod tests {
             r#"{"error_description": "AADSTS7000215: wrong\r\nTrace"}"#,
         );
         let why = token("a", &bad).unwrap_err();
-        assert_eq!(why, "a answers 401 Unauthorized: AADSTS7000215: wrong");
+        assert_eq!(why, "a returned 401 Unauthorized: AADSTS7000215: wrong");
     }
 }

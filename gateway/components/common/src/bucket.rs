@@ -1,20 +1,20 @@
-//! Limits on a rate that let bursts pass.
+//! Token bucket rate limiting.
 
 use std::sync::{Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-/// Tokens that come back at a rate.
+/// A token bucket.
 #[derive(Debug)]
 pub struct Bucket {
     per_second: f64,
     capacity: f64,
-    /// Tokens that there were at a time.
+    /// The token count and the time of its last update.
     state: Mutex<(f64, Instant)>,
 }
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     pub fn new(per_second: f64, capacity: f64) -> Self {
         Self {
             per_second,
@@ -23,7 +23,7 @@ impl Bucket {
         }
     }
 
-    /// Takes a token, if there is one.
+    /// Takes a token. Returns false if the bucket is empty.
     pub fn take(&self) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (tokens, since) = *state;
@@ -35,7 +35,7 @@ impl Bucket {
         takes
     }
 
-    /// Whether it has not been used for so long that it must be full again.
+    /// Whether the bucket has refilled completely.
     pub fn is_full(&self) -> bool {
         let (tokens, since) = *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         tokens + since.elapsed().as_secs_f64() * self.per_second >= self.capacity
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_passes_and_then_the_rate() {
+    async fn allows_a_burst_and_then_the_rate() {
         let bucket = Bucket::new(2.0, 3.0);
         let taken = || (0..10).filter(|_| bucket.take()).count();
         assert_eq!(taken(), 3);

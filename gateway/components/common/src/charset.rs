@@ -1,10 +1,10 @@
-//! Encodings of text by the names that IANA gives them.
+//! Character encodings by IANA name.
 
 use std::sync::Arc;
 
 use encoding_rs::{Encoding, X_USER_DEFINED};
 
-/// The upper halves of the code pages of DOS, which consoles of Windows still write.
+/// The upper halves of the DOS code pages, which Windows consoles still use.
 const PAGES: [(u16, &str); 9] = [
     (
         437,
@@ -53,15 +53,15 @@ const PAGES: [(u16, &str); 9] = [
     ),
 ];
 
-/// The letter for which the first byte of an upper half is taken until its page is looked at.
+/// The private-use character to which `x-user-defined` decodes byte 0x80.
 const FIRST: u32 = 0xf780;
 
-/// An encoding of text.
+/// A character encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Charset {
-    /// What bytes are read as.
+    /// The encoding used to decode bytes.
     pub encoding: &'static Encoding,
-    /// The upper half of a code page. Its bytes are read as letters that nothing else has.
+    /// The upper half of a DOS code page. Its bytes first decode to private-use characters.
     page: Option<Arc<[char]>>,
 }
 
@@ -75,7 +75,7 @@ impl From<&'static Encoding> for Charset {
 }
 
 impl Charset {
-    /// The encoding that has a name.
+    /// Looks up an encoding by name.
     pub fn named(name: &str) -> Option<Self> {
         if let Some(encoding) = Encoding::for_label(name.as_bytes()) {
             return Some(encoding.into());
@@ -91,7 +91,7 @@ impl Charset {
         })
     }
 
-    /// A text as it was written, from what was read.
+    /// Maps the private-use characters in decoded text to those of the code page.
     pub fn text(&self, read: String) -> String {
         let Some(page) = self.page.as_ref().filter(|_| !read.is_ascii()) else {
             return read;
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodings_have_the_names_of_iana() {
+    fn decodes_by_iana_name() {
         for (name, bytes, expected) in [
             ("IBM850", &b"gr\x81\xe1e \xff"[..], "grüße \u{a0}"),
             ("cp437", b"\x80 \xc4", "Ç ─"),

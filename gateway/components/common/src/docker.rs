@@ -1,4 +1,4 @@
-//! Connections to a Docker engine.
+//! Connections to a Docker daemon.
 
 use std::{path::Path, time::Duration};
 
@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::blocks::http_client::{HttpClient, resolve, url};
 
-/// Warnings of arguments that are only for the HTTP client, if it is not what asks the engine at `host`.
+/// Returns warnings for HTTP client arguments that do not apply to `host`.
 pub fn unused(
     host: &str,
     given: impl IntoIterator<Item = &'static str>,
@@ -25,31 +25,32 @@ pub fn unused(
     if let Ok(Host::Http(_)) = Host::parse(host) {
         return Vec::new();
     }
-    let why = "has no effect: it is for a host that begins with http:// or https://";
+    let why = "has no effect unless host starts with http:// or https://";
     given.into_iter().map(|name| (name, why)).collect()
 }
 
-/// Where an engine listens.
+/// The address of a Docker daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// The path of a socket.
+    /// The path of a Unix socket.
     Unix(String),
-    /// `host:port`, spoken to without credentials.
+    /// A `host:port` reached without credentials.
     Tcp(String),
-    /// Spoken to as the arguments of the HTTP client say.
+    /// A URL reached with the HTTP client settings.
     Http(Uri),
 }
 
 impl Host {
-    /// Reads an address with its protocol.
+    /// Parses an address with a scheme.
     pub fn parse(text: &str) -> Result<Self, String> {
         let Some((protocol, rest)) = text.split_once("://") else {
             return Err(
-                "needs a protocol: write unix:///var/run/docker.sock or tcp://host:2375".to_owned(),
+                "requires a scheme, as in unix:///var/run/docker.sock or tcp://host:2375"
+                    .to_owned(),
             );
         };
         match protocol {
-            "unix" if rest.is_empty() => Err("lacks the path of the socket".to_owned()),
+            "unix" if rest.is_empty() => Err("has no socket path".to_owned()),
             "unix" => Ok(Self::Unix(rest.to_owned())),
             "tcp" | "http" | "https" => {
                 let scheme = if protocol == "https" { "https" } else { "http" };
@@ -63,19 +64,19 @@ impl Host {
                 }
             }
             other => Err(format!(
-                "has the protocol {other:?}, which is not supported: write unix, tcp, http or https"
+                "has the scheme {other:?}, which is not supported; use unix, tcp, http or https"
             )),
         }
     }
 
-    /// A client of the engine. Connects when it is first asked.
+    /// Creates a client, which connects on first use.
     pub fn connect(&self, client: &HttpClient, limit: Duration) -> Result<Docker, String> {
         let seconds = limit.as_secs().max(1);
         let docker = match self {
             Self::Unix(path) => {
-                // The client's own words for it do not say that it may be a matter of permissions.
+                // The Docker client's own error would hide a permission problem.
                 if let Err(error) = Path::new(path).metadata() {
-                    return Err(format!("its socket cannot be reached: {error}"));
+                    return Err(format!("cannot access the socket: {error}"));
                 }
                 Docker::connect_with_unix(path, seconds, API_DEFAULT_VERSION)
             }
@@ -105,8 +106,8 @@ impl Host {
         docker.map_err(|error| error.to_string())
     }
 
-    /// Asks for a path and gives back what answers, with its body still to come: the client of the engine
-    /// keeps lines without an end in memory, however long they get.
+    /// Sends a GET request and returns a streaming response. The Docker client is bypassed because
+    /// it buffers unterminated lines without limit.
     #[boxed]
     pub async fn open(
         &self,
@@ -114,7 +115,7 @@ impl Host {
         path: &str,
         limit: Duration,
     ) -> Result<Response<Body>, String> {
-        let wrong = |error: std::io::Error| format!("cannot connect: {error}");
+        let wrong = |error: std::io::Error| format!("failed to connect: {error}");
         let asked = async {
             match self {
                 Self::Unix(socket) => {
@@ -129,17 +130,17 @@ impl Host {
                     ask(TcpStream::connect(place).await.map_err(wrong)?, place, path).await
                 }
                 Self::Http(uri) => {
-                    let uri = resolve(uri, path).ok_or("the path is none")?;
+                    let uri = resolve(uri, path).ok_or("invalid request path")?;
                     client.get(&uri, &HeaderMap::new()).await
                 }
             }
         };
-        let late = |_| Err(format!("it did not answer within {limit:?}"));
+        let late = |_| Err(format!("request timed out after {limit:?}"));
         timeout(limit, asked).await.unwrap_or_else(late)
     }
 }
 
-/// Asks for a path over a connection that is used once.
+/// Sends a GET request over a single-use connection.
 async fn ask(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: &str,
@@ -151,7 +152,7 @@ async fn ask(
     let request = request.map_err(|error| error.to_string())?;
     let connected = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = connected.map_err(|error| error.to_string())?;
-    // It ends with the answer, or when nobody reads that any more.
+    // The task ends when the response is complete or dropped.
     tokio::spawn(connection);
     let answer = sender.send_request(request).await;
     let answer = answer.map_err(|error| error.to_string())?;

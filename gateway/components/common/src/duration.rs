@@ -1,8 +1,8 @@
-//! Durations as Prometheus writes them: `1d12h`, `30s`.
+//! Durations in Prometheus's format, such as `1d12h` or `30s`.
 
 use std::time::Duration;
 
-/// Units with their milliseconds, in the order in which they are written.
+/// Units and their milliseconds, largest first.
 const UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -13,15 +13,15 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
-/// Units above an hour are written only where nothing is left over.
+/// The number of leading units that are used only if they divide the duration exactly.
 const EXACT: usize = 3;
 
-/// Reads a duration: whole numbers with their units, the largest first.
+/// Parses a duration: integers with units, largest first.
 ///
 /// # Errors
-/// If it is none.
+/// Fails if the syntax is invalid.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no duration, as 30s or 1h30m is one");
+    let wrong = || format!("{text:?} is not a valid duration, such as 30s or 1h30m");
     if text == "0" {
         return Ok(Duration::ZERO);
     }
@@ -43,7 +43,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(sum))
 }
 
-/// Writes a duration.
+/// Formats a duration.
 pub fn format(duration: Duration) -> String {
     let mut rest = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if rest == 0 {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_and_written_as_prometheus_does() {
+    fn parses_and_formats_like_prometheus() {
         for (text, seconds, written) in [
             ("0", 0, "0s"),
             ("30s", 30, "30s"),

@@ -1,22 +1,22 @@
-//! Labels from targets, for what passes and is of one of them.
+//! Matches logs and samples to targets, to copy the targets' labels.
 
 use std::collections::{BTreeMap, HashMap};
 
 use engine::discovery::Target;
 
-/// Targets by the values of the labels that say what is of them.
+/// Targets indexed by the values of their match labels.
 #[derive(Debug)]
 pub struct Matcher {
-    /// The names that these labels have on what passes.
+    /// The names of the match labels on the incoming data.
     names: Vec<String>,
     targets: HashMap<Vec<String>, Target>,
-    /// Labels that are copied; all if it is empty.
+    /// The labels to copy. Empty means all.
     labels: Vec<String>,
 }
 
 impl Matcher {
-    /// `match_labels` has the names of a target's labels, and those of the same values on what passes. Of several
-    /// targets with the same values the last counts; one without a value has none.
+    /// `match_labels` maps target label names to label names on the incoming data. If several
+    /// targets have the same values, the last wins. Targets that lack a value are ignored.
     pub fn new(
         targets: &[Target],
         match_labels: &BTreeMap<String, String>,
@@ -33,7 +33,7 @@ impl Matcher {
         }
     }
 
-    /// The labels of the target that something is of whose own labels are these.
+    /// Returns the labels to copy for an item whose labels `get` looks up.
     pub fn labels<'a>(
         &self,
         get: impl Fn(&str) -> Option<&'a str>,
@@ -46,7 +46,7 @@ impl Matcher {
     }
 }
 
-/// The values of labels; nothing if one is missing.
+/// Returns the values of the labels, or `None` if any is missing.
 fn values<'n, 'a>(
     names: impl Iterator<Item = &'n String>,
     get: impl Fn(&str) -> Option<&'a str>,

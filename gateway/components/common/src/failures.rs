@@ -1,4 +1,4 @@
-//! Failures that can come with each item, and are told once in a while.
+//! Rate limits the logging of errors that can occur for every item.
 
 use std::{
     collections::HashMap,
@@ -8,22 +8,23 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long nothing is said of something that has failed, whatever it fails for.
+/// Minimum time between log messages with the same key.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// What has failed, and when that was said last.
+/// Tracks when each kind of error was last logged.
 #[derive(Debug, Default)]
 pub struct Failures(Mutex<HashMap<String, Told>>);
 
 #[derive(Debug)]
 struct Told {
     at: Instant,
-    /// How often it has failed since.
+    /// The number of occurrences since then.
     since: u64,
 }
 
 impl Failures {
-    /// How often something has failed since this was said before, if it is to be said again.
+    /// Records an occurrence. If it should be logged, returns the number of occurrences since the
+    /// last message.
     pub fn count(&self, what: &str, now: Instant) -> Option<u64> {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(told) = told.get_mut(what) {
@@ -38,13 +39,13 @@ impl Failures {
         Some(1)
     }
 
-    /// Says that a message had more bytes than it may have, which `argument` says.
+    /// Logs that a message was truncated at the limit set by `argument`.
     pub fn cut_off(&self, component: &str, bytes_max: usize, argument: &str) {
         if let Some(times) = self.count("length", Instant::now()) {
             tracing::warn!(
                 component,
                 times,
-                "the end of a message is cut off, as it has more than {bytes_max} bytes: see {argument}"
+                "message truncated to {bytes_max} bytes; see {argument}"
             );
         }
     }
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_said_once_in_a_while() {
+    fn repeated_errors_are_logged_every_30_seconds() {
         let (failures, now) = (Failures::default(), Instant::now());
         let said: Vec<_> = [0, 1, 29, 30, 31]
             .into_iter()

@@ -1,8 +1,8 @@
-//! JSON as Go's library writes it.
+//! JSON encoding that matches Go's `encoding/json`.
 
 use serde_json::Value as Json;
 
-/// JSON as Go writes it: numbers without a fraction that is zero, and no signs of HTML.
+/// Encodes JSON like Go: whole floats have no fraction, and HTML characters are escaped.
 pub fn write(json: &Json) -> String {
     let mut out = String::new();
     write_to(&mut out, json);
@@ -16,7 +16,7 @@ fn write_to(out: &mut String, json: &Json) {
             let number = number.as_f64().unwrap_or_default();
             let size = number.abs();
             if size != 0.0 && !(1e-6..1e21).contains(&size) {
-                // Go writes the sign of every exponent, and no zeros before it.
+                // Go always writes the exponent's sign, and no leading zeros.
                 let text = format!("{number:e}");
                 out.push_str(&match text.contains("e-") {
                     true => text,
@@ -51,7 +51,7 @@ fn write_to(out: &mut String, json: &Json) {
     }
 }
 
-/// A text in quotes, as Go's JSON has it.
+/// Encodes a JSON string like Go.
 pub fn text(text: &str) -> String {
     let quoted = Json::from(text).to_string();
     quoted
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_is_written_as_go_writes_it() {
+    fn encoding_matches_go() {
         for (json, expected) in [
             (
                 r#"{"b": 1.0, "a": [1e21, 1e-7, -0.5, 12345678901234567]}"#,

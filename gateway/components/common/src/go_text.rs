@@ -1,19 +1,19 @@
-//! Texts as Go's libraries take them, where those of Rust are stricter.
+//! String handling that matches Go where Rust is stricter.
 
 use std::borrow::Cow;
 
-/// Digits above which a whole number does not fit into 64 bits for certain.
+/// Integers with more digits than this may not fit in 64 bits.
 const LONG_NUMBER: usize = 19;
 
-/// Cuts a text off after at most so many bytes, between two letters.
+/// Truncates a string to at most `limit` bytes, at a character boundary.
 pub fn cut(text: &mut String, limit: usize) {
     if text.len() > limit {
         text.truncate(text.floor_char_boundary(limit));
     }
 }
 
-/// JSON in which half of a pair of surrogates, which programs write that cut a text in the middle of an emoji, is the
-/// mark for what is no character.
+/// Replaces lone surrogate escapes in JSON with U+FFFD. Programs write them when they truncate a
+/// string inside an emoji.
 pub fn json(text: &str) -> Cow<'_, str> {
     let mut out = String::new();
     let mut copied = 0;
@@ -21,7 +21,7 @@ pub fn json(text: &str) -> Cow<'_, str> {
     while let Some(found) = text[at..].find('\\') {
         let start = at + found;
         let Some(code) = unit(&text[start..]) else {
-            // Whatever follows the backslash is no beginning of another escape.
+            // Skip the escaped character, which cannot start another escape.
             let next = text[start + 1..].chars().next().map_or(0, char::len_utf8);
             at = start + 1 + next;
             continue;
@@ -45,16 +45,16 @@ pub fn json(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Bytes of `\uXXXX`.
+/// The length of `\uXXXX`.
 const ESCAPE: usize = 6;
 
-/// The number in an escape at the beginning of a text.
+/// Parses the `\uXXXX` escape at the start of `text`.
 fn unit(text: &str) -> Option<u32> {
     let digits = text.strip_prefix("\\u")?.get(..4)?;
     u32::from_str_radix(digits, 16).ok()
 }
 
-/// JSON in which whole numbers that are too long for any type of number are texts, which keep their digits.
+/// Quotes integers in JSON that are too long for any numeric type, so that they keep their digits.
 pub fn long_numbers(text: &str) -> Cow<'_, str> {
     let bytes = text.as_bytes();
     let mut out = String::new();
@@ -88,7 +88,7 @@ pub fn long_numbers(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A letter in upper case. What would become several letters stays as it is.
+/// Uppercases a character, unless that would produce several characters.
 pub fn upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
     match upper.len() {
@@ -97,7 +97,7 @@ pub fn upper(letter: char) -> char {
     }
 }
 
-/// A letter in lower case, wherever it stands in its word.
+/// Lowercases a character, regardless of its position in the word.
 pub fn lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_a_character_is_a_mark_and_a_whole_one_stays() {
+    fn lone_surrogates_are_replaced() {
         for (text, expected) in [
             (r#""a\n""#, r#""a\n""#),
             (r#""\ud83d""#, r#""\ufffd""#),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn only_long_whole_numbers_become_texts() {
+    fn only_long_integers_are_quoted() {
         let long = "123456789012345678901234567890";
         let text = format!(
             r#"{{"a{long}": -{long}, "b": [{long}], "c": "\"{long}", "d": 1.{long}, "e": 5}}"#

@@ -1,4 +1,4 @@
-//! Application Default Credentials: where they are found, and how they become tokens.
+//! Finds Google Application Default Credentials and exchanges them for tokens.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,45 +21,45 @@ use syntax::Secret;
 
 use crate::blocks::http_client::HttpClientArguments;
 
-/// The file that `gcloud` leaves, below the user's home.
+/// The credentials file that `gcloud` writes, relative to the home directory.
 const USUAL_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
-/// Where machines of Google Cloud ask, unless `GCE_METADATA_HOST` says otherwise.
+/// The default metadata server. `GCE_METADATA_HOST` overrides it.
 const METADATA: &str = "169.254.169.254";
 
-/// How long an answer may take.
+/// Timeout for each request.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// How long a token that is signed here is good for.
+/// The lifetime to request for tokens.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Where tokens are given out to those whose credentials do not say it.
+/// The token endpoint for credentials that specify none.
 const TOKENS: &str = "https://oauth2.googleapis.com/token";
 
-/// What a token is to be.
+/// The kind of token to request.
 pub enum Wanted {
-    /// One for Google's services, good for these scopes.
+    /// An OAuth 2.0 access token with these scopes.
     Access(Vec<String>),
-    /// One that says who we are, for this audience.
+    /// An OpenID Connect ID token for this audience.
     Id(String),
 }
 
-/// A token.
+/// A token and its expiry time.
 pub struct Token {
     pub text: Secret,
     pub until: SystemTime,
 }
 
-/// Credentials.
+/// Application Default Credentials.
 pub enum Credentials {
-    /// What stands in a file.
+    /// The contents of a credentials file.
     File(Json),
-    /// Those of the machine.
+    /// The service account attached to the instance.
     Machine,
 }
 
 impl Credentials {
-    /// The project that pays, if they name one.
+    /// The project to bill for quota, if the credentials specify one.
     pub fn quota_project(&self) -> Option<String> {
         match self {
             Self::File(file) => text(file, "quota_project_id").ok().map(str::to_owned),
@@ -68,14 +68,14 @@ impl Credentials {
     }
 }
 
-/// Who gives out tokens.
+/// Finds credentials and fetches tokens.
 pub struct Bank {
     file: Option<PathBuf>,
     usual_file: Option<PathBuf>,
     metadata: String,
     project: Option<String>,
     client: Client,
-    /// Asks the machine, through no proxy.
+    /// A client without a proxy, for the metadata server and local token URLs.
     near: Client,
 }
 
@@ -86,10 +86,10 @@ impl std::fmt::Debug for Bank {
 }
 
 impl Bank {
-    /// One with these variables of the environment.
+    /// Creates a token source that reads environment variables through `variable`.
     ///
     /// # Errors
-    /// If there cannot be an HTTP client.
+    /// Fails if the HTTP client cannot be created.
     pub fn new(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         let client = |proxy_from_environment| {
@@ -109,15 +109,15 @@ impl Bank {
         })
     }
 
-    /// The project that the environment names.
+    /// The project from `GOOGLE_CLOUD_PROJECT`.
     pub fn project(&self) -> Option<String> {
         self.project.clone()
     }
 
-    /// The credentials that there are now.
+    /// Loads the current credentials.
     ///
     /// # Errors
-    /// If a file cannot be read.
+    /// Fails if the credentials file is unreadable or invalid.
     #[boxed]
     pub async fn find(&self) -> Result<Credentials, String> {
         let usual = self.usual_file.as_ref().filter(|path| path.exists());
@@ -126,28 +126,29 @@ impl Bank {
         };
         let content = read(path).await?;
         let file = serde_json::from_str(&content);
-        let file = file.map_err(|error| format!("{} is not JSON: {error}", path.display()))?;
+        let file =
+            file.map_err(|error| format!("{} is not valid JSON: {error}", path.display()))?;
         Ok(Credentials::File(file))
     }
 
-    /// The project that credentials belong to.
+    /// Returns the project that the credentials belong to.
     ///
     /// # Errors
-    /// If they do not say it.
+    /// Fails if they specify none.
     #[boxed]
     pub async fn project_of(&self, credentials: &Credentials) -> Result<String, String> {
         match credentials {
             Credentials::File(file) => text(file, "project_id")
                 .map(str::to_owned)
-                .map_err(|_| "the credentials name no project: set project".to_owned()),
+                .map_err(|_| "the credentials specify no project; set project".to_owned()),
             Credentials::Machine => self.metadata("project/project-id").await,
         }
     }
 
-    /// A token for credentials.
+    /// Fetches a token.
     ///
     /// # Errors
-    /// Why none is given out.
+    /// Fails if the credentials are invalid or the request fails.
     #[boxed]
     pub async fn token(&self, credentials: &Credentials, wanted: &Wanted) -> Result<Token, String> {
         let file = match credentials {
@@ -167,13 +168,15 @@ impl Bank {
             }
             ("external_account", Wanted::Access(scopes)) => self.of_others(file, scopes).await,
             (kind, Wanted::Access(_)) => {
-                Err(format!("credentials of the type {kind} are not supported"))
+                Err(format!("credentials of type {kind} are not supported"))
             }
-            (kind, Wanted::Id(_)) => Err(format!("there are no id_tokens for the type {kind}")),
+            (kind, Wanted::Id(_)) => Err(format!(
+                "credentials of type {kind} do not support id_tokens"
+            )),
         }
     }
 
-    /// A token for an account whose key is there.
+    /// Fetches a token with a service account key.
     async fn of_account(&self, file: &Json, wanted: &Wanted) -> Result<Token, String> {
         let audience = text(file, "token_uri").unwrap_or(TOKENS);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -196,7 +199,7 @@ impl Bank {
         self.exchange(file, "token_uri", &form).await
     }
 
-    /// A token for who is known elsewhere: Workload Identity Federation.
+    /// Fetches a token through Workload Identity Federation.
     async fn of_others(&self, file: &Json, scopes: &[String]) -> Result<Token, String> {
         let subject = self.subject(&file["credential_source"]).await?;
         let scopes_text = scopes.join(" ");
@@ -241,7 +244,7 @@ impl Bank {
         })
     }
 
-    /// What shows who we are elsewhere.
+    /// Reads the external identity provider's token.
     async fn subject(&self, source: &Json) -> Result<Secret, String> {
         let content = match (text(source, "file"), text(source, "url")) {
             (Ok(path), _) => read(Path::new(path)).await?,
@@ -256,7 +259,7 @@ impl Bank {
                 }
                 ask(&self.near, Method::GET, url, headers, String::new()).await?
             }
-            _ => return Err("credential_source names neither a file nor a url".to_owned()),
+            _ => return Err("credential_source has neither a file nor a url".to_owned()),
         };
         match text(&source["format"], "subject_token_field_name") {
             Ok(field) => Ok(Secret::new(text(
@@ -293,13 +296,14 @@ impl Bank {
         let answer = ask(&self.near, Method::GET, &url, headers, String::new()).await;
         let answer = answer.map_err(|why| {
             format!(
-                "GOOGLE_APPLICATION_CREDENTIALS is not set, and the machine has no account: {why}"
+                "GOOGLE_APPLICATION_CREDENTIALS is not set, and the metadata server provides \
+                 no service account: {why}"
             )
         })?;
         Ok(answer.trim().to_owned())
     }
 
-    /// Sends a form to where credentials say that tokens are given out.
+    /// Posts a form to the token endpoint in the credentials field `place`.
     async fn exchange(
         &self,
         file: &Json,
@@ -331,13 +335,13 @@ impl Token {
         })
     }
 
-    /// A token that says itself until when it is good.
+    /// Wraps an ID token, taking the expiry from its `exp` claim.
     fn of_id(token: &str) -> Result<Self, String> {
         let claims = token.split('.').nth(1).unwrap_or_default();
         let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok();
         let claims = claims.and_then(|claims| serde_json::from_slice::<Json>(&claims).ok());
         let until = claims.and_then(|claims| claims["exp"].as_u64());
-        let until = until.ok_or("the id_token does not say until when it is good")?;
+        let until = until.ok_or("the id_token has no exp claim")?;
         Ok(Self {
             text: Secret::new(token),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(until),
@@ -345,35 +349,36 @@ impl Token {
     }
 }
 
-/// Claims with the signature of an account.
+/// Signs a JWT with a service account's key.
 fn sign(file: &Json, claims: &Json) -> Result<String, String> {
     let key = text(file, "private_key")?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-    let key = key.map_err(|error| format!("private_key cannot be used: {error}"))?;
+    let key = key.map_err(|error| format!("invalid private_key: {error}"))?;
     let key = any_supported_type(&key);
-    let key = key.map_err(|error| format!("private_key cannot be used: {error}"))?;
+    let key = key.map_err(|error| format!("invalid private_key: {error}"))?;
     let signer = key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]);
-    let signer = signer.ok_or("private_key is not for RSA")?;
+    let signer = signer.ok_or("private_key is not an RSA key")?;
     let head = json!({"alg": "RS256", "kid": file["private_key_id"], "typ": "JWT"});
     let [head, claims] = [&head, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = format!("{head}.{claims}");
     let signature = signer.sign(signed.as_bytes());
-    let signature = signature.map_err(|error| format!("private_key cannot sign: {error}"))?;
+    let signature =
+        signature.map_err(|error| format!("failed to sign with private_key: {error}"))?;
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
 fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, String> {
     let text = object[name].as_str().filter(|text| !text.is_empty());
-    text.ok_or_else(|| format!("there is no {name} in it"))
+    text.ok_or_else(|| format!("missing field {name}"))
 }
 
 fn parse(from: &str, content: &str) -> Result<Json, String> {
-    serde_json::from_str(content).map_err(|_| format!("what {from} says is not JSON"))
+    serde_json::from_str(content).map_err(|_| format!("response from {from} is not valid JSON"))
 }
 
 fn bearer(token: &Secret) -> Result<HeaderMap, String> {
     let value = HeaderValue::from_str(&format!("Bearer {}", token.expose()));
-    let mut value = value.map_err(|_| "the token cannot stand in a header".to_owned())?;
+    let mut value = value.map_err(|_| "token is not a valid HTTP header value".to_owned())?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
 }
@@ -383,7 +388,7 @@ async fn read(path: &Path) -> Result<String, String> {
     content.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
-/// What a server says, if it answers with success.
+/// Sends a request and returns the body of a successful response.
 async fn ask(
     client: &Client,
     method: Method,
@@ -393,7 +398,9 @@ async fn ask(
 ) -> Result<String, String> {
     let mut request = Request::new(Full::new(Bytes::from(body)));
     *request.method_mut() = method;
-    *request.uri_mut() = url.parse::<Uri>().map_err(|_| format!("{url} is no URL"))?;
+    *request.uri_mut() = url
+        .parse::<Uri>()
+        .map_err(|_| format!("{url} is not a valid URL"))?;
     *request.headers_mut() = headers;
     let answer = client.send(request, LIMIT).await;
     let answer = answer.map_err(|error| error.to_string())?;
@@ -406,7 +413,7 @@ async fn ask(
                 .into_iter()
                 .find_map(|name| why[name].as_str());
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            Err(format!("{url} answered {}{why}", answer.status))
+            Err(format!("{url} returned {}{why}", answer.status))
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Digests with a key (HMAC, RFC 2104).
+//! HMAC (RFC 2104).
 
 use sha2::digest::{
     Digest, Output,
     core_api::{Block, BlockSizeUser},
 };
 
-/// The digest of a text that only those can make who have the key.
+/// Computes the HMAC of `text`.
 pub fn hmac<D: Digest + BlockSizeUser>(key: &[u8], text: &[u8]) -> Output<D> {
     let mut block = Block::<D>::default();
     match key.len() > block.len() {
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_those_of_the_standard() {
+    fn matches_rfc_test_vectors() {
         // RFC 4231, test cases 2 and 6.
         let long = [0xaa; 131];
         for (key, text, expected) in [

@@ -1,4 +1,4 @@
-//! Sets how the admin server encrypts and whom it lets in.
+//! Configures TLS and authentication for the admin server.
 //!
 //! ```alloy
 //! http {
@@ -25,167 +25,169 @@ use engine::{
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-/// How old a certificate may be that a connection is shown: who has renewed it looks at once
-/// whether it is there, and reading two small files each second costs nothing.
+/// How often certificate files are checked for changes. Operators verify a renewal right away, and
+/// reading two small files per second is cheap.
 const CERTIFICATE_AGE: Duration = Duration::from_secs(1);
 
-/// The `http` block.
+/// Arguments of the `http` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who may use the admin server.
+    /// Configures authentication for the admin server.
     #[block]
     auth: Option<Auth>,
-    /// How its connections are encrypted. Those that are open already stay as they are.
+    /// Configures TLS. Changes apply only to new connections.
     #[block]
     tls: Option<Tls>,
 }
 
-/// Who may use the admin server.
+/// Configures authentication for the admin server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Auth {
-    /// A user who is asked for; without it, everybody is let in.
+    /// Requires HTTP basic authentication. Without this block, no authentication is required.
     #[block]
     basic: Option<Basic>,
-    /// For which paths the user is asked for; for all without it.
+    /// Selects the paths that require authentication. Without this block, all paths do.
     #[block]
     filter: Option<Filter>,
 }
 
-/// The one user.
+/// The credentials for basic authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Basic {
-    /// The user's name.
+    /// Username that clients must send.
     #[attr]
     username: String,
-    /// The user's password.
+    /// Password that clients must send.
     #[attr]
     password: Secret,
 }
 
-/// The paths for which the user is asked for.
+/// Selects the paths that require authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Filter {
-    /// How the paths begin.
+    /// Path prefixes to match.
     #[attr(default)]
     paths: Vec<String>,
-    /// Whether the user is asked for at these paths, or at all others.
+    /// If `true`, matching paths require authentication. If `false`, all other paths do.
     #[attr(default = true)]
     authenticate_matching_paths: bool,
 }
 
-/// How a server encrypts.
+/// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Tls {
-    /// The server's certificate with its chain, in PEM form.
+    /// PEM-encoded server certificate chain.
     #[attr]
     pub cert_pem: Option<String>,
-    /// Path of the server's certificate. It is read again when it changes.
+    /// File with the server certificate. It is reloaded when it changes.
     #[attr(file)]
     pub cert_file: Option<String>,
-    /// The key of the certificate, in PEM form.
+    /// PEM-encoded private key of the server certificate.
     #[attr]
     pub key_pem: Option<Secret>,
-    /// Path of the key of the certificate. It is read again when it changes.
+    /// File with the private key of the server certificate. It is reloaded when it changes.
     #[attr(file)]
     pub key_file: Option<String>,
-    /// The authorities that may vouch for clients, in PEM form.
+    /// PEM-encoded CA certificates used to verify clients.
     #[attr]
     pub client_ca_pem: Option<String>,
-    /// Path of a file with the authorities that may vouch for clients.
+    /// File with the CA certificates used to verify clients.
     #[attr(file)]
     pub client_ca_file: Option<String>,
-    /// Whether clients are asked for a certificate, and what is made of it.
+    /// Whether client certificates are requested, required and verified.
     #[attr(default = "NoClientCert")]
     pub client_auth_type: ClientAuthType,
-    /// Names of TLS 1.2 cipher suites to offer, all safe ones when empty. Suites of TLS 1.3 are
+    /// TLS 1.2 cipher suites to offer. If empty, all secure suites are offered. TLS 1.3 suites are
     /// always offered.
     #[attr(default)]
     pub cipher_suites: Vec<String>,
-    /// Key exchange groups to offer, best first: `X25519`, `CurveP256`, `CurveP384`; all when empty.
+    /// Key exchange groups in order of preference: `X25519`, `CurveP256` or `CurveP384`. If empty,
+    /// all are offered.
     #[attr(default)]
     pub curve_preferences: Vec<String>,
-    /// Oldest version to speak: `TLS12` or `TLS13`; for older ones it is `TLS12`.
+    /// Minimum TLS version: `TLS12` or `TLS13`. Older versions are treated as `TLS12`.
     #[attr(default = "TLS12")]
     pub min_version: String,
-    /// Newest version to speak: `TLS12` or `TLS13`.
+    /// Maximum TLS version: `TLS12` or `TLS13`.
     #[attr(default = "TLS13")]
     pub max_version: String,
-    /// Certificates from the store of Windows; refused, for Corten does not run there.
+    /// Selects certificates from the Windows certificate store. Rejected, because Corten does not
+    /// run on Windows.
     #[block]
     pub windows_certificate_filter: Option<WindowsCertificateFilter>,
 }
 
-/// What is made of clients' certificates.
+/// The policy for client certificates (mTLS).
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuthType {
-    /// They are not asked for.
+    /// No certificate is requested.
     #[keyword("NoClientCert", "")]
     NoClientCert,
-    /// They are asked for; whatever is shown is believed.
+    /// A certificate is requested, but neither required nor verified.
     #[keyword("RequestClientCert")]
     RequestClientCert,
-    /// Clients without one are turned away; whatever is shown is believed.
+    /// A certificate is required, but not verified.
     #[keyword("RequireAnyClientCert", "RequireClientCert")]
     RequireAnyClientCert,
-    /// They are asked for, and one that is shown must be vouched for.
+    /// A certificate is optional, and verified if presented.
     #[keyword("VerifyClientCertIfGiven")]
     VerifyClientCertIfGiven,
-    /// Clients without one that is vouched for are turned away.
+    /// A certificate is required and verified.
     #[keyword("RequireAndVerifyClientCert")]
     RequireAndVerifyClientCert,
 }
 
-/// What is looked for in the certificate store of Windows.
+/// Selects certificates from the Windows certificate store.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct WindowsCertificateFilter {
-    /// The server's certificate.
+    /// Selects the server certificate.
     #[block]
     pub server: Option<WindowsServerFilter>,
-    /// Clients' certificates.
+    /// Selects the accepted client certificates.
     #[block]
     pub client: Option<WindowsClientFilter>,
 }
 
-/// The server's certificate in the store of Windows.
+/// Selects the server certificate from the Windows certificate store.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct WindowsServerFilter {
-    /// The store.
+    /// Name of the store.
     #[attr(default)]
     pub store: String,
-    /// The system's store.
+    /// Name of the system store.
     #[attr(default)]
     pub system_store: String,
     /// Common names of the issuer.
     #[attr(default)]
     pub issuer_common_names: Vec<String>,
-    /// The template's identifier.
+    /// ID of the certificate template.
     #[attr(default)]
     pub template_id: String,
-    /// How often to look for a new certificate.
+    /// How often to check for a new certificate.
     #[attr(default = "5m")]
     pub refresh_interval: Duration,
 }
 
-/// Clients' certificates in the store of Windows.
+/// Selects the accepted client certificates on Windows.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct WindowsClientFilter {
     /// Common names of the issuer.
     #[attr(default)]
     pub issuer_common_names: Vec<String>,
-    /// What the subject must look like.
+    /// Regular expression that the subject must match.
     #[attr(default)]
     pub subject_regex: String,
-    /// The template's identifier.
+    /// ID of the certificate template.
     #[attr(default)]
     pub template_id: String,
 }
 
-/// Nothing can be referred to.
+/// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The settings, applied when it runs.
+/// Applies the settings while it runs.
 #[derive(Debug)]
 pub struct Component {
     hold: Hold,
@@ -213,8 +215,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         self.hold.apply(self.tls.clone(), self.lock.clone());
-        // The gate is let go when the component is gone, not when it stops: whoever comes next
-        // holds it by then.
+        // The hold is released on drop rather than on stop, so authentication stays enforced until
+        // the next instance takes over.
         stop.cancelled().await;
         Ok(())
     }
@@ -229,8 +231,8 @@ impl Auth {
         };
         if covers_paths && paths.is_empty() {
             tracing::warn!(
-                "the http block has a filter without paths, so nobody is asked for the user; set \
-                 paths, or authenticate_matching_paths = false"
+                "the http block's auth filter has no paths, so no path requires \
+                 authentication; set paths or authenticate_matching_paths = false"
             );
         }
         Some(Lock::new(&username, password.expose(), paths, covers_paths))
@@ -238,14 +240,14 @@ impl Auth {
 }
 
 impl Tls {
-    /// Refuses what does not go together.
+    /// Validates the arguments.
     ///
     /// # Errors
-    /// The argument at fault, and why.
+    /// Fails if arguments are missing or conflict.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         if self.windows_certificate_filter.is_some() {
-            let reason = "is not supported: Corten does not run on Windows, use cert_file and \
-                          key_file";
+            let reason =
+                "is not supported: Corten does not run on Windows; use cert_file and key_file";
             return Err(("windows_certificate_filter", reason.to_owned()));
         }
         let has = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
@@ -262,7 +264,12 @@ impl Tls {
         ] {
             let other = name.replace("_pem", "_file");
             match (text, file) {
-                (true, true) => return Err((name, format!("and {other} are both set, keep one"))),
+                (true, true) => {
+                    return Err((
+                        name,
+                        format!("and {other} are mutually exclusive; set only one"),
+                    ));
+                }
                 (false, false) if name != "client_ca_pem" => {
                     return Err((name, format!("or {other} must be set")));
                 }
@@ -272,8 +279,7 @@ impl Tls {
         if (has_client_ca || has_client_ca_file)
             && self.client_auth_type == ClientAuthType::NoClientCert
         {
-            let reason =
-                "must not be \"NoClientCert\" where client_ca_pem or client_ca_file is set";
+            let reason = "must not be \"NoClientCert\" when client_ca_pem or client_ca_file is set";
             return Err(("client_auth_type", reason.to_owned()));
         }
         version(&self.min_version).map_err(|error| ("min_version", error))?;
@@ -285,17 +291,17 @@ impl Tls {
         Ok(())
     }
 
-    /// The arguments without effect, and why.
+    /// Returns warnings for the values that have no effect.
     pub fn warnings(&self) -> Vec<(&'static str, String)> {
         let curves = self.curve_preferences.iter();
         let curves: Vec<String> = curves.filter_map(|name| curve(name).ok()).collect();
         left_out(&self.min_version, &self.cipher_suites, &curves)
     }
 
-    /// Reads what the block names.
+    /// Loads the certificates.
     ///
     /// # Errors
-    /// A sentence that names the argument or the file at fault.
+    /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerTls, String> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let curves = self.curve_preferences.iter().map(|name| curve(name));
@@ -340,7 +346,7 @@ fn pem(text: Option<&str>, file: &Option<String>) -> Option<Pem> {
     }
 }
 
-/// A version in this block's words in those of all others.
+/// Converts this block's TLS version name to the common form.
 fn version(name: &str) -> Result<&'static str, String> {
     match name {
         "TLS12" => Ok("1.2"),
@@ -348,17 +354,17 @@ fn version(name: &str) -> Result<&'static str, String> {
         "TLS10" => Ok("1.0"),
         "TLS11" => Ok("1.1"),
         _ => Err(format!(
-            "{name:?} is no TLS version, use \"TLS12\" or \"TLS13\""
+            "invalid TLS version {name:?}: expected \"TLS12\" or \"TLS13\""
         )),
     }
 }
 
-/// A key exchange group in this block's words in those of all others.
+/// Converts this block's key exchange group name to the common form.
 fn curve(name: &str) -> Result<String, String> {
     match name {
         "X25519" | "CurveP256" | "CurveP384" | "CurveP521" => Ok(name.replace("Curve", "")),
         _ => Err(format!(
-            "{name:?} is no curve, name \"X25519\", \"CurveP256\" or \"CurveP384\""
+            "invalid curve {name:?}: expected \"X25519\", \"CurveP256\" or \"CurveP384\""
         )),
     }
 }
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_honoured_is_called_by_its_name() {
+    fn errors_and_warnings_name_the_argument() {
         let pair = "cert_file = \"c\"\nkey_file = \"k\"\n";
         for (arguments, expected) in [
             ("windows_certificate_filter { }", "does not run on Windows"),
@@ -387,16 +393,19 @@ mod tests {
             ),
             (
                 "min_version = \"TLS10\"",
-                "TLS 1.2 is the oldest that is spoken",
+                "the minimum supported version is TLS 1.2",
             ),
-            ("max_version = \"TLS 1.3\"", "is no TLS version"),
+            ("max_version = \"TLS 1.3\"", "invalid TLS version"),
             (
                 "curve_preferences = [\"CurveP521\"]",
-                "\"P521\", which is left out",
+                "\"P521\", which is ignored",
             ),
             ("client_auth_type = \"Maybe\"", "Maybe"),
             ("client_ca_file = \"ca\"", "must not be \"NoClientCert\""),
-            ("key_pem = \"x\"", "key_pem and key_file are both set"),
+            (
+                "key_pem = \"x\"",
+                "key_pem and key_file are mutually exclusive",
+            ),
             ("reload = true", "reload"),
         ] {
             let found = refusal(&format!("http {{\ntls {{\n{pair}{arguments}\n}}\n}}"));

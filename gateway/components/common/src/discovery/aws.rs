@@ -1,4 +1,4 @@
-//! How Amazon Web Services are asked for machines: in which region, with whose keys.
+//! The region, credentials and API client shared by the AWS discovery components.
 
 use std::{
     env,
@@ -16,34 +16,34 @@ use crate::{
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
 
-/// Whose machines are looked for.
+/// The AWS account and region to discover instances in.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Account {
-    /// Name of the key. Without it and `secret_key` they are those of the environment, of a profile, or of the
-    /// pod, the task or the machine that Corten runs on.
+    /// AWS access key ID. Without it and `secret_key`, credentials come from the environment, a
+    /// profile, or the role of the pod, task or instance.
     #[attr(default)]
     pub access_key: String,
-    /// URL that is asked instead of the one that the region has.
+    /// Custom API endpoint URL.
     #[attr(default)]
     pub endpoint: String,
-    /// Port of the targets.
+    /// Port to use in target addresses.
     #[attr(default = 80)]
     pub port: u16,
-    /// Profile in AWS's shared files; without it, `AWS_PROFILE` of the environment.
+    /// Named profile in the shared AWS configuration files. Defaults to `AWS_PROFILE`.
     #[attr(default)]
     pub profile: String,
-    /// How often AWS is asked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     pub refresh_interval: Duration,
-    /// Region; without it, `AWS_REGION` or `AWS_DEFAULT_REGION` of the environment, the profile's, or the one
-    /// that this machine is in.
+    /// AWS region. Defaults to `AWS_REGION`, `AWS_DEFAULT_REGION`, the profile's region or the
+    /// instance's region, in this order.
     #[attr(default)]
     pub region: String,
-    /// Role to assume with the keys that were found.
+    /// ARN of a role to assume.
     #[attr(default)]
     pub role_arn: String,
-    /// The key.
+    /// AWS secret access key.
     #[attr]
     pub secret_key: Option<Secret>,
     #[squash]
@@ -52,10 +52,10 @@ pub struct Account {
 
 impl Account {
     /// # Errors
-    /// What is wrong: the argument, and a sentence.
+    /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         if self.endpoint.is_empty() {
             return Ok(());
@@ -65,7 +65,7 @@ impl Account {
     }
 
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
-        let signed = "has no effect: AWS knows who asks by the signature of the keys";
+        let signed = "has no effect: AWS requests are authenticated with SigV4";
         let credentials = self.client.credentials().map(|name| (name, signed));
         let (name, key) = (!self.access_key.is_empty(), self.key().is_some());
         let half = match (name, key) {
@@ -82,16 +82,16 @@ impl Account {
     }
 }
 
-/// A service of AWS that knows machines.
+/// An AWS service that lists instances.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Service {
-    /// As variables of the environment call it.
+    /// Its name in environment variables.
     pub(super) name: &'static str,
-    /// Its host, and its name in signatures.
+    /// Its host name prefix and signing name.
     pub(super) host: &'static str,
 }
 
-/// What asks a service.
+/// A client for one AWS service.
 #[derive(Debug)]
 pub(super) struct Aws {
     pub(super) account: Account,
@@ -100,7 +100,7 @@ pub(super) struct Aws {
     session: Mutex<Option<Arc<Session>>>,
 }
 
-/// Where is asked, and what signs.
+/// The resolved endpoint and signer.
 #[derive(Debug)]
 pub(super) struct Session {
     signer: Signer,
@@ -115,7 +115,7 @@ impl Session {
 }
 
 impl Aws {
-    /// One that has looked for no keys yet.
+    /// Creates a client without resolving credentials.
     pub(super) fn new(account: Account, service: Service) -> Result<Self, String> {
         Ok(Self {
             client: HttpClient::new(&account.client.without_credentials())?,
@@ -125,7 +125,7 @@ impl Aws {
         })
     }
 
-    /// The session that there is, or a new one.
+    /// Returns the cached session, or opens a new one.
     pub(super) async fn session(&self) -> Result<Arc<Session>, String> {
         let kept = self.lock().clone();
         if let Some(session) = kept {
@@ -136,7 +136,7 @@ impl Aws {
         Ok(session)
     }
 
-    /// Looks for keys anew before the next question: who was refused may have been given others since.
+    /// Discards the session after a failure, in case the credentials have changed.
     pub(super) fn forget(&self) {
         *self.lock() = None;
     }
@@ -175,7 +175,7 @@ impl Aws {
         })
     }
 
-    /// Asks a question of a type, with these headers.
+    /// Sends a signed POST request with the given content type and headers.
     pub(super) async fn ask(
         &self,
         session: &Session,

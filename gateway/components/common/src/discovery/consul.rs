@@ -1,4 +1,4 @@
-//! Asks Consul for the instances of its services, again and again.
+//! Discovers targets by polling Consul for service instances.
 //!
 //! ```alloy
 //! discovery.consul "services" {
@@ -21,56 +21,59 @@ use super::{
 };
 use crate::blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments};
 
-/// Services that are asked for at the same time.
+/// Maximum number of services queried concurrently.
 const QUESTIONS_AT_ONCE: usize = 16;
 
-/// The header that says in whose name is asked.
+/// The header that carries the ACL token.
 const TOKEN: &str = "X-Consul-Token";
 
-/// Which services are looked for, and where.
+/// Arguments of `discovery.consul`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Host and port of Consul.
+    /// Address of the Consul server, as `host:port` or as a URL with a scheme and an optional path
+    /// prefix.
     #[attr(default = "localhost:8500")]
     pub server: String,
-    /// Token of Consul's own.
+    /// Consul ACL token.
     #[attr]
     pub token: Option<Secret>,
-    /// Data center to ask about; without it, the server's own.
+    /// Datacenter to query. Defaults to the server's.
     #[attr(default)]
     pub datacenter: String,
-    /// Namespace, which only Consul Enterprise has.
+    /// Namespace to query. Consul Enterprise only.
     #[attr(default)]
     pub namespace: String,
-    /// Administrative partition, which only Consul Enterprise has.
+    /// Admin partition to query. Consul Enterprise only.
     #[attr(default)]
     pub partition: String,
-    /// What stands between the tags in their label, and around them.
+    /// Separator that joins and surrounds the tags in their label.
     #[attr(default = ",")]
     pub tag_separator: String,
-    /// `http` or `https`.
+    /// URL scheme: `http` or `https`. A scheme in `server` overrides it, except that `https` is
+    /// never downgraded.
     #[attr(default = "http")]
     pub scheme: String,
-    /// Name, if there is no block that says in whose name is asked.
+    /// Username for basic authentication, if no other authentication is configured.
     #[attr(default)]
     pub username: String,
     /// Password for `username`.
     #[attr]
     pub password: Option<Secret>,
-    /// Whether a server may answer that is not the leader: much cheaper for Consul, and a little behind.
+    /// Whether to allow responses from servers other than the leader. They are much cheaper for
+    /// Consul, but may be slightly stale.
     #[attr(default = true)]
     pub allow_stale: bool,
-    /// Names of the services; all, if there is none.
+    /// Services to discover. If empty, all services are discovered.
     #[attr(default)]
     pub services: Vec<String>,
-    /// Tags that a service must have, all of them.
+    /// Tags that a service must have. All are required.
     #[attr(default)]
     pub tags: Vec<String>,
-    /// What the metadata of a node must say.
+    /// Node metadata that must match.
     #[attr(default)]
     pub node_meta: BTreeMap<String, String>,
-    /// How often Consul is asked.
+    /// How often to refresh the targets.
     #[attr(default = "30s")]
     pub refresh_interval: Duration,
     #[squash]
@@ -79,10 +82,10 @@ pub struct Arguments {
 
 impl Arguments {
     /// # Errors
-    /// What is wrong: the argument, and a sentence.
+    /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let place = self.client.at(&self.url());
         place.map(drop).map_err(|why| ("server", why))
@@ -93,7 +96,7 @@ impl Arguments {
     }
 }
 
-/// A Consul.
+/// A Consul client.
 #[derive(Debug)]
 pub struct Consul {
     arguments: Arguments,
@@ -101,7 +104,7 @@ pub struct Consul {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.consul` component.
 pub type Component = Looking<Consul>;
 
 impl TargetSource for Consul {
@@ -118,7 +121,7 @@ impl TargetSource for Consul {
                 username: arguments.username.clone(),
             });
         }
-        // As one of the client's headers it goes to no other host.
+        // As a client header, the token is not sent to other hosts after a redirect.
         if let Some(token) = arguments
             .token
             .clone()
@@ -175,7 +178,7 @@ impl Consul {
         ask(&self.client, &url).await
     }
 
-    /// The names of the services that are wanted.
+    /// Returns the names of the matching services.
     async fn services(&self) -> Result<Vec<String>, String> {
         let Arguments { services, tags, .. } = &self.arguments;
         if !services.is_empty() && tags.is_empty() {
@@ -201,7 +204,7 @@ impl Consul {
     }
 }
 
-/// The target that an instance of a service is.
+/// Converts a service instance to a target.
 fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
     let (node, service) = (&found["Node"], &found["Service"]);
     let mut labels = Labels::new("__meta_consul_");
@@ -223,7 +226,7 @@ fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> T
     labels.set_each("metadata_", &node["Meta"]);
     labels.set_each("service_metadata_", &service["Meta"]);
     labels.set_each("tagged_address_", &node["TaggedAddresses"]);
-    // A service may be registered through another node than its own.
+    // A service may have a different address than the node it is registered on.
     let own = text(&service["Address"]);
     let host = if own.is_empty() {
         text(&node["Address"])
@@ -233,7 +236,7 @@ fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> T
     labels.at(&host, text(&service["Port"]))
 }
 
-/// What all checks of an instance say together: the worst of it.
+/// Returns the worst status of an instance's health checks.
 fn health(checks: &Value) -> &'static str {
     let is = |word: &str| list(checks).iter().any(|check| check["Status"] == word);
     let is_maintained = list(checks).iter().any(|check| {

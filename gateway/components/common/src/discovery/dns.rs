@@ -1,4 +1,4 @@
-//! Looks targets up in DNS, again and again.
+//! Discovers targets by periodically querying DNS.
 //!
 //! ```alloy
 //! discovery.dns "api" {
@@ -28,33 +28,33 @@ use super::{
 };
 use crate::meters::counter;
 
-/// Names that one component may look up: each is asked for at each interval.
+/// Maximum number of names per component. Each is queried on every refresh.
 const NAMES_MAX: usize = 10_000;
 
-/// Names that are asked for at the same time, so that a resolver is not flooded.
+/// Maximum number of concurrent lookups, to avoid flooding the resolver.
 const LOOKUPS_AT_ONCE: usize = 16;
 
-/// What to look up.
+/// Arguments of `discovery.dns`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Names to look up.
+    /// DNS names to query.
     #[attr]
     pub names: Vec<String>,
-    /// Port of the targets; SRV records have their own.
+    /// Port to use in target addresses. Ignored for SRV records.
     #[attr(default = 0)]
     pub port: u16,
-    /// How often the names are looked up.
+    /// How often to refresh the targets.
     #[attr(default = "30s")]
     pub refresh_interval: Duration,
-    /// Type of the records: `SRV`, `A`, `AAAA`, `MX` or `NS`, in any case.
+    /// Record type to query: `SRV`, `A`, `AAAA`, `MX` or `NS`. Case-insensitive.
     #[attr(default = "SRV", name = "type")]
     pub kind: String,
 }
 
 impl Arguments {
     /// # Errors
-    /// What is wrong: the argument, and a sentence.
+    /// Fails if an argument is invalid.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         let Some(kind) = record_type(&self.kind) else {
             let why = format!("must be SRV, A, AAAA, MX or NS, not {:?}", self.kind);
@@ -64,7 +64,7 @@ impl Arguments {
             return Err(("port", format!("is required for {kind} records")));
         }
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         if self.names.len() > NAMES_MAX {
             return Err(("names", format!("has more than {NAMES_MAX} names")));
@@ -84,24 +84,24 @@ fn record_type(word: &str) -> Option<RecordType> {
     }
 }
 
-/// Keeps what each name was last found to be.
+/// Queries names and keeps each one's last successful result.
 #[derive(Debug)]
 pub struct Search {
     arguments: Arguments,
     kind: RecordType,
-    /// The targets of each name that was ever answered for.
+    /// The last successful result for each name.
     found: Mutex<BTreeMap<String, Vec<Target>>>,
     meters: Meters,
 }
 
-/// What is counted.
+/// Lookup metrics.
 #[derive(Clone, Debug, Default)]
 pub struct Meters {
     lookups: Counter,
     failures: Counter,
 }
 
-/// Keeps targets up to date with names.
+/// The `discovery.dns` component.
 #[derive(Debug)]
 pub struct Component {
     search: Search,
@@ -115,8 +115,11 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let count = |name, help| counter(&ctx, name, help);
         let meters = Meters {
-            lookups: count("prometheus_sd_dns_lookups", "Names that were looked up"),
-            failures: count("prometheus_sd_dns_lookup_failures", "Lookups that failed"),
+            lookups: count("prometheus_sd_dns_lookups", "DNS lookups performed"),
+            failures: count(
+                "prometheus_sd_dns_lookup_failures",
+                "DNS lookups that failed",
+            ),
         };
         Ok(Self {
             search: Search::new(arguments, meters),
@@ -135,7 +138,7 @@ impl graph::Component for Component {
 }
 
 impl Search {
-    /// A search that has not begun.
+    /// Creates a discoverer without querying.
     pub fn new(arguments: Arguments, meters: Meters) -> Self {
         Self {
             kind: record_type(&arguments.kind).unwrap_or(RecordType::SRV),
@@ -145,17 +148,18 @@ impl Search {
         }
     }
 
-    /// Tells of all targets, again at each interval, until told to stop.
+    /// Reports all targets at every interval until cancelled.
     pub async fn follow(&self, taker: &impl Taker, stop: CancellationToken) {
         every(self.arguments.refresh_interval, stop, || self.look(taker)).await;
     }
 
     async fn look(&self, taker: &impl Taker) {
-        // The system's resolvers may have changed since the last time.
+        // Reload the resolver configuration, which may have changed.
         match Names::of_system() {
             Ok(resolver) => self.look_with(&resolver, taker).await,
             Err(error) => {
-                let message = format!("cannot read the system's resolvers: {error}");
+                let message =
+                    format!("failed to read the system's resolver configuration: {error}");
                 taker.failed(message);
             }
         }
@@ -189,7 +193,7 @@ impl Search {
             }
             Err(error) => {
                 self.meters.failures.inc();
-                Err(format!("cannot look up {} {name}: {error}", self.kind))
+                Err(format!("failed to look up {} {name}: {error}", self.kind))
             }
         }
     }
@@ -199,7 +203,7 @@ impl Search {
     }
 }
 
-/// The target that a record of a name stands for; none for an alias.
+/// Converts a record to a target. Returns `None` for a CNAME.
 fn target(name: &str, data: &RData, port: u16) -> Option<Target> {
     let rooted = |name: &hickory_resolver::proto::rr::Name| {
         let mut text = name.to_string();

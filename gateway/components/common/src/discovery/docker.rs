@@ -1,4 +1,4 @@
-//! Asks a Docker engine for its containers, again and again.
+//! Discovers targets by polling a Docker daemon for containers.
 //!
 //! ```alloy
 //! discovery.docker "containers" {
@@ -19,41 +19,41 @@ use crate::{
     docker::{Host, unused},
 };
 
-/// Which engine is asked, and what becomes a target.
+/// Arguments of `discovery.docker`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Where the engine listens: `unix:///var/run/docker.sock`, `tcp://host:2375`, `http://host:port` or
-    /// `https://host:port`. Only the last two are asked as the arguments and blocks of the HTTP client
-    /// say.
+    /// Address of the Docker daemon: `unix:///var/run/docker.sock`, `tcp://host:2375`,
+    /// `http://host:port` or `https://host:port`. The HTTP client settings apply only to the last
+    /// two.
     #[attr]
     host: String,
-    /// Port of containers that have none.
+    /// Port to use for containers that expose none.
     #[attr(default = 80)]
     port: u16,
-    /// Address of containers that are in the network of their host.
+    /// Host to use for containers in host networking mode.
     #[attr(default = "localhost")]
     host_networking_host: String,
-    /// Whether a container that is in several networks is a target only in the first, by name.
+    /// Whether to use only the alphabetically first network of a container that is in several.
     #[attr(default = true)]
     match_first_network: bool,
-    /// How often the engine is asked. Also how long it may take to answer.
+    /// How often to refresh the targets. Also the request timeout.
     #[attr(default = "1m")]
     refresh_interval: Duration,
     #[squash]
     client: HttpClientArguments,
-    /// Which containers the engine lists.
+    /// Filters the list of containers.
     #[block]
     filter: Vec<Filter>,
 }
 
-/// A filter of the engine's list of containers.
+/// A Docker API filter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Filter {
-    /// The filter's name, as the engine's API has it.
+    /// Name of the filter in the Docker API.
     #[attr]
     pub(super) name: String,
-    /// Of these one must fit.
+    /// Values to filter by. Any of them matches.
     #[attr]
     pub(super) values: Vec<String>,
 }
@@ -61,7 +61,7 @@ pub struct Filter {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let host = Host::parse(&self.host);
         host.map(drop).map_err(|why| ("host", why))
@@ -81,7 +81,7 @@ impl Arguments {
     }
 }
 
-/// An engine.
+/// A Docker daemon client.
 #[derive(Debug)]
 pub struct Engine {
     host: Host,
@@ -89,7 +89,7 @@ pub struct Engine {
     arguments: Arguments,
 }
 
-/// The component.
+/// The `discovery.docker` component.
 pub type Component = Looking<Engine>;
 
 impl TargetSource for Engine {
@@ -111,7 +111,7 @@ impl TargetSource for Engine {
     async fn targets(&self) -> Result<Vec<Target>, String> {
         let place = &self.arguments.host;
         let failed =
-            |why| format!("cannot list the containers of the Docker engine {place}: {why}");
+            |why| format!("failed to list containers from the Docker daemon at {place}: {why}");
         self.ask().await.map_err(failed)
     }
 }
@@ -125,7 +125,8 @@ impl Engine {
         let containers = engine.list_containers(Some(containers.build())).await;
         let containers = containers.map_err(sentence)?;
         let networks = engine.list_networks(None::<ListNetworksOptions>).await;
-        let networks = networks.map_err(|error| format!("its networks: {}", sentence(error)))?;
+        let networks =
+            networks.map_err(|error| format!("failed to list networks: {}", sentence(error)))?;
         Ok(labels::targets(&self.arguments, &containers, &networks))
     }
 }

@@ -1,4 +1,4 @@
-//! Asks a Docker engine for what runs in its swarm, again and again.
+//! Discovers targets by polling a Docker Swarm manager for services, tasks or nodes.
 //!
 //! ```alloy
 //! discovery.dockerswarm "tasks" {
@@ -27,41 +27,41 @@ use crate::{
     docker::{Host, unused},
 };
 
-/// What is looked for, and which engine is asked.
+/// Arguments of `discovery.dockerswarm`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Where the engine listens: `unix:///var/run/docker.sock`, `tcp://host:2375`, `http://host:port` or
-    /// `https://host:port`. Only the last two are asked as the arguments and blocks of the HTTP client
-    /// say.
+    /// Address of the Docker daemon: `unix:///var/run/docker.sock`, `tcp://host:2375`,
+    /// `http://host:port` or `https://host:port`. The HTTP client settings apply only to the last
+    /// two.
     #[attr]
     host: String,
-    /// What becomes a target: `services`, `tasks` or `nodes`.
+    /// Type of target to discover: `services`, `tasks` or `nodes`.
     #[attr]
     role: Role,
-    /// Port of nodes, and of what has no published port.
+    /// Port to use for nodes, and for services and tasks without published ports.
     #[attr(default = 80)]
     port: u16,
-    /// How often the engine is asked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     refresh_interval: Duration,
     #[squash]
     client: HttpClientArguments,
-    /// Which of them the engine lists.
+    /// Filters the list of services, tasks or nodes.
     #[block]
     filter: Vec<Filter>,
 }
 
-/// What becomes a target.
+/// The type of target to discover.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Each published port of each service, at its virtual addresses.
+    /// One target per published port and virtual IP of each service.
     #[keyword("services")]
     Services,
-    /// Each published port of each task.
+    /// One target per published port of each task.
     #[keyword("tasks")]
     Tasks,
-    /// Each node.
+    /// One target per node.
     #[keyword("nodes")]
     Nodes,
 }
@@ -69,7 +69,7 @@ pub enum Role {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let host = Host::parse(&self.host);
         host.map(drop).map_err(|why| ("host", why))
@@ -80,7 +80,7 @@ impl Arguments {
     }
 }
 
-/// The engine of a manager.
+/// A client for a Swarm manager.
 #[derive(Debug)]
 pub struct Swarm {
     arguments: Arguments,
@@ -88,7 +88,7 @@ pub struct Swarm {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.dockerswarm` component.
 pub type Component = Looking<Swarm>;
 
 impl TargetSource for Swarm {
@@ -151,7 +151,7 @@ impl Swarm {
         let path = format!("/{what}?filters={filters}");
         let failed = |why: String| {
             format!(
-                "cannot list the {what} of the swarm at {}: {why}",
+                "failed to list Swarm {what} at {}: {why}",
                 self.arguments.host
             )
         };
@@ -169,12 +169,12 @@ impl Swarm {
                 let why = answer
                     .map(|answer| text(&answer["message"]))
                     .unwrap_or_default();
-                Err(failed(format!("it answered {} {why}", head.status)))
+                Err(failed(format!("daemon returned {} {why}", head.status)))
             }
         }
     }
 
-    /// The labels of the networks by their ids.
+    /// Returns the labels of each network by ID.
     async fn networks(&self) -> Result<HashMap<String, Labels>, String> {
         let networks = self.ask("networks", false).await?;
         let labels = |network: &Value| {
@@ -204,13 +204,13 @@ fn by_id(found: &Value) -> HashMap<String, Value> {
     found.map(|one| (text(&one["ID"]), one.clone())).collect()
 }
 
-/// An address without the length of its network's prefix.
+/// Strips the prefix length from a CIDR address.
 fn bare(address: &Value) -> String {
     let address = text(address);
     address.split('/').next().unwrap_or_default().to_owned()
 }
 
-/// The ports of a service or a task at which targets listen.
+/// Returns the published TCP ports of a service or task.
 fn published(ports: &Value) -> impl Iterator<Item = &Value> {
     list(ports).iter().filter(|port| port["Protocol"] == "tcp")
 }
@@ -240,7 +240,7 @@ fn node(node: &Value) -> Labels {
     labels
 }
 
-/// The same with what is said of a node alone, where it is a target itself.
+/// Returns a node's labels plus those that only the `nodes` role has.
 fn manager(found: &Value) -> Labels {
     let mut labels = node(found);
     let version = &found["Description"]["Engine"]["EngineVersion"];
@@ -308,7 +308,7 @@ fn service_targets(found: &Value, networks: &HashMap<String, Labels>, port: u16)
 
 // === tasks ===
 
-/// What tasks belong to.
+/// The objects that tasks refer to.
 struct Around {
     services: HashMap<String, Value>,
     nodes: HashMap<String, Value>,
@@ -322,7 +322,7 @@ impl Around {
         common.set("task_id", &task["ID"]);
         common.set("task_desired_state", &task["DesiredState"]);
         common.set("task_state", &status["State"]);
-        // That of a global service is none, which is 0.
+        // Tasks of global services have no slot, which is reported as 0.
         common.set_text(
             "task_slot",
             task["Slot"].as_i64().unwrap_or_default().to_string(),

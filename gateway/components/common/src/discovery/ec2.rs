@@ -1,7 +1,7 @@
-//! Asks Amazon EC2 for its instances, again and again.
+//! Discovers targets by polling Amazon EC2 for instances.
 //!
-//! The keys need the permission `ec2:DescribeInstances`. With `ec2:DescribeAvailabilityZones` targets have the id
-//! of their zone, too.
+//! The credentials need the `ec2:DescribeInstances` permission. With
+//! `ec2:DescribeAvailabilityZones`, targets also get their availability zone ID.
 //!
 //! ```alloy
 //! discovery.ec2 "instances" {
@@ -33,14 +33,14 @@ use super::{
     source::{Looking, TargetSource},
 };
 
-/// Instances in an answer, the most that there may be. Without a number AWS tries to give all at once, and fails
-/// where there are very many.
+/// The maximum page size. Without one, EC2 tries to return all instances at once and fails in large
+/// accounts.
 const PAGE: &str = "1000";
 
-/// The version of the questions.
+/// The EC2 API version.
 const VERSION: &str = "2016-11-15";
 
-/// Network cards of an instance at most, far above what any has.
+/// Maximum network interface index, far above any real one.
 const CARDS_MAX: usize = 1000;
 
 const EC2: Service = Service {
@@ -48,24 +48,24 @@ const EC2: Service = Service {
     host: "ec2",
 };
 
-/// Which instances are looked for, and in whose name.
+/// Arguments of `discovery.ec2`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     #[squash]
     pub account: Account,
-    /// Which of them AWS lists: those that all filters let through.
+    /// Filters the list of instances. All filters must match.
     #[block]
     pub filter: Vec<Filter>,
 }
 
-/// A filter of the list of instances.
+/// An EC2 API filter.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Filter {
-    /// The filter's name, as the API of EC2 has it: `tag:team`, `instance-state-name`.
+    /// Name of the filter in the EC2 API, such as `tag:team` or `instance-state-name`.
     #[attr]
     pub name: String,
-    /// Of these one must fit.
+    /// Values to filter by. Any of them matches.
     #[attr]
     pub values: Vec<String>,
 }
@@ -73,25 +73,25 @@ pub struct Filter {
 impl Filter {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.values.is_empty() {
-            true => Err(("values", "names none".to_owned())),
+            true => Err(("values", "must not be empty".to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// The ids of availability zones, which are called otherwise in each account.
+/// Availability zone IDs by name. Names differ between accounts.
 type Zones = BTreeMap<String, String>;
 
-/// The instances of a region.
+/// An EC2 client for one region.
 #[derive(Debug)]
 pub struct Ec2 {
     aws: Aws,
     filter: Vec<Filter>,
-    /// Asked for until there is an answer: they do not change.
+    /// Cached after the first success, because zones do not change.
     zones: Mutex<Option<Arc<Zones>>>,
 }
 
-/// The component.
+/// The `discovery.ec2` component.
 pub type Component = Looking<Ec2>;
 
 impl TargetSource for Ec2 {
@@ -153,7 +153,7 @@ impl Ec2 {
         Ok(targets)
     }
 
-    /// The zones; none while they are not told, which not everyone is.
+    /// Returns the zones, or an empty map if the request fails, for example for lack of permission.
     async fn zones(&self, session: &Session) -> Arc<Zones> {
         let lock = || self.zones.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = lock().clone();
@@ -170,7 +170,7 @@ impl Ec2 {
                 zones
             }
             Err(why) => {
-                tracing::debug!("targets have no ids of availability zones: {why}");
+                tracing::debug!("failed to get availability zone IDs: {why}");
                 Arc::default()
             }
         }
@@ -194,19 +194,17 @@ impl Ec2 {
         if !answer.status().is_success() {
             let error = &said.unwrap_or_default()["Errors"]["Error"];
             return Err(format!(
-                "EC2 answered {} to {action}: {} {}",
+                "EC2 returned {} for {action}: {} {}",
                 answer.status(),
                 text(&error["Code"]),
                 text(&error["Message"])
             ));
         }
-        said.map_err(|why| {
-            format!("the answer of EC2 to {action} is not what was asked for: {why}")
-        })
+        said.map_err(|why| format!("invalid EC2 response to {action}: {why}"))
     }
 }
 
-/// The addresses of IPv6 that an instance has: the main ones by the number of their cards, and all.
+/// Returns an instance's primary IPv6 addresses by interface index, and all its IPv6 addresses.
 fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
     let (mut main, mut all) = (Vec::new(), Vec::new());
     for card in cards {
@@ -225,7 +223,8 @@ fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
     (main, all)
 }
 
-/// The target that an instance is. One that has ended has no address, and is none.
+/// Converts an instance to a target. Returns `None` for terminated instances, which have no
+/// address.
 fn target(mut labels: Labels, instance: &Value, zones: &Zones, port: u16) -> Option<Target> {
     let cards = match &instance["vpcId"] {
         Value::Null => &[],

@@ -1,4 +1,4 @@
-//! Asks Eureka for the instances of its applications, again and again.
+//! Discovers targets by polling Eureka for application instances.
 //!
 //! ```alloy
 //! discovery.eureka "apps" {
@@ -18,14 +18,14 @@ use super::{
 };
 use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
-/// Which Eureka is asked.
+/// Arguments of `discovery.eureka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// URL of the server, mostly with `/eureka` or `/eureka/v2` at its end.
+    /// URL of the Eureka server. It usually ends with `/eureka` or `/eureka/v2`.
     #[attr]
     server: String,
-    /// How often it is asked.
+    /// How often to refresh the targets.
     #[attr(default = "30s")]
     refresh_interval: Duration,
     #[squash]
@@ -35,14 +35,14 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let place = self.client.at(&self.server);
         place.map(drop).map_err(|why| ("server", why))
     }
 }
 
-/// A Eureka.
+/// A Eureka client.
 #[derive(Debug)]
 pub struct Eureka {
     interval: Duration,
@@ -50,7 +50,7 @@ pub struct Eureka {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.eureka` component.
 pub type Component = Looking<Eureka>;
 
 impl TargetSource for Eureka {
@@ -82,7 +82,7 @@ impl TargetSource for Eureka {
     }
 }
 
-/// What may be one or a list: Eureka makes its JSON of XML.
+/// Iterates over a single value or an array. Eureka derives its JSON from XML, so either can occur.
 fn some(value: &Value) -> impl Iterator<Item = &Value> {
     match value {
         Value::Array(values) => values.iter(),
@@ -91,7 +91,7 @@ fn some(value: &Value) -> impl Iterator<Item = &Value> {
     }
 }
 
-/// The target that an instance is.
+/// Converts an instance to a target.
 fn target(app: &Value, instance: &Value) -> Target {
     let mut labels = Labels::new("__meta_eureka_app_");
     labels.set("name", app);
@@ -122,7 +122,7 @@ fn target(app: &Value, instance: &Value) -> Target {
         labels.set_each("instance_datacenterinfo_metadata_", &center["metadata"]);
     }
     let mut metadata = instance["metadata"].clone();
-    // The class of an empty element is no metadata.
+    // Skip attributes such as the `@class` of an empty element.
     if let Some(fields) = metadata.as_object_mut() {
         fields.retain(|name, _| !name.starts_with('@'));
     }

@@ -1,8 +1,8 @@
-//! Reads targets from files, and keeps up with their changes.
+//! Reads targets from files and reloads them when they change.
 //!
-//! The folders of the files are watched, because files are rarely rewritten in place; besides, all is
-//! read again at each interval. A file that cannot be read keeps the targets that it had; one that is
-//! gone has none.
+//! The parent directories are watched, because files are usually replaced rather than rewritten.
+//! All files are also reread at every refresh interval. An unreadable file keeps its previous
+//! targets; a deleted file loses them.
 //!
 //! ```alloy
 //! discovery.file "hosts" {
@@ -36,27 +36,27 @@ use crate::{
     watch::{Detector, Watch},
 };
 
-/// Files that one component reads.
+/// Maximum number of files per component.
 const FILES_MAX: usize = 10_000;
 
-/// The files.
+/// Arguments of `discovery.file`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Paths of files with target groups, in JSON or, where they end with `.yml` or `.yaml`, in YAML.
-    /// In a path `*` stands for any letters, `?` for one, and `[ab]` for one of these, but never for a slash.
+    /// Files with target groups, in JSON, or in YAML if they end with `.yml` or `.yaml`. Paths may
+    /// contain the globs `*`, `?` and `[ab]`, which never match a slash.
     #[attr]
     files: Vec<String>,
-    /// How often the files are read even if nothing was seen to change.
+    /// How often to reread the files even if no change was detected.
     #[attr(default = "5m")]
     refresh_interval: Duration,
 }
 
 impl Arguments {
-    /// These files.
+    /// Creates validated arguments.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Fails if a path or the interval is invalid.
     pub fn new(files: Vec<String>, refresh_interval: Duration) -> Result<Self, String> {
         let arguments = Self {
             files,
@@ -69,21 +69,21 @@ impl Arguments {
 
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         for file in &self.files {
-            Pattern::new(file).map_err(|why| ("files", format!("has {file:?}, {why}")))?;
+            Pattern::new(file).map_err(|why| ("files", format!("contains {file:?}, {why}")))?;
         }
         Ok(())
     }
 }
 
-/// A path, or those that match one.
+/// A path or glob.
 #[derive(Clone, Debug)]
 struct Pattern {
     path: PathBuf,
     glob: Glob,
-    /// The folder in which all of them are.
+    /// The directory that contains all matches.
     folder: PathBuf,
 }
 
@@ -105,7 +105,7 @@ impl Pattern {
         })
     }
 
-    /// Adds the files that there are.
+    /// Adds the matching files to `paths`.
     fn expand(&self, paths: &mut BTreeSet<PathBuf>) -> Result<(), String> {
         if self.path.exists() {
             paths.insert(self.path.clone());
@@ -114,29 +114,29 @@ impl Pattern {
         match std::fs::read_dir(&self.folder) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 let folder = self.folder.display();
-                return Err(format!("cannot list {folder}: {error}"));
+                return Err(format!("failed to list {folder}: {error}"));
             }
             _ => paths.extend(self.glob.files()),
         }
         match paths.len() > FILES_MAX {
-            true => Err(format!("more than {FILES_MAX} files are meant")),
+            true => Err(format!("more than {FILES_MAX} files match")),
             false => Ok(()),
         }
     }
 }
 
-/// Keeps the targets that each file was last found to have.
+/// Reads the files and keeps each one's last valid targets.
 #[derive(Debug)]
 pub struct Search {
     arguments: Arguments,
     patterns: Vec<Pattern>,
     found: Mutex<BTreeMap<PathBuf, Vec<Target>>>,
     errors: Counter,
-    /// The component that looks for them.
+    /// The ID of the owning component.
     id: Arc<str>,
 }
 
-/// Keeps targets up to date with files.
+/// The `discovery.file` component.
 #[derive(Debug)]
 pub struct Component {
     search: Arc<Search>,
@@ -151,7 +151,7 @@ impl graph::Component for Component {
         let errors = counter(
             &ctx,
             "prometheus_sd_file_read_errors",
-            "Files with targets that could not be read",
+            "Target files that could not be read",
         );
         Ok(Self {
             search: Arc::new(Search::new(arguments, ctx.id().clone(), errors)?),
@@ -171,7 +171,7 @@ impl graph::Component for Component {
     }
 }
 
-/// Waits until something has changed in one of the folders, or it is time to look again.
+/// Waits for a change in any directory, or for the refresh interval.
 async fn any_changed(watches: &mut [Watch]) {
     if watches.is_empty() {
         return std::future::pending().await;
@@ -181,10 +181,10 @@ async fn any_changed(watches: &mut [Watch]) {
 }
 
 impl Search {
-    /// A search that has not begun.
+    /// Creates a discoverer without reading.
     ///
     /// # Errors
-    /// What is wrong with a path.
+    /// Fails if a path is invalid.
     pub fn new(arguments: Arguments, id: Arc<str>, errors: Counter) -> Result<Self, String> {
         let patterns = arguments.files.iter().map(|file| Pattern::new(file));
         let patterns: Result<Vec<Pattern>, String> = patterns.collect();
@@ -197,7 +197,7 @@ impl Search {
         })
     }
 
-    /// Tells of all targets, again after each change, for ever.
+    /// Reports all targets now and after every change.
     pub async fn follow(self: &Arc<Self>, taker: &impl Taker) -> Infallible {
         let interval = self.arguments.refresh_interval;
         let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
@@ -206,21 +206,22 @@ impl Search {
         loop {
             let this = self.clone();
             let read = tokio::task::spawn_blocking(move || this.read()).await;
-            let problems = read.unwrap_or_else(|error| vec![format!("reading failed: {error}")]);
+            let problems =
+                read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
             let targets = self.lock().values().flatten().cloned().collect();
             taker.take(targets, problems.into_iter().next());
             any_changed(&mut watches).await;
         }
     }
 
-    /// Reads all files. What went wrong.
+    /// Reads all files and returns the errors.
     fn read(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let mut paths = BTreeSet::new();
         for pattern in &self.patterns {
             problems.extend(pattern.expand(&mut paths).err());
         }
-        // Without a list of what is there, nobody can say what is gone.
+        // Without a complete listing, deleted files cannot be detected.
         let is_complete = problems.is_empty();
         let mut fresh = BTreeMap::new();
         for path in &paths {
@@ -245,16 +246,18 @@ impl Search {
     }
 }
 
-/// The targets in a file.
+/// Reads the targets in one file.
 fn read(path: &Path) -> Result<Vec<Target>, String> {
-    let failed = |why: String| format!("cannot read targets from {}: {why}", path.display());
+    let failed = |why: String| format!("failed to read targets from {}: {why}", path.display());
     let file = std::fs::File::open(path).map_err(|error| failed(error.to_string()))?;
     let mut text = Vec::new();
     file.take(SOURCE_BYTES_MAX as u64 + 1)
         .read_to_end(&mut text)
         .map_err(|error| failed(error.to_string()))?;
     if text.len() > SOURCE_BYTES_MAX {
-        return Err(failed(format!("it has more than {SOURCE_BYTES_MAX} bytes")));
+        return Err(failed(format!(
+            "file is larger than {SOURCE_BYTES_MAX} bytes"
+        )));
     }
     let place = absolute(path).unwrap_or_else(|_| path.to_owned());
     let source = Source {
@@ -282,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_matched_as_go_does() {
+    fn globs_match_like_go() {
         let folder = tempfile::tempdir().unwrap();
         let files = ["a_1.json", "a_2.json", "b.YAML", "team/a_1.yml", "x[1].yml"];
         std::fs::create_dir(folder.path().join("team")).unwrap();
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_targets_or_an_error() {
+    fn read_returns_targets_or_an_error() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("t.json");
         assert!(read(&path).unwrap_err().contains("t.json"));

@@ -1,5 +1,5 @@
-//! What all components that find targets do with them: they look again at each interval, keep the last
-//! good ones while nothing can be found out, and tell others only of a change.
+//! Behavior shared by all discovery components: refresh at an interval, keep the last good targets
+//! on failure, and publish only changes.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -15,27 +15,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::Exports;
 
-/// Who is told of targets.
+/// Receives the results of a discoverer.
 pub trait Taker: Send + Sync {
-    /// Takes what was found. With a problem some of it is older than the rest.
+    /// Receives the current targets. If there is a `problem`, some of them are stale.
     fn take(&self, targets: Vec<Target>, problem: Option<String>);
 
-    /// Nothing could be found out; what was found before stays.
+    /// Reports a failed refresh. The previous targets remain.
     fn failed(&self, message: String);
 }
 
-/// The targets of a component, kept over changes of its arguments: until the next instance has found
-/// some, what is scraped goes on.
+/// Publishes a component's targets. They survive a reload, so scraping continues until the first
+/// refresh.
 #[derive(Debug)]
 pub(super) struct Finder {
     refresh: Arc<Refresh>,
-    /// What was said last of what cannot be found out: it is the same at each look, and said once.
+    /// The last logged error, so that a repeated one is logged only once.
     said: Mutex<Option<String>>,
     ctx: ComponentContext,
 }
 
 impl Finder {
-    /// The finder of a component.
     pub(super) fn new(ctx: ComponentContext) -> Self {
         Self {
             refresh: ctx.reload_state(),
@@ -44,7 +43,7 @@ impl Finder {
         }
     }
 
-    /// What the component exports now.
+    /// The component's current exports.
     pub(super) fn exports(&self) -> Exports {
         Exports {
             targets: self.refresh.targets(),
@@ -57,7 +56,7 @@ impl Taker for Finder {
         let count = targets.len();
         if count > TARGETS_MAX {
             return self.failed(format!(
-                "there are more than {TARGETS_MAX} targets: spread them over several components"
+                "more than {TARGETS_MAX} targets; split them across several components"
             ));
         }
         if self.refresh.take(targets) {
@@ -76,7 +75,7 @@ impl Taker for Finder {
     fn failed(&self, message: String) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         if said.as_ref() != Some(&message) {
-            tracing::warn!(component = %self.ctx.id(), "{message}; the last targets stay");
+            tracing::warn!(component = %self.ctx.id(), "{message}; keeping the previous targets");
             *said = Some(message.clone());
         }
         drop(said);
@@ -84,7 +83,7 @@ impl Taker for Finder {
     }
 }
 
-/// Looks at once, and then at each interval after the last look, until told to stop.
+/// Refreshes immediately and then at every interval, until cancelled.
 pub(super) async fn every<F: Future<Output = ()>>(
     refresh_interval: Duration,
     stop: CancellationToken,

@@ -1,4 +1,4 @@
-//! Asks a web server for targets, again and again.
+//! Discovers targets by polling an HTTP endpoint.
 //!
 //! ```alloy
 //! discovery.http "inventory" {
@@ -15,29 +15,29 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use super::source::{Looking, TargetSource};
 use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
-/// Tells the server how often it will be asked, as Prometheus does.
+/// The header with which Prometheus announces its refresh interval.
 const INTERVAL_HEADER: HeaderName =
     HeaderName::from_static("x-prometheus-refresh-interval-seconds");
 
-/// Where targets are listed.
+/// Arguments of `discovery.http`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     #[squash]
     client: HttpClientArguments,
-    /// How often the server is asked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     refresh_interval: Duration,
-    /// Where it is asked; the answer is a list of target groups in JSON.
+    /// URL that returns a JSON list of target groups.
     #[attr]
     url: String,
 }
 
 impl Arguments {
-    /// A list at a URL that is asked for with this client.
+    /// Creates validated arguments.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the URL or the interval is invalid.
     pub fn new(
         url: String,
         refresh_interval: Duration,
@@ -55,15 +55,19 @@ impl Arguments {
 
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.refresh_interval.is_zero() {
-            true => Err(("refresh_interval", "must be above zero".to_owned())),
+            true => Err(("refresh_interval", "must be greater than 0".to_owned())),
             false => Ok(()),
         }
     }
 
-    /// A variable that is not set must not keep everything else from working.
+    /// An invalid URL is only a warning, so that an unset environment variable does not break the
+    /// rest of the configuration.
     fn warnings(&self) -> Option<(&'static str, String)> {
         let (argument, why) = self.place().err()?;
-        Some((argument, format!("{why}; there are no targets without it")))
+        Some((
+            argument,
+            format!("{why}; no targets are discovered until the URL is fixed"),
+        ))
     }
 
     fn place(&self) -> Result<(Uri, HttpClientArguments), (&'static str, String)> {
@@ -71,7 +75,7 @@ impl Arguments {
     }
 }
 
-/// A web server.
+/// A client for an HTTP discovery endpoint.
 #[derive(Debug)]
 pub struct Http {
     arguments: Arguments,
@@ -79,7 +83,7 @@ pub struct Http {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.http` component.
 pub type Component = Looking<Http>;
 
 impl TargetSource for Http {
@@ -115,16 +119,16 @@ impl TargetSource for Http {
             .get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
         let answer = answer.await?;
         if answer.status() != StatusCode::OK {
-            return Err(format!("{url} answered {}", answer.status()));
+            return Err(format!("{url} returned {}", answer.status()));
         }
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         if !is_json(kind) {
             return Err(format!(
-                "{url} answered with {kind:?} and not with application/json"
+                "{url} returned the content type {kind:?}, expected application/json"
             ));
         }
-        // As it is written, but for a password in it.
+        // Use the URL as configured, unless it may contain a password.
         let label = match self.arguments.url.contains('@') {
             true => url.to_string(),
             false => self.arguments.url.clone(),
@@ -133,11 +137,12 @@ impl TargetSource for Http {
             label: "__meta_url",
             value: &label,
         };
-        parse_json(answer.body(), source).map_err(|error| format!("the answer of {url}: {error}"))
+        parse_json(answer.body(), source)
+            .map_err(|error| format!("invalid response from {url}: {error}"))
     }
 }
 
-/// Whether a content type is JSON, in UTF-8 if it says so.
+/// Whether a content type is JSON with no charset or with UTF-8.
 fn is_json(kind: &str) -> bool {
     let mut parts = kind.split(';').map(|part| part.trim().to_ascii_lowercase());
     parts.next().as_deref() == Some("application/json")
@@ -149,8 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_url_there_are_no_targets() {
-        for (url, why) in [("", "is no URL"), ("ftp://h", "must begin with http")] {
+    fn invalid_url_warns_and_yields_no_targets() {
+        for (url, why) in [
+            ("", "is not a valid URL"),
+            ("ftp://h", "must start with http"),
+        ] {
             let text = format!("url = {url:?}");
             let said = crate::testing::warnings::<Arguments>(&text);
             assert!(said[0].contains(why), "{said:?}");
@@ -160,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_json_is_read() {
+    fn only_json_content_type_is_accepted() {
         for kind in [
             "application/json",
             "application/JSON; charset=UTF-8",

@@ -1,4 +1,4 @@
-//! Answers in JSON, and labels made of them.
+//! Helpers for discoverers that turn JSON responses into labels.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::blocks::http_client::HttpClient;
 
-/// Asks for what is at a URL. Whoever asks bounds the time.
+/// Fetches JSON from a URL. The caller applies the timeout.
 ///
 /// # Errors
-/// If there is no answer, or another one than JSON.
+/// Fails if the request fails or the response is not JSON.
 pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, String> {
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
@@ -19,22 +19,22 @@ pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, String>
     read(url, &answer.await?)
 }
 
-/// What an answer says.
+/// Parses a JSON response.
 ///
 /// # Errors
-/// If that is not what was asked for.
+/// Fails on an error status or invalid JSON.
 pub(super) fn read(url: &Uri, answer: &http::Response<bytes::Bytes>) -> Result<Value, String> {
     if !answer.status().is_success() {
-        return Err(format!("{url} answered {}", answer.status()));
+        return Err(format!("{url} returned {}", answer.status()));
     }
     serde_json::from_slice(answer.body())
-        .map_err(|error| format!("the answer of {url} is not what was asked for: {error}"))
+        .map_err(|error| format!("invalid response from {url}: {error}"))
 }
 
-/// A URL below another one, with these parameters.
+/// Appends a path and query parameters to a base URL.
 ///
 /// # Errors
-/// If it would be none.
+/// Fails if the result is invalid.
 pub(super) fn below(base: &Uri, path: &str, parameters: &[(&str, &str)]) -> Result<Uri, String> {
     let encode = |text: &str| {
         percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
@@ -45,15 +45,16 @@ pub(super) fn below(base: &Uri, path: &str, parameters: &[(&str, &str)]) -> Resu
     let base = base.to_string();
     let mark = if query.is_empty() { "" } else { "?" };
     let text = format!("{}{path}{mark}{query}", base.trim_end_matches('/'));
-    text.parse().map_err(|_| format!("{text} is no URL"))
+    text.parse()
+        .map_err(|_| format!("{text} is not a valid URL"))
 }
 
-/// The elements of a list; none if it is none.
+/// Returns an array's elements, or none for other values.
 pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A value as a text; nothing where there is none.
+/// Converts a value to a string. Null becomes empty.
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -62,14 +63,14 @@ pub(super) fn text(value: &Value) -> String {
     }
 }
 
-/// Texts with a separator between them and around all, so that an expression can look for one of them
-/// wherever it stands.
+/// Joins values and also surrounds them with the separator, so that a regular expression can match
+/// any of them regardless of position.
 pub(super) fn joined(values: &Value, separator: &str) -> String {
     let texts: Vec<_> = list(values).iter().map(text).collect();
     format!("{separator}{}{separator}", texts.join(separator))
 }
 
-/// Labels in the making, whose names begin alike.
+/// Builds a target's labels, which share a prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Labels {
     beginning: &'static str,
@@ -82,12 +83,12 @@ impl Labels {
         Self { beginning, all }
     }
 
-    /// Sets a label to a value, as a text.
+    /// Sets a label to a JSON value.
     pub(super) fn set(&mut self, name: &str, value: &Value) {
         self.set_text(name, text(value));
     }
 
-    /// Sets a label to a value, if there is something in it.
+    /// Sets a label unless the value is empty.
     pub(super) fn set_some(&mut self, name: &str, value: &Value) {
         let text = text(value);
         if !text.is_empty() {
@@ -100,26 +101,26 @@ impl Labels {
         self.all.push((name, value.into()));
     }
 
-    /// Sets a label for each field of an object, called after it.
+    /// Sets one label per field of an object.
     pub(super) fn set_each(&mut self, name: &str, fields: &Value) {
         for (field, value) in fields.as_object().into_iter().flatten() {
             self.set(&format!("{name}{}", sanitize(field)), value);
         }
     }
 
-    /// Adds others, which count where both have one.
+    /// Adds other labels, which take precedence.
     pub(super) fn extend(&mut self, others: &Self) {
         self.all.extend(others.all.iter().cloned());
     }
 
-    /// The target at this place that has these labels.
+    /// Builds the target with the given address.
     pub(super) fn at(mut self, host: &str, port: impl std::fmt::Display) -> Target {
         let address = join_host_port(host, port);
         self.all.push(("__address__".to_owned(), address));
         Target::new(self.all)
     }
 
-    /// The target with one more label, which is called as it stands here.
+    /// Adds a label without the prefix.
     pub(super) fn with(mut self, name: &str, value: impl Into<String>) -> Self {
         self.all.push((name.to_owned(), value.into()));
         self

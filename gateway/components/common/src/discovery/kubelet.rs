@@ -1,4 +1,4 @@
-//! Asks the kubelet of a node for its pods, again and again.
+//! Discovers targets by polling a node's kubelet for pods.
 //!
 //! ```alloy
 //! discovery.kubelet "pods" {
@@ -23,17 +23,17 @@ use crate::{
     kubernetes::{pod::Pod, pod_object::PodObject, watch::Kept},
 };
 
-/// Which kubelet is asked.
+/// Arguments of `discovery.kubelet`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// URL of the kubelet.
     #[attr(default = "https://localhost:10250")]
     url: String,
-    /// How often it is asked.
+    /// How often to refresh the targets.
     #[attr(default = "5s")]
     refresh_interval: Duration,
-    /// Namespaces of the pods; all, if there is none.
+    /// Namespaces to discover pods in. If empty, all namespaces are used.
     #[attr(default)]
     namespaces: Vec<String>,
     #[squash]
@@ -43,14 +43,14 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let place = self.client.at(&self.url);
         place.map(drop).map_err(|why| ("url", why))
     }
 }
 
-/// A kubelet.
+/// A kubelet client.
 #[derive(Debug)]
 pub struct Kubelet {
     arguments: Arguments,
@@ -58,7 +58,7 @@ pub struct Kubelet {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.kubelet` component.
 pub type Component = Looking<Kubelet>;
 
 #[derive(Deserialize)]
@@ -86,8 +86,12 @@ impl TargetSource for Kubelet {
 
     async fn targets(&self) -> Result<Vec<Target>, String> {
         let found = ask(&self.client, &self.url).await?;
-        let found: Pods = serde_json::from_value(found)
-            .map_err(|error| format!("the answer of {} is no list of pods: {error}", self.url))?;
+        let found: Pods = serde_json::from_value(found).map_err(|error| {
+            format!(
+                "response from {} is not a valid pod list: {error}",
+                self.url
+            )
+        })?;
         let wanted = &self.arguments.namespaces;
         let is_wanted =
             |pod: &Pod| wanted.is_empty() || wanted.iter().any(|wanted| **wanted == *pod.namespace);

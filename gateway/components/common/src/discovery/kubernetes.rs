@@ -1,7 +1,8 @@
-//! Watches the objects of a Kubernetes cluster that can be scraped.
+//! Discovers targets by watching Kubernetes objects.
 //!
-//! Objects are kept as they are, and all targets are made anew when something has changed: an object
-//! may be behind targets of many others, and in a large cluster something changes all the time.
+//! Objects are cached, and the target list is rebuilt after changes instead of being updated
+//! incrementally: one object can affect the targets of many others, and large clusters change
+//! constantly.
 //!
 //! ```alloy
 //! discovery.kubernetes "pods" {
@@ -39,74 +40,79 @@ pub use role::{Marks, Role};
 pub use search::{Meters, Search};
 pub use world::World;
 
-/// Namespaces that one component may name: each is a watch for each kind of objects.
+/// Maximum number of namespaces per component. Each needs one watch per object kind.
 const NAMESPACES_MAX: usize = 1_000;
 
-/// What becomes a target, and how the cluster is reached: without `api_server` and `kubeconfig_file`
-/// it is the one that Corten runs in.
+/// Arguments of `discovery.kubernetes`. Without `api_server` and `kubeconfig_file`, the in-cluster
+/// configuration is used.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// What becomes a target: `node`, `pod`, `service`, `endpoints`, `endpointslice` or `ingress`.
+    /// Type of object to discover: `node`, `pod`, `service`, `endpoints`, `endpointslice` or
+    /// `ingress`.
     #[attr]
     pub role: Role,
     #[squash]
     pub server: ServerArguments,
-    /// Which namespaces are looked at.
+    /// Restricts discovery to some namespaces.
     #[block(default)]
     pub namespaces: Namespaces,
-    /// Which objects are looked at, for each kind. Of several for one role the last counts.
+    /// Filters objects by label and field selectors. If a role has several blocks, the last one
+    /// wins.
     #[block]
     pub selectors: Vec<SelectorArguments>,
-    /// What else is said of targets.
+    /// Adds node or namespace metadata to targets.
     #[block(default)]
     pub attach_metadata: AttachMetadata,
 }
 
-/// Which namespaces are looked at: all of them, if none is named.
+/// The namespaces to watch. If none is listed, all are watched.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Namespaces {
-    /// Whether the one of Corten's own pod is.
+    /// Whether to include the namespace that Corten runs in.
     #[attr(default = false)]
     pub own_namespace: bool,
-    /// Names of namespaces.
+    /// Namespaces to watch.
     #[attr(default)]
     pub names: Vec<String>,
 }
 
-/// Which objects of a kind are looked at.
+/// Label and field selectors for one kind of object.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct SelectorArguments {
-    /// The kind, by the name of its role.
+    /// Role whose objects are filtered.
     #[attr]
     pub role: Role,
-    /// Which labels they have, as the API server reads it: `app=web,tier!=test`.
+    /// Label selector, such as `app=web,tier!=test`.
     #[attr(default)]
     pub label: String,
-    /// Which fields they have, as the API server reads it: `spec.nodeName=a`.
+    /// Field selector, such as `spec.nodeName=a`.
     #[attr(default)]
     pub field: String,
 }
 
-/// What else is said of targets.
+/// Additional metadata to attach to targets.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct AttachMetadata {
-    /// Whether name, labels and annotations of the node are: of `pod`, `endpoints` and `endpointslice`.
+    /// Whether to add the node's name, labels and annotations. Applies to the `pod`, `endpoints`
+    /// and `endpointslice` roles.
     #[attr(default = false)]
     pub node: bool,
-    /// Whether labels and annotations of the namespace are: of all roles but `node`.
+    /// Whether to add the namespace's labels and annotations. Applies to all roles except `node`.
     #[attr(default = false)]
     pub namespace: bool,
 }
 
 impl Arguments {
-    /// What is wrong with them.
+    /// Validates the arguments.
     ///
     /// # Errors
-    /// That, with the argument's name.
+    /// Fails if there are too many namespaces.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         if self.namespaces.names.len() > NAMESPACES_MAX {
-            let why = format!("names more than {NAMESPACES_MAX}: name none to look at all");
+            let why = format!(
+                "has more than {NAMESPACES_MAX} names; leave it empty to watch all namespaces"
+            );
             return Err(("namespaces", why));
         }
         Ok(())
@@ -122,7 +128,7 @@ impl Arguments {
             .into_iter()
             .filter(|(_, works, is_set)| *is_set && !works);
         let idle = idle.map(|(name, ..)| {
-            let why = format!("has {name}, which has no effect for the role {role:?}");
+            let why = format!("sets {name}, which has no effect for the role {role:?}");
             ("attach_metadata", why)
         });
         let selectors = self.selectors.iter().enumerate();
@@ -130,13 +136,13 @@ impl Arguments {
             let role = selector.role;
             let mut later = self.selectors[at + 1..].iter();
             let why = if later.any(|later| later.role == role) {
-                "of which the last counts: join them in one"
+                "which is overridden by a later block; merge them"
             } else if self.looks_at(role) {
                 return None;
             } else if role == Role::Node && self.role.has_nodes() {
                 "which has no effect without attach_metadata { node = true }"
             } else {
-                "which has no effect: it is not looked at here"
+                "which has no effect: this component does not watch that role"
             };
             Some((
                 "selectors",
@@ -161,7 +167,7 @@ impl Arguments {
     }
 }
 
-/// Keeps targets up to date with a cluster.
+/// The `discovery.kubernetes` component.
 #[derive(Debug)]
 pub struct Component {
     search: Search,
@@ -180,7 +186,7 @@ impl graph::Component for Component {
             failures: counter(
                 &ctx,
                 "prometheus_sd_kubernetes_failures",
-                "Lists and watches of objects that failed",
+                "Kubernetes list and watch requests that failed",
             ),
             finder: Finder::new(ctx.clone()),
             ctx,
@@ -205,11 +211,11 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// The counters of a kind of objects.
+    /// Returns the event counters for a kind of object.
     fn events(&self, kind: Role) -> Events {
         let family: Family<EventLabels, Counter> = self.ctx.services().metrics().family(
             "prometheus_sd_kubernetes_events",
-            "Objects that came, changed and went",
+            "Kubernetes objects added, updated and deleted",
         );
         let counter = |event| {
             let labels = EventLabels {
@@ -240,22 +246,23 @@ mod tests {
     use crate::testing::warnings;
 
     #[test]
-    fn what_has_no_effect_is_named() {
+    fn ineffective_arguments_cause_warnings() {
         let said = |text: &str| warnings::<Arguments>(text).join("\n");
         assert_eq!(said("role = \"pod\"\nselectors { role = \"pod\" }"), "");
         let of_client = "role = \"node\"\nbearer_token_file = \"/t\"";
-        let why =
-            "bearer_token_file has no effect without api_server: the pod's own account counts";
+        let why = "bearer_token_file has no effect without api_server: the pod's service account is \
+             used";
         assert_eq!(said(of_client), why);
         assert_eq!(said(&format!("api_server = \"http://a\"\n{of_client}")), "");
         let selectors = "role = \"pod\"\nselectors { role = \"node\" }\nselectors { role = \"pod\" }\n\
                          selectors { role = \"pod\" }\nselectors { role = \"service\" }";
-        let expected = "selectors for the role \"node\", which has no effect without attach_metadata { node = \
-                        true }\nselectors for the role \"pod\", of which the last counts: join them in one\n\
-                        selectors for the role \"service\", which has no effect: it is not looked at here";
+        let expected = "selectors for the role \"node\", which has no effect without attach_metadata { \
+             node = true }\nselectors for the role \"pod\", which is overridden by a later \
+             block; merge them\nselectors for the role \"service\", which has no effect: this \
+             component does not watch that role";
         assert_eq!(said(selectors), expected);
         let attached = "role = \"service\"\nattach_metadata { node = true }";
-        let why = "attach_metadata has node, which has no effect for the role \"service\"";
+        let why = "attach_metadata sets node, which has no effect for the role \"service\"";
         assert_eq!(said(attached), why);
     }
 }

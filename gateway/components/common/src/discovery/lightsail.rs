@@ -1,6 +1,6 @@
-//! Asks Amazon Lightsail for its instances, again and again.
+//! Discovers targets by polling Amazon Lightsail for instances.
 //!
-//! The keys need the permission `lightsail:GetInstances`.
+//! The credentials need the `lightsail:GetInstances` permission.
 //!
 //! ```alloy
 //! discovery.lightsail "instances" {
@@ -21,7 +21,7 @@ use super::{
     source::{Looking, TargetSource},
 };
 
-/// Says what is wanted.
+/// The header that names the API action.
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
 const LIGHTSAIL: Service = Service {
@@ -29,18 +29,18 @@ const LIGHTSAIL: Service = Service {
     host: "lightsail",
 };
 
-/// In whose name instances are looked for.
+/// Arguments of `discovery.lightsail`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     #[squash]
     pub account: Account,
 }
 
-/// The instances of a region.
+/// A Lightsail client for one region.
 #[derive(Debug)]
 pub struct Lightsail(Aws);
 
-/// The component.
+/// The `discovery.lightsail` component.
 pub type Component = Looking<Lightsail>;
 
 impl TargetSource for Lightsail {
@@ -90,19 +90,19 @@ impl Lightsail {
         let said = serde_json::from_slice::<Value>(answer.body());
         if !answer.status().is_success() {
             let error = said.unwrap_or_default();
-            // Both ways of writing it occur.
+            // Both spellings occur.
             let why = [&error["message"], &error["Message"]].map(text).concat();
             return Err(format!(
-                "Lightsail answered {}: {} {why}",
+                "Lightsail returned {}: {} {why}",
                 answer.status(),
                 text(&error["__type"])
             ));
         }
-        said.map_err(|error| format!("the answer of Lightsail is not what was asked for: {error}"))
+        said.map_err(|error| format!("invalid Lightsail response: {error}"))
     }
 }
 
-/// The target that an instance is. One without an address is none.
+/// Converts an instance to a target. Returns `None` if it has no address.
 fn target(mut labels: Labels, instance: &Value, port: u16) -> Option<Target> {
     let host = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty())?;
     for (name, value) in [

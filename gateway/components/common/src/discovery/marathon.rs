@@ -1,4 +1,4 @@
-//! Asks Marathon for the tasks of its applications, again and again.
+//! Discovers targets by polling Marathon for application tasks.
 //!
 //! ```alloy
 //! discovery.marathon "apps" {
@@ -21,20 +21,20 @@ use super::{
 };
 use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
-/// Which Marathon is asked.
+/// Arguments of `discovery.marathon`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// URLs of the servers, of which one is asked at a time.
+    /// URLs of the Marathon servers. Each refresh queries a random one.
     #[attr]
     servers: Vec<String>,
-    /// Token of DC/OS, which is sent in its own way.
+    /// DC/OS authentication token.
     #[attr]
     auth_token: Option<Secret>,
-    /// Path of a file with that token, read for each request.
+    /// File containing the DC/OS authentication token. It is read on every request.
     #[attr(file, default)]
     auth_token_file: String,
-    /// How often Marathon is asked.
+    /// How often to refresh the targets.
     #[attr(default = "30s")]
     refresh_interval: Duration,
     #[squash]
@@ -44,25 +44,25 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         if self.servers.is_empty() {
-            return Err(("servers", "names none".to_owned()));
+            return Err(("servers", "must not be empty".to_owned()));
         }
         for server in &self.servers {
             let place = self.client.at(server);
-            place.map_err(|why| ("servers", format!("has one that {why}")))?;
+            place.map_err(|why| ("servers", format!("contains an entry that {why}")))?;
         }
         let tokens = [!self.token().is_empty(), !self.auth_token_file.is_empty()];
         match tokens {
             [true, true] => Err((
                 "auth_token",
-                "and auth_token_file are both set, keep one".to_owned(),
+                "and auth_token_file are mutually exclusive; set only one".to_owned(),
             )),
             [false, false] => Ok(()),
             _ if self.client.has_credentials() => Err((
                 "auth_token",
-                "and other credentials are both set, keep one".to_owned(),
+                "and other authentication methods are mutually exclusive; set only one".to_owned(),
             )),
             _ => Ok(()),
         }
@@ -73,14 +73,14 @@ impl Arguments {
     }
 }
 
-/// The servers of a Marathon.
+/// A Marathon client.
 #[derive(Debug)]
 pub struct Marathon {
     arguments: Arguments,
     servers: Vec<(Uri, HttpClient)>,
 }
 
-/// The component.
+/// The `discovery.marathon` component.
 pub type Component = Looking<Marathon>;
 
 impl TargetSource for Marathon {
@@ -109,7 +109,7 @@ impl TargetSource for Marathon {
         let (url, client) = self
             .servers
             .choose(&mut rand::rng())
-            .ok_or("there is no server")?;
+            .ok_or("no servers are configured")?;
         let private = self.authorization().await?;
         let mut request = Request::new(Bytes::new());
         *request.uri_mut() = url.clone();
@@ -132,7 +132,8 @@ impl Marathon {
         let mut headers = HeaderMap::new();
         if !token.is_empty() {
             let value = HeaderValue::from_str(&format!("token={token}"));
-            let mut value = value.map_err(|_| "the token cannot stand in a header".to_owned())?;
+            let mut value =
+                value.map_err(|_| "auth token is not a valid HTTP header value".to_owned())?;
             value.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, value);
         }
@@ -140,11 +141,11 @@ impl Marathon {
     }
 }
 
-/// The ports that an application has, each with its labels, and how these are called. A port of 0 is found
-/// with each task.
+/// Returns an application's ports with their labels, and the label prefix. A port of 0 is resolved
+/// per task.
 fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'static str) {
     let container = &app["container"];
-    // Where they are stood elsewhere before Marathon 1.5.
+    // Before Marathon 1.5, port mappings were nested under `docker`.
     let mappings = [
         &container["portMappings"],
         &container["docker"]["portMappings"],
@@ -163,7 +164,7 @@ fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'stat
         let ports = ports.map(|port| (number(&port[name]), &port["labels"]));
         return (ports.collect(), "port_mapping_label_");
     }
-    // A port that is not required is the service's and not that where a task listens.
+    // Without `requirePorts`, the port is a service port, not the one that tasks listen on.
     let is_required = app["requirePorts"] == true;
     let ports = list(&app["portDefinitions"]).iter();
     let ports = ports.map(|port| {
@@ -177,7 +178,7 @@ fn ports(app: &Value, is_container_network: bool) -> (Vec<(u64, &Value)>, &'stat
     (ports.collect(), "port_definition_label_")
 }
 
-/// The targets that an application is: one for each port of each task.
+/// Returns one target per task and port.
 fn targets(app: &Value) -> Vec<Target> {
     let mut common = Labels::new("__meta_marathon_");
     common.set("app", &app["id"]);

@@ -1,4 +1,4 @@
-//! Components that find targets.
+//! The `discovery.*` components.
 
 pub mod aws;
 pub mod consul;
@@ -26,10 +26,10 @@ pub use source::TargetSource;
 
 use engine::discovery::Target;
 
-/// The targets that were found last.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The targets that were found last. While nothing can be found out they stay.
+    /// The discovered targets. If a refresh fails, the previous targets remain.
     #[attr]
     targets: Vec<Target>,
 }

@@ -1,4 +1,4 @@
-//! Asks Nomad for the instances of its services, again and again.
+//! Discovers targets by polling Nomad for service instances.
 //!
 //! ```alloy
 //! discovery.nomad "services" {
@@ -18,26 +18,26 @@ use super::{
 };
 use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
-/// Which services are looked for, and where.
+/// Arguments of `discovery.nomad`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// URL of Nomad.
+    /// URL of the Nomad server.
     #[attr(default = "http://localhost:4646")]
     server: String,
-    /// Whether a server may answer that is not the leader.
+    /// Whether to allow responses from servers other than the leader.
     #[attr(default = true)]
     allow_stale: bool,
-    /// Namespace of the services; `*` is all.
+    /// Namespace to query. `*` means all.
     #[attr(default = "default")]
     namespace: String,
-    /// Region of the services.
+    /// Region to query.
     #[attr(default = "global")]
     region: String,
-    /// What stands between the tags in their label, and around them.
+    /// Separator that joins and surrounds the tags in their label.
     #[attr(default = ",")]
     tag_separator: String,
-    /// How often Nomad is asked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     refresh_interval: Duration,
     #[squash]
@@ -47,14 +47,14 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let place = self.client.at(&self.server);
         place.map(drop).map_err(|why| ("server", why))
     }
 }
 
-/// A Nomad.
+/// A Nomad client.
 #[derive(Debug)]
 pub struct Nomad {
     arguments: Arguments,
@@ -62,7 +62,7 @@ pub struct Nomad {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.nomad` component.
 pub type Component = Looking<Nomad>;
 
 impl TargetSource for Nomad {

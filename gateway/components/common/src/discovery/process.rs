@@ -1,6 +1,6 @@
-//! Finds the processes of this machine, again and again.
+//! Discovers the processes on the local host.
 //!
-//! With `join`, processes get the labels of the targets that are in the same container.
+//! With `join`, each process also gets the labels of the target in the same container.
 //!
 //! ```alloy
 //! discovery.process "all" {
@@ -22,57 +22,58 @@ use regex::Regex;
 
 use super::source::{Looking, TargetSource};
 
-/// Where the system tells of its processes.
+/// The procfs mount point.
 const PROCESSES: &str = "/proc";
 
-/// Where the names of users are.
+/// The user database.
 const USERS: &str = "/etc/passwd";
 
-/// The label by which processes and containers are joined.
+/// The label that joins processes with containers.
 const CONTAINER: &str = "__container_id__";
 
-/// The id of a container in the path of a control group.
+/// Matches the container ID in a cgroup path.
 static CONTAINER_ID: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"^.*/(?:.*-)?([0-9a-f]{64})(?:\.|\s*$)").expect("the expression is well formed")
+    Regex::new(r"^.*/(?:.*-)?([0-9a-f]{64})(?:\.|\s*$)").expect("the regular expression is valid")
 });
 
-/// What is told of processes.
+/// Arguments of `discovery.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Targets whose labels the processes in their containers get. They stay targets of their own.
+    /// Targets whose labels are added to the processes in the same container. They are also
+    /// exported themselves.
     #[attr(default)]
     join: Vec<Target>,
-    /// How often is looked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     refresh_interval: Duration,
-    /// What is told of each process.
+    /// Selects the labels to add to each process.
     #[block(default)]
     discover_config: DiscoverConfig,
 }
 
-/// What is told of each process.
+/// Selects the labels to add to each process.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DiscoverConfig {
-    /// Whether its working directory is.
+    /// Whether to add the working directory.
     #[attr(default = true)]
     cwd: bool,
-    /// Whether the path of its program is.
+    /// Whether to add the path of the executable.
     #[attr(default = true)]
     exe: bool,
-    /// Whether its command line is.
+    /// Whether to add the command line.
     #[attr(default = true)]
     commandline: bool,
-    /// Whether the name of its user is.
+    /// Whether to add the user name.
     #[attr(default = true)]
     username: bool,
-    /// Whether the number of its user is.
+    /// Whether to add the user ID.
     #[attr(default = true)]
     uid: bool,
-    /// Whether the id of its container is.
+    /// Whether to add the container ID.
     #[attr(default = true)]
     container_id: bool,
-    /// Whether the paths of its control groups are.
+    /// Whether to add the cgroup paths.
     #[attr(default = false)]
     cgroup_path: bool,
 }
@@ -80,17 +81,17 @@ pub struct DiscoverConfig {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.refresh_interval.is_zero() {
-            true => Err(("refresh_interval", "must be above zero".to_owned())),
+            true => Err(("refresh_interval", "must be greater than 0".to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// The processes of this machine.
+/// Lists the local processes.
 #[derive(Debug)]
 pub struct Processes(Arguments);
 
-/// The component.
+/// The `discovery.process` component.
 pub type Component = Looking<Processes>;
 
 impl TargetSource for Processes {
@@ -107,7 +108,7 @@ impl TargetSource for Processes {
 
     async fn targets(&self) -> Result<Vec<Target>, String> {
         let wanted = self.0.discover_config.clone();
-        // Some thousand small files: too many for a thread that others wait for.
+        // Reading thousands of small files would block the runtime.
         let look = move || wanted.find(Path::new(PROCESSES));
         let found = tokio::task::spawn_blocking(look).await;
         let found = found.map_err(|error| error.to_string())?;
@@ -127,7 +128,7 @@ impl DiscoverConfig {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_process = name.bytes().all(|byte| byte.is_ascii_digit());
-            // One that has ended meanwhile, or that we may not look at, is left out.
+            // Skip processes that have exited or that Corten may not inspect.
             if is_process && let Ok(target) = self.target(&path, &name, &users) {
                 found.push(target);
             }
@@ -181,7 +182,7 @@ impl DiscoverConfig {
     }
 }
 
-/// The names of users by their numbers.
+/// Parses user names by UID.
 fn users(text: &str) -> BTreeMap<u32, String> {
     let user = |line: &str| {
         let mut fields = line.split(':');
@@ -191,7 +192,7 @@ fn users(text: &str) -> BTreeMap<u32, String> {
     text.lines().filter_map(user).collect()
 }
 
-/// The container that a target is in.
+/// Returns a target's container ID.
 fn container(target: &Target) -> Option<&str> {
     let own = target.get(CONTAINER).filter(|id| !id.is_empty());
     own.or_else(|| {
@@ -203,7 +204,7 @@ fn container(target: &Target) -> Option<&str> {
     .filter(|id| !id.is_empty())
 }
 
-/// Processes with the labels of those in the same container, and these.
+/// Adds the labels of `others` to the processes in the same container, and appends `others`.
 fn join(processes: Vec<Target>, others: &[Target]) -> Vec<Target> {
     let by_container: HashMap<&str, &Target> = others
         .iter()
@@ -226,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_told_of_and_joined_with_its_container() {
+    fn process_is_labeled_and_joined_with_its_container() {
         let folder = tempfile::tempdir().unwrap();
         let id = "0123456789abcdef".repeat(4);
         for (pid, groups) in [
@@ -240,7 +241,7 @@ mod tests {
             fs::write(path.join("cmdline"), "app\0--x\0").unwrap();
             fs::write(path.join("cgroup"), groups).unwrap();
         }
-        // One without a program is the system's own, and other files are no processes.
+        // Kernel threads have no executable, and other files are not processes.
         fs::create_dir(folder.path().join("9")).unwrap();
         fs::write(folder.path().join("uptime"), "").unwrap();
         let wanted = DiscoverConfig {
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn users_have_names() {
+    fn parses_passwd() {
         let found = users("root:x:0:0:root:/root:/bin/sh\nme:x:1000:1000::/:\nrubbish\n");
         assert_eq!(
             found,

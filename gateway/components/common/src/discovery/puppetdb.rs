@@ -1,4 +1,4 @@
-//! Asks PuppetDB for resources, again and again.
+//! Discovers targets by polling PuppetDB for resources.
 //!
 //! ```alloy
 //! discovery.puppetdb "hosts" {
@@ -21,23 +21,23 @@ use super::{
 };
 use crate::blocks::http_client::{HttpClient, HttpClientArguments};
 
-/// Which resources are looked for, and where.
+/// Arguments of `discovery.puppetdb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// URL of PuppetDB.
+    /// URL of the PuppetDB server.
     #[attr]
     url: String,
-    /// Which resources, in Puppet's query language.
+    /// Puppet Query Language (PQL) query that selects the resources.
     #[attr]
     query: String,
-    /// Whether the parameters of resources become labels. They may hold secrets.
+    /// Whether to add resource parameters as labels. They may contain secrets.
     #[attr(default = false)]
     include_parameters: bool,
-    /// Port of the targets.
+    /// Port to use in target addresses.
     #[attr(default = 80)]
     port: u16,
-    /// How often PuppetDB is asked.
+    /// How often to refresh the targets.
     #[attr(default = "60s")]
     refresh_interval: Duration,
     #[squash]
@@ -47,14 +47,14 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.refresh_interval.is_zero() {
-            return Err(("refresh_interval", "must be above zero".to_owned()));
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
         let place = self.client.at(&self.url);
         place.map(drop).map_err(|why| ("url", why))
     }
 }
 
-/// A PuppetDB.
+/// A PuppetDB client.
 #[derive(Debug)]
 pub struct PuppetDb {
     arguments: Arguments,
@@ -62,7 +62,7 @@ pub struct PuppetDb {
     client: HttpClient,
 }
 
-/// The component.
+/// The `discovery.puppetdb` component.
 pub type Component = Looking<PuppetDb>;
 
 impl TargetSource for PuppetDb {
@@ -123,7 +123,7 @@ impl PuppetDb {
     }
 }
 
-/// Adds parameters, and those inside of them. Empty ones are left out.
+/// Adds parameters as labels, recursively. Empty ones are skipped.
 fn add(labels: &mut Labels, beginning: &str, parameters: &Value) {
     for (name, value) in parameters.as_object().into_iter().flatten() {
         let name = format!("{beginning}{}", sanitize(name));

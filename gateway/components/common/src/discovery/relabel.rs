@@ -1,4 +1,4 @@
-//! Changes the labels of targets, and drops targets, by rules.
+//! Rewrites and filters targets with relabeling rules.
 //!
 //! ```alloy
 //! discovery.relabel "prod" {
@@ -25,29 +25,30 @@ use protos::prometheus::LabelSet;
 
 use crate::blocks::rule::{self, RuleBlock};
 
-/// Targets, and the rules for them.
+/// Arguments of `discovery.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The targets to change.
+    /// Targets to relabel.
     #[attr]
     targets: Vec<Target>,
-    /// What is done to each target, in this order.
+    /// Relabeling rules to apply to each target, in order.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The targets that were kept, with their new labels.
+    /// The relabeled targets, excluding dropped ones.
     #[attr]
     output: Vec<Target>,
-    /// The rules, for components that apply the same ones.
+    /// The rules, for use in other components.
     #[attr]
     rules: Rules,
 }
 
-/// Works once, when it is built: new targets are new arguments.
+/// The `discovery.relabel` component. It does its work when it is built, because new targets
+/// rebuild it.
 #[derive(Debug)]
 pub struct Component {
     output: Vec<Target>,
@@ -82,17 +83,17 @@ impl graph::Component for Component {
     }
 }
 
-/// What became of targets. Of thousands, most are the same when some change.
+/// Caches results across rebuilds, because most targets do not change.
 #[derive(Debug, Default)]
 struct Memory {
     rules: Vec<RuleBlock>,
     known: Known,
 }
 
-/// Targets by their places, with what the rules have made of them.
+/// Each input target and its result, keyed by the target's allocation.
 type Known = HashMap<usize, (Target, Option<Target>)>;
 
-/// The targets that the rules keep.
+/// Relabels the targets and returns those that are kept.
 fn apply(rules: &Rules, targets: &[Target], known: &mut Known) -> Vec<Target> {
     if rules.is_empty() {
         return targets.to_vec();
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_changed_and_dropped() {
+    fn targets_are_relabeled_and_dropped() {
         let target =
             |address: &str, app: &str| Target::new([("__address__", address), ("app", app)]);
         let rules = Rules::new([
@@ -147,7 +148,7 @@ mod tests {
         let mut known = Known::new();
         let first = apply(&rules, &targets, &mut known);
         assert_eq!(first, [expected]);
-        // One that stays the same is not made again.
+        // An unchanged target comes from the cache.
         let again = apply(
             &rules,
             &[targets[0].clone(), target("c", "other")],

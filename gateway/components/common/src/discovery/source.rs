@@ -1,4 +1,4 @@
-//! What is the same for all that find targets by asking somebody at intervals.
+//! A generic component for discoverers that poll at an interval.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,39 +16,39 @@ use super::{
 };
 use crate::meters::counter;
 
-/// How long a look may take at least, however often is looked: the next one waits for it.
+/// Minimum timeout of a refresh. The next refresh waits for the previous one.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Somebody who knows targets, and is asked at intervals. The last good ones stay while nothing is heard.
+/// A source of targets that is polled. If a refresh fails, the previous targets remain.
 pub trait TargetSource: Sized + Send + Sync + 'static {
-    /// What stands in the component's block.
+    /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
-    /// The counter of looks that failed, without its `_total`.
+    /// The name of the failure counter, without `_total`.
     const FAILURES: &'static str;
 
-    /// Makes a source that has not been asked yet.
+    /// Creates a source without querying it.
     ///
     /// # Errors
-    /// What is wrong with the arguments.
+    /// Fails if the arguments are invalid.
     fn new(arguments: Self::Arguments) -> Result<Self, String>;
 
-    /// How often it is asked. Also how long it may take to answer, if that is longer than ten seconds.
+    /// The refresh interval. Also the timeout, if it exceeds ten seconds.
     fn refresh_interval(&self) -> Duration;
 
-    /// All targets that there are now.
+    /// Fetches all current targets.
     ///
     /// # Errors
-    /// Why that cannot be told.
+    /// Fails if the source cannot be queried.
     fn targets(&self) -> impl Future<Output = Result<Vec<Target>, String>> + Send;
 
-    /// The same, unless it takes too long.
+    /// Fetches the targets with a timeout.
     ///
     /// # Errors
-    /// As [`TargetSource::targets`], and if there is no answer.
+    /// See [`TargetSource::targets`]. Also fails on a timeout.
     fn ask(&self) -> impl Future<Output = Result<Vec<Target>, String>> + Send {
         let limit = self.refresh_interval().max(LOOK_TIMEOUT);
-        let late = move |_| Err(format!("there was no answer within {limit:?}"));
+        let late = move |_| Err(format!("refresh timed out after {limit:?}"));
         async move {
             let asked = timeout(limit, self.targets()).await;
             asked.unwrap_or_else(late)
@@ -56,7 +56,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     }
 }
 
-/// A component that asks a source.
+/// A component that polls a [`TargetSource`].
 #[derive(Debug)]
 pub struct Looking<S> {
     source: S,
@@ -71,7 +71,7 @@ impl<S: TargetSource> graph::Component for Looking<S> {
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         Ok(Self {
             source: S::new(arguments)?,
-            failures: counter(&ctx, S::FAILURES, "Refreshes of targets that failed"),
+            failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
             finder: Finder::new(ctx),
         })
     }

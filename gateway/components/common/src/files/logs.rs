@@ -1,7 +1,8 @@
-//! All logs of a component. A quiet one costs a look from time to time: no task, no thread and no buffer.
+//! Schedules the tailing of a component's files. An idle file costs only an occasional poll: no
+//! task, thread or buffer.
 //!
 //! ```text
-//! quiet, lively --look--> there is something: a task reads and hands on --> lively
+//! idle, active --poll--> new data: a task reads and forwards it --> active
 //! ```
 
 use std::{
@@ -24,37 +25,37 @@ use super::{
 };
 use crate::clock;
 
-/// Logs that are read at once: each has a handle that is open.
+/// Maximum number of tailed files. Each holds an open file descriptor.
 const LOGS_MAX: usize = 100_000;
 
-/// The part of a processor that looks at quiet logs may take: one in so many.
+/// Polling idle files may use one CPU divided by this number.
 const LOOKING_SHARE: u32 = 100;
 
-/// How long a new line of a quiet log may go unseen for that.
+/// Maximum polling interval for idle files.
 const QUIET_PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a log may have been there before it is found and is still a new one, all of which is read. It may be an old
-/// one that was not wanted before.
+/// A file that is at most this old when it is discovered counts as new, and is read from the
+/// beginning. Older ones may only have been excluded before.
 const NEW_NANOSECONDS: u64 = 600_000_000_000;
 
-/// The logs that are followed, wherever they are at the moment.
+/// The tailed files, in all states.
 pub struct Logs<S: Source> {
     source: Arc<S>,
     wanted: BTreeMap<Key, Labels>,
     running: BTreeMap<Key, Labels>,
-    /// When logs were looked for before the last time. A new one was not there then.
+    /// The time of the previous search. New files did not exist then.
     last_search: Option<u64>,
-    /// Files that were made before then are old ones which the configuration did not name until now. Nothing before the
-    /// first search.
+    /// Files created before this time are old files that the configuration did not match until now.
+    /// `None` before the first search.
     old_before: Option<u64>,
-    /// Those that cannot be read.
+    /// Files that cannot be read.
     skipped: BTreeSet<Key>,
-    /// What files logs with the same rank have read.
+    /// The files known to the tailers of each rank.
     known: Vec<Arc<Known>>,
-    /// Those with news of late, which are looked at most often.
+    /// Recently active files, which are polled most often.
     lively: Vec<Tail<S::Lines>>,
     quiet: Vec<Tail<S::Lines>>,
-    /// Those that are being read. One that was left does not come back.
+    /// Files being read. A task returns `None` for a file that it closed.
     reading: JoinSet<(Key, Option<Tail<S::Lines>>)>,
     next_look: Instant,
     next_quiet_look: Instant,
@@ -79,10 +80,10 @@ impl<S: Source> Logs<S> {
         }
     }
 
-    /// Follows these and no others from now on.
+    /// Replaces the set of files to tail.
     ///
     /// # Errors
-    /// If the write-ahead log cannot say how far they were read.
+    /// Fails if the positions cannot be loaded from the WAL.
     #[boxed]
     pub async fn follow(&mut self, targets: Vec<(String, Labels)>) -> Result<(), String> {
         self.wanted = self.ranked(targets);
@@ -109,8 +110,8 @@ impl<S: Source> Logs<S> {
         Ok(())
     }
 
-    /// The logs that are meant. Of a path with several sets of labels each keeps its rank, under which its
-    /// position is kept, and a new one takes that of one that has gone.
+    /// Assigns keys to targets. A path with several label sets gets one rank per set, under which
+    /// its position is stored. Existing sets keep their rank, and new ones reuse free ranks.
     fn ranked(&self, targets: Vec<(String, Labels)>) -> BTreeMap<Key, Labels> {
         let mut sets: BTreeMap<String, Vec<Labels>> = BTreeMap::new();
         for (path, labels) in targets {
@@ -136,13 +137,16 @@ impl<S: Source> Logs<S> {
             }
         }
         if wanted.len() > LOGS_MAX {
-            tracing::error!(limit = LOGS_MAX, "too many files, the others are not read");
+            tracing::error!(
+                limit = LOGS_MAX,
+                "too many files; skipping those above the limit"
+            );
             wanted = wanted.into_iter().take(LOGS_MAX).collect();
         }
         wanted
     }
 
-    /// Opens what is wanted and not followed yet.
+    /// Opens the wanted files that are not tailed yet.
     async fn begin(&mut self) -> Result<(), String> {
         let new = self.wanted.iter();
         let is_new = |key: &Key| !self.running.contains_key(key) && !self.skipped.contains(key);
@@ -154,13 +158,19 @@ impl<S: Source> Logs<S> {
                 Ok(position) => position,
                 Err(error) => {
                     let path = &key.path;
-                    tracing::error!(path, "not read, for its position is not known: {error}");
+                    tracing::error!(
+                        path,
+                        "skipping file because its position cannot be loaded: {error}"
+                    );
                     self.skipped.insert(key);
                     continue;
                 }
             };
             let Some(start) = self.start(&key, &labels, Places::at(&position)) else {
-                tracing::error!(path = key.path, "skipped for its bad legacy position");
+                tracing::error!(
+                    path = key.path,
+                    "skipping file because its legacy position is invalid"
+                );
                 self.skipped.insert(key);
                 continue;
             };
@@ -176,7 +186,7 @@ impl<S: Source> Logs<S> {
         if logs.is_empty() {
             return Ok(());
         }
-        // Those that were read before say first which files are theirs.
+        // Tailers with a saved position claim their files first.
         logs.sort_by_key(|(_, _, start, ..)| !matches!(start, Start::At(_)));
         let source = self.source.clone();
         let open = move || {
@@ -185,7 +195,8 @@ impl<S: Source> Logs<S> {
                 let log = Log::new(disk, known, options, key.path.as_ref(), start);
                 Tail::new(key, log, lines)
             });
-            // An older file is left to its log, so all of them have to be known before one is opened.
+            // A rotated file belongs to its original tailer, so create all tailers before opening
+            // any file.
             let mut tails: Vec<Tail<S::Lines>> = tails.collect();
             for tail in &mut tails {
                 tail.prepare();
@@ -195,13 +206,13 @@ impl<S: Source> Logs<S> {
             tails
         };
         let opened = tokio::task::spawn_blocking(open).await;
-        let opened = opened.map_err(|error| format!("opening files failed: {error}"))?;
+        let opened = opened.map_err(|error| format!("failed to open files: {error}"))?;
         opened.into_iter().for_each(|tail| self.sort(tail));
         self.count();
         Ok(())
     }
 
-    /// Where a log begins; nothing if it is not to be read.
+    /// Returns where to start reading a file, or `None` to skip it.
     fn start(&self, key: &Key, labels: &Labels, place: Option<tail::Place>) -> Option<Start> {
         if let Some(place) = place {
             return Some(Start::At(place));
@@ -219,7 +230,7 @@ impl<S: Source> Logs<S> {
         }
     }
 
-    /// Waits until it is time to look again. It may be broken off.
+    /// Waits until the next poll is due. Cancel-safe.
     pub async fn until_due(&mut self) {
         loop {
             tokio::select! {
@@ -238,19 +249,19 @@ impl<S: Source> Logs<S> {
                         }
                         self.count();
                     }
-                    Err(error) => tracing::error!("a file is not read any more: {error}"),
+                    Err(error) => tracing::error!("file reader task failed: {error}"),
                 }
             }
         }
     }
 
-    /// Looks at all logs whose turn it is.
+    /// Polls the files that are due.
     ///
     /// # Errors
-    /// If looking has panicked, or the write-ahead log cannot say how far files were read.
+    /// Fails if polling panics or the positions cannot be loaded from the WAL.
     #[boxed]
     pub async fn look(&mut self) -> Result<(), String> {
-        // One whose labels have changed begins when it has ended with the old ones.
+        // A file whose labels changed is reopened once its old tailer has finished.
         if self.running.len() + self.skipped.len() < self.wanted.len() {
             self.begin().await?;
         }
@@ -266,7 +277,7 @@ impl<S: Source> Logs<S> {
             tails
         };
         let tails = tokio::task::spawn_blocking(look).await;
-        let tails = tails.map_err(|error| format!("looking at files failed: {error}"))?;
+        let tails = tails.map_err(|error| format!("failed to poll files: {error}"))?;
         tails.into_iter().for_each(|tail| self.sort(tail));
 
         let [shortest, longest] = self.source.work().pauses;
@@ -280,7 +291,7 @@ impl<S: Source> Logs<S> {
         Ok(())
     }
 
-    /// Puts a log where it belongs.
+    /// Starts reading a file, or files it as active or idle.
     fn sort(&mut self, mut tail: Tail<S::Lines>) {
         if tail.is_due {
             tail.is_due = false;
@@ -299,7 +310,7 @@ impl<S: Source> Logs<S> {
         }
     }
 
-    /// Reads a log to its end, and lets it go.
+    /// Reads a file to its end and closes it.
     fn leave(&mut self, tail: Tail<S::Lines>) {
         let is_over = !self.wanted.contains_key(&tail.key);
         let source = self.source.clone();
@@ -316,12 +327,12 @@ impl<S: Source> Logs<S> {
         self.source.count(self.running.len());
     }
 
-    /// Breaks all off: what was not taken is read again.
+    /// Stops all reads. Lines that were not committed are read again later.
     #[boxed]
     pub async fn end(mut self) {
         self.reading.shutdown().await;
         if let Err(error) = self.source.work().places.last_search(clock::nanoseconds()) {
-            tracing::error!("cannot remember when files were last looked for: {error}");
+            tracing::error!("failed to save the time of the last file search: {error}");
         }
 
         self.source.count(0);
@@ -330,7 +341,7 @@ impl<S: Source> Logs<S> {
     }
 }
 
-/// Since when a log may be there that is a new one.
+/// The earliest creation time of a file that counts as new.
 fn new_since() -> u64 {
     clock::nanoseconds().saturating_sub(NEW_NANOSECONDS)
 }

@@ -1,7 +1,7 @@
-//! Follows files for components, and keeps with their lines how far each was taken.
+//! Tails files on behalf of components, and stores each file's position together with its lines.
 //!
-//! What files there are, where they begin and what becomes of their lines is up to the component
-//! ([`Source`]); when they are looked at and read is the same for all.
+//! The component ([`Source`]) decides which files to read, where to start and what to do with the
+//! lines. Polling and reading are shared.
 
 mod logs;
 mod places;
@@ -21,83 +21,84 @@ use engine::batch::Labels;
 
 use crate::positions::Position;
 
-/// Logs that hand lines on at the same time. Each has up to some megabytes in memory then.
+/// Maximum number of files forwarding lines concurrently. Each may hold several megabytes.
 const TURNS: usize = 128;
 
-/// Files that are read at the same time: each has a thread then.
+/// Maximum number of concurrent reads. Each uses a thread.
 const READS: usize = 4;
 
-/// A component that follows files.
+/// A component that tails files.
 pub trait Source: Send + Sync + 'static {
-    /// What becomes of the lines of one log.
+    /// The sink for one file's lines.
     type Lines: Lines;
 
-    /// What all its logs have in common.
+    /// The state shared by all its files.
     fn work(&self) -> &Work;
 
-    /// How a log is read.
+    /// Returns the options for reading a file.
     fn options(&self, path: &str) -> tail::Options;
 
-    /// Where a log begins that was not read before.
+    /// Returns where to start a file that has no saved position.
     fn first(&self, path: &str, labels: &Labels) -> First;
 
-    /// What becomes of the lines of a log, which was taken up to a position.
+    /// Creates the sink for a file with the given position.
     fn lines(&self, path: &str, labels: &Labels, position: Position<5>) -> Self::Lines;
 
-    /// So many logs are followed now.
+    /// Reports the number of tailed files.
     fn count(&self, _logs: usize) {}
 
-    /// Nothing at this path is followed any more.
+    /// Reports that a path is no longer tailed.
     fn forget(&self, _path: &str) {}
 }
 
-/// Where a log begins that was not read before.
+/// Where to start a file that has no saved position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum First {
-    /// Nowhere: it is not read.
+    /// Skip the file.
     Never,
-    /// At its first line.
+    /// At the first line.
     Beginning,
-    /// Somewhere else.
+    /// At the given position.
     At(Start),
 }
 
-/// The lines of one log on their way.
+/// Buffers and forwards the lines of one file.
 pub trait Lines: Send + 'static {
-    /// How far they were taken.
+    /// The committed position.
     fn position(&self) -> &Position<5>;
 
-    /// Whether all were taken that came.
+    /// Whether all added lines have been forwarded.
     fn is_empty(&self) -> bool;
 
-    /// Finds out what it needs to know before the first line comes. May block.
+    /// Does any setup needed before the first line. May block.
     fn prepare(&mut self) {}
 
-    /// Lines that were read.
+    /// Buffers lines that were read.
     fn add(&mut self, lines: Vec<Line>);
 
-    /// Whether something waits no longer, although nothing has come.
+    /// Whether buffered data is due to be flushed even without new lines.
     fn is_late(&self) -> bool {
         false
     }
 
-    /// Hands lines on where there are enough of them. Whether some were taken.
+    /// Forwards the buffer if it is full. Returns whether anything was forwarded.
     fn forward_full(&mut self) -> impl Future<Output = bool> + Send;
 
-    /// Hands on what there is, for nothing more comes at the moment, or ever.
+    /// Forwards the buffer because no more data is available, for now or, if `is_over`,
+    /// permanently.
     fn forward(&mut self, is_over: bool) -> impl Future<Output = ()> + Send;
 
-    /// The file that is being read has so many bytes.
+    /// Reports the current size of the file.
     fn grown(&mut self, _bytes: u64) {}
 
-    /// All was taken that there is, up to a place.
+    /// Reports that everything up to the end of the file has been forwarded.
     fn reached_end(&mut self, _place: &Place, _bytes: u64) {}
 }
 
-/// What all logs of a component have in common.
+/// The state shared by all files of a component.
 pub struct Work {
     pub places: Places,
-    /// The shortest and the longest pause between two looks.
+    /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: Semaphore,

@@ -1,7 +1,7 @@
-//! How far files were read, as it is kept in the log together with their lines.
+//! File positions, stored in the WAL together with the lines.
 //!
-//! A log has a position under its path, whatever its labels are. Files that it has left have one of their own,
-//! so that they are known when they turn up under another name.
+//! A tailer's position is keyed by its path, regardless of labels. Files that were rotated away get
+//! their own position, so that they are recognized under a new name.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -14,32 +14,32 @@ use xxhash_rust::xxh64::xxh64;
 
 use crate::positions::{Position, Positions};
 
-/// Files and logs that are not there any more whose positions are remembered: discovery may have lost sight
-/// of them.
+/// Number of removed files and paths whose positions are retained, in case discovery lost them
+/// temporarily.
 const GONE_MAX: usize = 10_000;
 
-/// The key under which it is remembered when the component first ran.
+/// The key that stores when the component first ran.
 const FIRST_RUN: u64 = 1;
 
-/// The key under which it is remembered when logs were last looked for.
+/// The key that stores the time of the last search.
 const LAST_SEARCH: u64 = 2;
 
-/// The seed of the keys of files, which tells them from paths.
+/// The hash seed that distinguishes file keys from path keys.
 const FILE: u64 = 1;
 
-/// A log among others: a path that has several sets of labels is read for each of them.
+/// Identifies a tailer. A path with several label sets is read once per set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) path: String,
     pub(super) rank: u32,
 }
 
-/// How far the files of a component were read.
+/// The file positions of a component.
 pub struct Places {
     positions: Positions<5>,
-    /// Those that were there at the start.
+    /// The positions that existed at startup.
     before: HashMap<u64, [u64; 5]>,
-    /// The keys of positions that were taken over from earlier versions.
+    /// The keys of positions migrated from the older key format.
     taken_over: Mutex<HashSet<u64>>,
 }
 
@@ -53,7 +53,7 @@ impl Key {
     }
 }
 
-/// A place in the numbers of a position. The first is a time, by which old ones are found.
+/// Encodes a position. The first number is a time, which is used to evict old positions.
 pub fn numbers(place: &Place) -> [u64; 5] {
     [place.time, place.file, place.offset, place.text, place.line]
 }
@@ -85,13 +85,14 @@ impl Places {
         })
     }
 
-    /// All files of which something is known.
+    /// Iterates over all file positions that existed at startup.
     pub(super) fn all(&self) -> impl Iterator<Item = Place> {
         let files = self.before.iter().filter(|(key, _)| **key > LAST_SEARCH);
         files.map(|(_, numbers)| place(*numbers))
     }
 
-    /// The position of a log. Earlier versions had it under the path together with the labels.
+    /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
+    /// migrated.
     pub(super) fn of(&self, key: &Key, labels: &Labels) -> Result<Position<5>, String> {
         let position = self.positions.of(key.number())?;
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
@@ -107,23 +108,23 @@ impl Places {
         Ok(position)
     }
 
-    /// The place of a position, if a file was opened for it.
+    /// Decodes a position. Returns `None` if no file was opened for it.
     pub fn at(position: &Position<5>) -> Option<Place> {
         position.get().map(place).filter(|place| place.file != 0)
     }
 
-    /// Remembers how far files were read that are not read any more.
+    /// Saves the positions of files that are no longer read.
     pub(super) fn leave(&self, places: Vec<Place>) {
         for place in places {
             let key = xxh64(&place.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
             match self.positions.of(key) {
                 Ok(position) => position.set(numbers(&place)),
-                Err(error) => tracing::error!("cannot remember how far a file was read: {error}"),
+                Err(error) => tracing::error!("failed to save a file position: {error}"),
             }
         }
     }
 
-    /// Forgets what is of no use any more; these logs are there.
+    /// Evicts obsolete positions, keeping those of `keys`.
     pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         let mut there: HashSet<u64> = keys.map(Key::number).collect();
         there.extend([FIRST_RUN, LAST_SEARCH]);
@@ -137,7 +138,7 @@ impl Places {
             .retain_latest(GONE_MAX, |key| there.contains(&key));
     }
 
-    /// When the component first ran, which may be now.
+    /// Returns when the component first ran, recording `now` on the first run.
     pub fn first_run(&self, now: u64) -> Result<u64, String> {
         if let Some([time, ..]) = self.before.get(&FIRST_RUN) {
             return Ok(*time);
@@ -146,7 +147,7 @@ impl Places {
         Ok(now)
     }
 
-    /// When logs were last looked for, which is now from now on.
+    /// Returns the time of the last search and replaces it with `now`.
     pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, String> {
         let position = self.positions.of(LAST_SEARCH)?;
         let before = position.get().map(|[time, ..]| time);

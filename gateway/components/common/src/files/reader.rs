@@ -1,4 +1,4 @@
-//! One log on its way: its next lines are read, handed on, and only then its position is another.
+//! Tails one file. Lines are read and forwarded before the position advances.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use super::{
 };
 use crate::clock;
 
-/// How long after the last news a log is still looked at as often as one that is written to.
+/// How long after its last new data a file is still polled at the highest frequency.
 const LIVELY: Duration = Duration::from_secs(10);
 
-/// A log, and what was read of it and not taken.
+/// A tailed file and its buffered lines.
 pub(super) struct Tail<L> {
     pub(super) key: Key,
-    /// None while it is read.
+    /// `None` while a blocking read is in progress.
     log: Option<Log<System>>,
     lines: L,
     news: Instant,
-    /// Whether there is something to do, as of the last look.
+    /// Whether the last poll found work to do.
     pub(super) is_due: bool,
 }
 
@@ -36,12 +36,12 @@ impl<L: Lines> Tail<L> {
         }
     }
 
-    /// Gets ready for the first line. Blocks.
+    /// Prepares the sink for the first line. Blocks.
     pub(super) fn prepare(&mut self) {
         self.lines.prepare();
     }
 
-    /// Looks whether there is something to do. Blocks.
+    /// Checks for new data. Blocks.
     pub(super) fn look(&mut self, now: u64) {
         let has_news = self.log.as_mut().is_some_and(|log| {
             let has_news = log.look(now);
@@ -54,12 +54,12 @@ impl<L: Lines> Tail<L> {
         self.is_due = has_news || self.lines.is_late();
     }
 
-    /// Whether it has to be looked at soon again.
+    /// Whether the file should be polled at the highest frequency.
     pub(super) fn is_lively(&self) -> bool {
         self.news.elapsed() < LIVELY || !self.lines.is_empty()
     }
 
-    /// Reads and hands on what there is.
+    /// Reads and forwards the available lines.
     pub(super) async fn work(&mut self, work: &Work) {
         self.read_all(work).await;
         self.lines.forward(false).await;
@@ -70,7 +70,8 @@ impl<L: Lines> Tail<L> {
         }
     }
 
-    /// Reads and hands on all that there is, for the log is left. If it is over, a line without an end is a line.
+    /// Reads and forwards all remaining data before closing. If `is_over`, an unterminated last
+    /// line is included.
     pub(super) async fn leave(mut self, work: &Work, is_over: bool) {
         if let Some(log) = &mut self.log {
             log.finish();
@@ -89,7 +90,7 @@ impl<L: Lines> Tail<L> {
                 return;
             }
             self.lines.add(lines);
-            // A log that has much to catch up with goes through many files before it is done.
+            // Save progress as we go, because catching up may span many rotated files.
             if self.lines.forward_full().await {
                 self.keep_place(&work.places);
             }
@@ -112,17 +113,14 @@ impl<L: Lines> Tail<L> {
                 lines
             }
             Err(error) => {
-                tracing::error!(
-                    path = self.key.path,
-                    "the file is not read any more: {error}"
-                );
+                tracing::error!(path = self.key.path, "stopped reading file: {error}");
                 Vec::new()
             }
         }
     }
 
-    /// Keeps where it is also where no lines say it: at the beginning of a new file, and behind old text that
-    /// is not to be read. And it keeps how far files were read that it has left.
+    /// Saves positions that no line carries: the start of a new file, the end of skipped content,
+    /// and the offsets of rotated files.
     pub(super) fn keep_place(&mut self, places: &Places) {
         let Some(log) = self.log.as_mut().filter(|_| self.lines.is_empty()) else {
             return;

@@ -1,4 +1,4 @@
-//! Looks for files by patterns, again and again.
+//! Periodically searches for files that match glob patterns.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,25 +10,25 @@ use tokio::{
 
 use crate::local::file_match::Pattern;
 
-/// The part of a processor that looking for files may take: one in so many.
+/// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
 
-/// How long a new file may go unseen for that.
+/// Maximum interval that the CPU limit may impose.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Patterns of paths, and when files are looked for by them again.
+/// Glob patterns and the schedule for searching them.
 pub struct Search {
     patterns: Arc<[Pattern]>,
     ignore_older_than: Duration,
     period: Duration,
     next: Instant,
-    /// The search that is under way, and since when.
+    /// The search in progress and its start time.
     search: Option<(Instant, JoinHandle<Vec<Target>>)>,
 }
 
 impl Search {
     /// # Errors
-    /// If a target has no pattern.
+    /// Fails if a target has no valid pattern.
     pub fn new(
         targets: &[Target],
         ignore_older_than: Duration,
@@ -43,10 +43,10 @@ impl Search {
         })
     }
 
-    /// The files that are there when it is time to look for them. It may be broken off.
+    /// Waits for the next search and returns the matching files. Cancel-safe.
     ///
     /// # Errors
-    /// If the search has panicked.
+    /// Fails if the search panics.
     #[boxed]
     pub async fn find(&mut self) -> Result<Vec<Target>, String> {
         if self.search.is_none() {

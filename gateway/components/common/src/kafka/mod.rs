@@ -1,4 +1,4 @@
-//! Clusters of Kafka, as components reach them.
+//! Kafka connection settings and helpers shared by components.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,20 +18,21 @@ use regex::Regex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection to a broker, and each answer, may take, as in clients that Alloy has.
+/// Timeout for connecting to a broker and for each response. Matches Alloy's clients.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After which silence a connection is not used again: brokers end it after ten minutes.
+/// Idle connections older than this are not reused, because brokers close them after ten minutes.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(540);
 
-/// The first and the longest pause before brokers that have failed are asked again.
+/// Minimum and maximum backoff after a failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// How long reading goes on until it is taken for well: a broker that is away is given up before.
+/// A reader that runs this long without failing is healthy. Longer than the timeout for an
+/// unreachable broker.
 const STEADY: Duration = Duration::from_secs(35);
 
-/// Reads until it is told to stop, and begins anew after each failure. A cluster that is away makes the component
-/// unhealthy; everything else of the gateway is ready all the same.
+/// Runs `read` until cancelled, restarting it after each failure. An unreachable cluster makes the
+/// component unhealthy but does not affect the gateway's readiness.
 pub async fn keep_reading<R>(ctx: &ComponentContext, stop: &CancellationToken, read: impl Fn() -> R)
 where
     R: Future<Output = Result<(), String>>,
@@ -52,7 +53,7 @@ where
         let Err(why) = ended else {
             return;
         };
-        tracing::warn!(component = %ctx.id(), retry_in = ?pause, "cannot read from Kafka: {why}");
+        tracing::warn!(component = %ctx.id(), retry_in = ?pause, "failed to read from Kafka: {why}");
         ctx.report(Health::unhealthy(why));
         if stop.run_until_cancelled(sleep(pause)).await.is_none() {
             return;
@@ -61,21 +62,21 @@ where
     }
 }
 
-/// How a cluster is reached.
+/// The connection settings for a cluster.
 #[derive(Debug)]
 pub struct Access {
     pub brokers: Vec<String>,
     pub client_id: String,
-    /// TLS, with the name that certificates must carry, if that is not the broker's host.
+    /// The TLS settings, and the server name to verify if it differs from the broker's host.
     pub tls: Option<(Arc<ClientTls>, Option<String>)>,
     pub sasl: Option<Sasl>,
     pub idle_timeout: Duration,
-    /// How long a connection, and each answer, may take.
+    /// Timeout for connecting and for each response.
     pub timeout: Duration,
 }
 
 impl Access {
-    /// Brokers that want nothing but to be asked.
+    /// Creates settings without TLS or SASL.
     pub fn new(brokers: &[String], client_id: &str) -> Self {
         Self {
             brokers: brokers.to_vec(),
@@ -87,7 +88,7 @@ impl Access {
         }
     }
 
-    /// The cluster, to which nothing is connected yet.
+    /// Creates a client without connecting.
     pub fn cluster(self) -> Cluster {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let (tls, server_name) = self.tls.unzip();
@@ -104,7 +105,7 @@ impl Access {
                 Box::pin(async move {
                     let uri: Uri = format!("{scheme}://{place}/")
                         .parse()
-                        .map_err(|_| format!("{place:?} is no host with a port"))?;
+                        .map_err(|_| format!("{place:?} is not a valid host:port"))?;
                     let stream = dialer.dial(&uri, None).await;
                     Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
                 })
@@ -116,26 +117,26 @@ impl Access {
     }
 }
 
-/// Whether brokers are such: at least one, each with its port.
+/// Validates a list of brokers.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Fails if it is empty or a broker has no port.
 pub fn check_brokers(brokers: &[String]) -> Result<(), String> {
     if brokers.is_empty() {
-        return Err("names no broker, as [\"localhost:9092\"] does".to_owned());
+        return Err("must list at least one broker, such as [\"localhost:9092\"]".to_owned());
     }
     match brokers.iter().find(|broker| !has_port(broker)) {
         Some(broker) => Err(format!(
-            "{broker:?} is not host:port, as \"localhost:9092\" is"
+            "{broker:?} is not host:port, such as \"localhost:9092\""
         )),
         None => Ok(()),
     }
 }
 
-/// Who we are where a name and a password say it.
+/// Builds password-based SASL credentials.
 ///
 /// # Errors
-/// If the mechanism is not one of those.
+/// Fails if the mechanism is not supported.
 pub fn with_password(mechanism: &str, user: &str, password: &str) -> Result<Sasl, String> {
     let (user, password) = (user.to_owned(), password.to_owned());
     let hash = match mechanism {
@@ -155,13 +156,13 @@ pub fn with_password(mechanism: &str, user: &str, password: &str) -> Result<Sasl
     })
 }
 
-/// Names of topics, of which those that begin with `^` are patterns.
+/// Compiles a topic list. Names that start with `^` are regular expressions.
 pub fn wanted(topics: &[String]) -> Result<Wanted, String> {
     let mut names = Vec::new();
     let mut patterns: Vec<Regex> = Vec::new();
     for topic in topics {
         match topic.as_str() {
-            "" => return Err("has an empty name".to_owned()),
+            "" => return Err("contains an empty name".to_owned()),
             pattern if pattern.starts_with('^') => {
                 let compiled = search(pattern);
                 patterns.push(compiled.map_err(|why| format!("{pattern:?}: {why}"))?);

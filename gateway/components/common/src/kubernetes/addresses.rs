@@ -1,4 +1,4 @@
-//! The addresses behind a service, for those who send something there.
+//! Watches the endpoint addresses of a Kubernetes service, for load balancing.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,10 +12,10 @@ use super::{
     watch::{Events, Selector, WatchStatus, Watches},
 };
 
-/// The namespace of a service where nothing says which.
+/// The fallback namespace.
 const DEFAULT_NAMESPACE: &str = "default";
 
-/// A service of the cluster that Corten runs in.
+/// A service in the cluster that Corten runs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     name: String,
@@ -23,7 +23,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Reads `name` or `name.namespace`. Without a namespace it is that of Corten's own pod.
+    /// Parses `name` or `name.namespace`. The namespace defaults to that of Corten's pod.
     pub fn new(text: &str) -> Self {
         let (name, namespace) = match text.split_once('.') {
             Some((name, namespace)) => (name, namespace.to_owned()),
@@ -38,11 +38,11 @@ impl Service {
         }
     }
 
-    /// Says which addresses are ready, or the names of their pods, now and after each change; or why that
-    /// is not known.
+    /// Reports the ready addresses, or their host names, now and after every change. Watch errors
+    /// are reported too.
     ///
     /// # Errors
-    /// If the cluster cannot be asked at all, or a watch has ended.
+    /// Fails if the API client cannot be created or a watch ends.
     #[boxed]
     pub async fn follow(
         &self,
@@ -77,7 +77,7 @@ impl Service {
             ));
             tokio::select! {
                 () = board.changed() => {}
-                _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
             }
         }
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ready_addresses_or_names_of_all_slices_are_found() {
+    fn collects_ready_addresses_from_all_slices() {
         let slice = |endpoints| {
             let slice = json!({
                 "metadata": { "name": "x" }, "addressType": "IPv4", "endpoints": endpoints,

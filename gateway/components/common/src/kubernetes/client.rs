@@ -1,4 +1,4 @@
-//! The connection to a cluster's API server.
+//! Creates Kubernetes API clients.
 
 use std::{
     future::Future,
@@ -24,26 +24,26 @@ use tower::{Layer, Service};
 use super::kubeconfig;
 use crate::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 
-/// What a pod is told of itself and its cluster.
+/// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 const OWN_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const AUTHORITIES: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
-/// Names a kubeconfig file.
+/// The environment variable with the path of a kubeconfig file.
 const KUBECONFIG: &str = "KUBECONFIG";
 
-/// How the API server is found and asked.
+/// How to connect to the API server.
 #[derive(Clone, Debug)]
 pub enum Access {
-    /// At a URL, as the arguments of the HTTP client say.
+    /// A URL with HTTP client settings.
     Server(Uri, HttpClient, Box<HttpClientArguments>),
-    /// As a file says.
+    /// A kubeconfig file.
     File(String),
-    /// As the pod that Corten runs in is told.
+    /// The in-cluster configuration.
     Pod,
 }
 
-/// What an API server is found by.
+/// Identifies an API server and its credentials, so that connections can be shared.
 #[derive(Debug, PartialEq)]
 pub(super) enum Origin {
     Server(Uri, Box<HttpClientArguments>),
@@ -52,7 +52,7 @@ pub(super) enum Origin {
 }
 
 impl Access {
-    /// The cluster that `KUBECONFIG` names, as for `kubectl`, or else the one that Corten runs in.
+    /// Uses `KUBECONFIG` if it is set, like `kubectl`, and otherwise the in-cluster configuration.
     pub fn usual() -> Self {
         match std::env::var(KUBECONFIG) {
             Ok(path) if !path.is_empty() => Self::File(path),
@@ -60,31 +60,31 @@ impl Access {
         }
     }
 
-    /// An API server at a URL that is asked with these arguments.
+    /// Uses a URL with HTTP client settings.
     pub fn server(text: &str, arguments: &HttpClientArguments) -> Result<Self, String> {
         let (uri, arguments) = arguments.at(text)?;
         let client = HttpClient::new(&arguments)?;
         Ok(Self::Server(uri, client, Box::new(arguments)))
     }
 
-    /// What it is told by: who is told the same asks the same server as the same user.
+    /// Equal origins connect to the same server as the same user.
     pub(super) fn origin(&self) -> Origin {
         match self {
             Self::Server(uri, _, arguments) => Origin::Server(uri.clone(), arguments.clone()),
-            // It may change.
+            // Include the contents, because the file may change.
             Self::File(path) => Origin::File(path.clone(), std::fs::read(path).ok()),
             Self::Pod => Origin::Pod,
         }
     }
 
-    /// A client. Whenever a watch is open, `opened` is called with its path.
+    /// Creates a client. `opened` is notified whenever a watch is established.
     #[boxed]
     pub async fn connect(&self, opened: Arc<dyn Opened>) -> Result<Client, String> {
         let layer = Noticing(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
-                let failed = |why| format!("cannot use the kubeconfig file {path}: {why}");
+                let failed = |why| format!("failed to load kubeconfig file {path}: {why}");
                 match kubeconfig::read(Path::new(path)).map_err(failed)? {
                     Some((server, arguments)) => {
                         Self::server(&server, &arguments).map_err(failed)?
@@ -95,7 +95,8 @@ impl Access {
             Self::Pod => {
                 let config = Config::incluster().map_err(|error| {
                     format!(
-                        "Corten does not run in a pod, set api_server or kubeconfig_file: {error}"
+                        "Corten is not running in a pod; set api_server or kubeconfig_file: \
+                         {error}"
                     )
                 })?;
                 let arguments = HttpClientArguments {
@@ -117,7 +118,8 @@ impl Access {
     }
 }
 
-/// What is wrong, in the API server's own words where there are some: the rest of its answer says the same again.
+/// Describes an error, using only the API server's message if there is one. The rest of the
+/// response is redundant.
 pub fn explain(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if !status.message.is_empty() => status.message.clone(),
@@ -126,7 +128,7 @@ pub fn explain(error: &kube::Error) -> String {
     }
 }
 
-/// A client for a kubeconfig file that names a program to ask for credentials.
+/// Creates a client for a kubeconfig file that uses a credential plugin or impersonation.
 async fn plugged_in(path: &str, layer: &Noticing) -> Result<Client, String> {
     let file = Kubeconfig::read_from(Path::new(path)).map_err(|error| error.to_string())?;
     let options = KubeConfigOptions::default();
@@ -139,9 +141,9 @@ async fn plugged_in(path: &str, layer: &Noticing) -> Result<Client, String> {
     Ok(builder.with_layer(layer).build())
 }
 
-/// The namespace of the pod that Corten runs in.
+/// Returns the namespace of Corten's pod.
 pub fn own_namespace() -> Result<String, String> {
-    let failed = |why: String| format!("cannot tell the pod's own namespace: {why}");
+    let failed = |why: String| format!("failed to determine the pod's namespace: {why}");
     let name = std::fs::read_to_string(OWN_NAMESPACE);
     let name = name.map_err(|error| failed(format!("{OWN_NAMESPACE}: {error}")))?;
     match name.trim() {
@@ -150,7 +152,7 @@ pub fn own_namespace() -> Result<String, String> {
     }
 }
 
-/// Sends the requests of a client to an API server.
+/// Sends a Kubernetes client's requests through Corten's HTTP client.
 #[derive(Clone)]
 struct Transport {
     server: Uri,
@@ -158,7 +160,7 @@ struct Transport {
 }
 
 impl Transport {
-    /// The URL of a request, below that of the server.
+    /// Resolves a request path against the server URL.
     fn url(&self, request: &Uri) -> Result<Uri, http::Error> {
         let base = self.server.path().trim_end_matches('/');
         let path = request.path_and_query().map_or("/", |path| path.as_str());
@@ -196,9 +198,9 @@ impl Service<Request<Body>> for Transport {
     }
 }
 
-/// Who wants to know of watches that are open.
+/// Is notified when a watch is established.
 pub trait Opened: Send + Sync {
-    /// The server watches what is at this path.
+    /// The watch on `path` is established.
     fn opened(&self, path: &str);
 }
 
@@ -206,8 +208,7 @@ impl Opened for () {
     fn opened(&self, _: &str) {}
 }
 
-/// Sees when the server begins to answer a watch: a watcher says nothing of it until something
-/// changes.
+/// Detects when the server accepts a watch, because the watcher is silent until something changes.
 #[derive(Clone)]
 struct Noticing(Arc<dyn Opened>);
 

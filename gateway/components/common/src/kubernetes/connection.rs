@@ -1,5 +1,5 @@
-//! The connection to an API server, and what is watched through it, once for all who ask the same: in most
-//! configurations several components look at all pods of a cluster.
+//! Shares API server connections and watches between components, because several components usually
+//! watch all pods.
 
 use std::{
     any::Any,
@@ -16,7 +16,7 @@ use super::{
     watch::{Events, Selector, StatusListener, Watch, WatchStatus, Watched},
 };
 
-/// The connections that somebody has.
+/// The connections in use.
 static CONNECTIONS: Mutex<Vec<Weak<Connection>>> = Mutex::new(Vec::new());
 
 /// A connection to an API server.
@@ -26,7 +26,7 @@ pub struct Connection {
     places: Arc<Places>,
 }
 
-/// What is watched through it.
+/// The watches on a connection.
 #[derive(Default)]
 struct Places(Mutex<Vec<Place>>);
 
@@ -34,18 +34,18 @@ struct Place {
     path: String,
     selector: Selector,
     hears: Weak<dyn StatusListener>,
-    /// A [`Feed`] of some kind of objects.
+    /// A [`Feed`] of any object kind.
     feed: Weak<dyn Any + Send + Sync>,
 }
 
-/// Who wants to know what happens in a place.
+/// The listeners for the status and event counts of a watch.
 #[derive(Default)]
 pub(super) struct Audience(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
     listeners: Vec<Weak<Listener>>,
-    /// What is wrong there.
+    /// The current watch error.
     problem: Option<String>,
 }
 
@@ -59,10 +59,10 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Connection {
-    /// The one that somebody has already who asks in the same way, or a new one.
+    /// Returns the existing connection with the same settings, or creates one.
     ///
     /// # Errors
-    /// If the API server cannot be asked like that.
+    /// Fails if the API client cannot be created.
     #[boxed]
     pub async fn to(access: &Access) -> Result<Arc<Self>, String> {
         let origin = access.origin();
@@ -77,7 +77,7 @@ impl Connection {
         let client = access.connect(places.clone()).await?;
         let mut connections = lock(&CONNECTIONS);
         connections.retain(|connection| connection.strong_count() > 0);
-        // Somebody else may have come first.
+        // Another task may have connected in the meantime.
         if let Some(known) = find(&connections) {
             return Ok(known);
         }
@@ -90,12 +90,12 @@ impl Connection {
         Ok(connection)
     }
 
-    /// For what is not watched.
+    /// The client, for requests other than watches.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The watch of the objects of a kind in one place that somebody has already, or a new one.
+    /// Returns the existing watch for this path and selector, or starts one.
     pub(super) fn feed<O: Watched>(
         self: &Arc<Self>,
         path: String,
@@ -141,7 +141,7 @@ impl Listener {
         }
     }
 
-    /// So many objects were there when it came.
+    /// Counts the objects that already existed when the listener joined.
     pub(super) fn has(&self, objects: usize) {
         self.events.added.inc_by(objects as u64);
     }
@@ -156,12 +156,12 @@ impl Audience {
         }
     }
 
-    /// Something has changed.
+    /// Notifies the listeners of a change.
     pub(super) fn notice(&self) {
         self.tell(|listener| listener.board.notice());
     }
 
-    /// Counts so many objects.
+    /// Increments an event counter of every listener.
     pub(super) fn count(&self, counter: fn(&Events) -> &Counter, by: usize) {
         self.tell(|listener| {
             counter(&listener.events).inc_by(by as u64);

@@ -1,5 +1,4 @@
-//! One watch of the objects of a kind in one place, and all who are told what it sees. Each of them keeps of an
-//! object what it needs.
+//! Fans one watch out to several subscribers, each of which caches only the fields that it needs.
 
 use std::{
     any::Any,
@@ -16,35 +15,35 @@ use super::{
     watch::{StatusListener, Taker, Watch, Watched},
 };
 
-/// A watch, which ends with the last one who has it.
+/// A shared watch. It stops when the last reference is dropped.
 pub(super) struct Feed<O> {
     path: String,
     seats: Arc<Seats<O>>,
-    /// What is kept of the objects for several who want the same of them.
+    /// Caches shared by subscribers that need the same fields.
     shared: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     ended: CancellationToken,
-    /// Ends with it.
+    /// Aborted on drop.
     _task: JoinSet<()>,
-    /// Others are to find it there.
+    /// Keeps the connection alive, so that others can find this feed through it.
     _connection: Arc<Connection>,
 }
 
-/// Those who are told.
+/// The subscribers of a feed.
 struct Seats<O> {
     known: Mutex<Known<O>>,
-    /// Somebody needs to be told everything from the beginning.
+    /// Requests a relist for a new subscriber.
     anew: Notify,
 }
 
 struct Known<O> {
     seats: Vec<Weak<Seat<O>>>,
-    /// Whether a part of the objects has been told since they were last listed.
+    /// Whether any objects have been delivered since the last list started.
     has_begun: bool,
-    /// What is wrong with the watch.
+    /// The current watch error.
     problem: Option<String>,
 }
 
-/// Who is told, for as long as somebody has it.
+/// A subscription, which is active while it is referenced.
 struct Seat<O> {
     audience: Arc<Audience>,
     told: Mutex<Told<O>>,
@@ -52,11 +51,11 @@ struct Seat<O> {
 
 struct Told<O> {
     taker: Box<dyn Taker<O>>,
-    /// Whether it has come in the middle, and waits for the next list.
+    /// Whether it joined mid-stream and waits for the next list.
     waits: bool,
 }
 
-/// The objects as they are kept in one way, for all who look at them.
+/// An object cache shared by all subscribers with the same cached type.
 struct Shared<K: Kept> {
     store: Arc<Store<K>>,
     audience: Arc<Audience>,
@@ -64,10 +63,10 @@ struct Shared<K: Kept> {
     feed: Arc<Feed<K::Object>>,
 }
 
-/// A look at these objects.
+/// A handle to a shared cache.
 pub(super) struct Look<K: Kept> {
     shared: Arc<Shared<K>>,
-    /// Nobody is told any more once it is gone.
+    /// Dropping it stops the notifications.
     _listener: Arc<Listener>,
 }
 
@@ -101,18 +100,18 @@ impl<O: Watched> Feed<O> {
         }
     }
 
-    /// Who hears how the watch is.
+    /// The receiver of the watch's status updates.
     pub(super) fn hears(&self) -> Weak<dyn StatusListener> {
         let seats: Weak<Seats<O>> = Arc::downgrade(&self.seats);
         seats
     }
 
-    /// Whether nothing is watched any more.
+    /// Whether the watch has stopped.
     pub(super) fn has_ended(&self) -> bool {
         self.ended.is_cancelled()
     }
 
-    /// Looks at the objects, which are listed anew unless somebody keeps the same of them already.
+    /// Returns a handle to the cache of `K`. Creating a new cache triggers a relist.
     pub(super) fn look<K: Kept<Object = O>>(self: Arc<Self>, listener: Listener) -> Look<K> {
         let listener = Arc::new(listener);
         let mut shared = lock(&self.shared);
@@ -144,7 +143,7 @@ impl<O: Watched> Feed<O> {
         }
     }
 
-    /// Tells somebody what is seen, until the watch ends or nobody waits for that.
+    /// Delivers events to a handler until the watch ends or the future is dropped.
     pub(super) async fn tell(self: Arc<Self>, taker: impl Taker<O>, listener: Listener) {
         let (audience, listener) = (Arc::<Audience>::default(), Arc::new(listener));
         audience.admit(&self.path, &listener);
@@ -157,7 +156,7 @@ impl<O: Watched> Feed<O> {
         if let Some(problem) = &known.problem {
             audience.failed(&self.path, problem.clone());
         }
-        // A newcomer does not wait for the pause after a failure either.
+        // A new subscriber also skips the backoff after a failure.
         if known.has_begun || known.problem.is_some() {
             self.seats.anew.notify_one();
         }
@@ -187,7 +186,7 @@ impl<O> Default for Seats<O> {
 }
 
 impl<O> Known<O> {
-    /// Those who are still there.
+    /// Returns the live subscriptions.
     fn seats(&mut self) -> Vec<Arc<Seat<O>>> {
         self.seats.retain(|seat| seat.strong_count() > 0);
         self.seats.iter().filter_map(Weak::upgrade).collect()
@@ -250,7 +249,7 @@ impl<K: Kept> Look<K> {
         &self.shared.store
     }
 
-    /// Says when they are watched no more.
+    /// A token that is cancelled when the watch stops.
     pub(super) fn ended(&self) -> CancellationToken {
         self.shared.feed.ended.clone()
     }

@@ -1,5 +1,5 @@
-//! What a kubeconfig file says, in the arguments of our own HTTP client: so that its certificates and tokens
-//! are renewed, and its connections kept, as everywhere.
+//! Converts a kubeconfig file to arguments for Corten's HTTP client, so that certificate and token
+//! reloading and connection pooling work as everywhere else.
 
 use std::path::Path;
 
@@ -8,22 +8,22 @@ use syntax::{Object, Secret, Value, stdlib::parse_yaml_texts};
 
 use crate::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
 
-/// What a user may have that is more than credentials: programs that are run for them, and other names.
+/// User fields that need more than static credentials: plugins and impersonation.
 const BEYOND: [&str; 5] = ["exec", "auth-provider", "as", "as-uid", "as-groups"];
 
-/// The API server of the current context, and how it is asked; none where more is needed than credentials
-/// that stand there.
+/// Returns the current context's API server and client settings, or `None` if the user needs more
+/// than static credentials.
 ///
 /// # Errors
-/// What is missing in the file.
+/// Fails if the file is unreadable or incomplete.
 pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let file = Block(parse_yaml_texts(&text)?.as_object().unwrap_or_default());
     let context = file.text("current-context");
     if context.is_empty() {
-        return Err("it has no current-context".to_owned());
+        return Err("current-context is not set".to_owned());
     }
-    let missing = |kind: &str, name: &str| format!("it has no {kind} {name:?}");
+    let missing = |kind: &str, name: &str| format!("{kind} {name:?} not found");
     let context = file
         .named("contexts", "context", &context)
         .ok_or_else(|| missing("context", &context))?;
@@ -31,7 +31,7 @@ pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
     let cluster = file
         .named("clusters", "cluster", &cluster)
         .ok_or_else(|| missing("cluster", &cluster))?;
-    // As for client-go, there need not be such a user.
+    // As in client-go, the user need not exist.
     let user = file.named("users", "user", &context.text("user"));
     let user = user.unwrap_or_default();
     if BEYOND
@@ -56,7 +56,7 @@ pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
         server_name: cluster.text("tls-server-name"),
     };
     let proxy_url = cluster.text("proxy-url");
-    // The file with a token is the one that is kept up to date.
+    // Prefer the token file, because it is the one that gets rotated.
     let (token_file, token) = (user.file("tokenFile", folder), user.text("token"));
     let basic = BasicAuth {
         password: Some(Secret::new(user.text("password"))),
@@ -75,18 +75,18 @@ pub(super) fn read(path: &Path) -> Result<Option<(String, HttpClientArguments)>,
     };
     let server = cluster.text("server");
     match server.is_empty() {
-        true => Err("its cluster has no server".to_owned()),
+        true => Err("the cluster has no server".to_owned()),
         false if server.contains("://") => Ok(Some((server, arguments))),
         false => Ok(Some((format!("https://{server}"), arguments))),
     }
 }
 
-/// Values by name, as they are written.
+/// A YAML mapping.
 #[derive(Default)]
 struct Block(Object);
 
 impl Block {
-    /// A text; empty if there is none.
+    /// Returns a string field, or an empty string.
     fn text(&self, name: &str) -> String {
         match self.0.get(name) {
             Some(Value::String(text)) => text.trim().to_owned(),
@@ -94,7 +94,7 @@ impl Block {
         }
     }
 
-    /// The content of the element of a list that has this name.
+    /// Returns the `content` mapping of the list element with the given name.
     fn named(&self, list: &str, content: &str, name: &str) -> Option<Self> {
         let Some(Value::Array(elements)) = self.0.get(list) else {
             return None;
@@ -105,7 +105,7 @@ impl Block {
         Some(Self(content.unwrap_or_default()))
     }
 
-    /// The path of a file, which may be given from where the kubeconfig is.
+    /// Returns a path field, resolved relative to the kubeconfig's directory.
     fn file(&self, name: &str, folder: &Path) -> String {
         match self.text(name) {
             path if path.is_empty() => path,
@@ -113,7 +113,7 @@ impl Block {
         }
     }
 
-    /// The path of a file, or the text that may stand in its place, which counts where both are given.
+    /// Returns either a file path or the decoded `-data` field, which takes precedence.
     fn pem(&self, name: &str, folder: &Path) -> Result<(String, String), String> {
         let data = self.text(&format!("{name}-data"));
         if data.is_empty() {
@@ -124,7 +124,7 @@ impl Block {
             .decode(data)
             .ok()
             .and_then(|text| String::from_utf8(text).ok());
-        let text = text.ok_or_else(|| format!("{name}-data is no text in base64"))?;
+        let text = text.ok_or_else(|| format!("{name}-data is not valid base64-encoded text"))?;
         Ok((String::new(), text))
     }
 }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_of_credentials_is_understood() {
+    fn parses_all_credential_forms() {
         let (server, found) = read_text(
             "server: '10.0.0.1:6443', insecure-skip-tls-verify: true, tls-server-name: api, proxy-url: 'http://p:1'",
             "token: old, tokenFile: token, client-certificate: /c, client-certificate-data: YQ==, client-key: k",
@@ -188,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_and_programs_are_left_to_others() {
+    fn reports_missing_fields_and_skips_plugins() {
         assert!(
             read_text("server: h", "exec: {command: aws}")
                 .unwrap()
                 .is_none()
         );
         for (cluster, user, why) in [
-            ("", "", "its cluster has no server"),
+            ("", "", "the cluster has no server"),
             (
                 "server: h, certificate-authority-data: '?'",
                 "",
-                "certificate-authority-data is no text",
+                "certificate-authority-data is not valid",
             ),
         ] {
             assert!(read_text(cluster, user).unwrap_err().contains(why));

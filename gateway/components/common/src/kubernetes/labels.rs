@@ -1,9 +1,9 @@
-//! The labels of a target that Kubernetes objects give it.
+//! Builds target labels from Kubernetes objects.
 
 use engine::discovery::{Target, sanitize};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// Labels in the making. Of two of the same name the last counts.
+/// A target's labels under construction. For duplicate names, the last value wins.
 #[derive(Clone, Debug, Default)]
 pub struct Labels(Vec<(String, String)>);
 
@@ -14,30 +14,30 @@ impl Labels {
         self.0.push((name, value.into()));
     }
 
-    /// The same if there is a value.
+    /// Like [`Labels::set`], if there is a value.
     pub fn set_some(&mut self, name: &str, value: Option<impl Into<String>>) {
         if let Some(value) = value {
             self.set(name, value);
         }
     }
 
-    /// Sets a label that is not about Kubernetes.
+    /// Sets a label without the prefix.
     pub fn set_plain(&mut self, name: &str, value: impl Into<String>) {
         self.0.push((name.to_owned(), value.into()));
     }
 
-    /// Sets the address.
+    /// Sets `__address__`.
     pub fn set_address(&mut self, address: impl Into<String>) {
         self.set_plain("__address__", address);
     }
 
-    /// Sets the name, the labels and the annotations of an object of some kind.
+    /// Sets an object's name, labels and annotations.
     pub fn set_object(&mut self, kind: &str, object: &impl Marked) {
         self.set(&format!("{kind}_name"), object.name());
         self.set_marks(kind, object);
     }
 
-    /// Sets the labels and the annotations of an object of some kind.
+    /// Sets an object's labels and annotations.
     pub fn set_marks(&mut self, kind: &str, object: &impl Marked) {
         for (name, value) in object.labels() {
             self.set_mark(kind, "label", name, value);
@@ -53,20 +53,20 @@ impl Labels {
         self.set(&format!("{kind}_{what}present_{name}"), "true");
     }
 
-    /// These and then others, which count where both have one.
+    /// Returns these labels merged with `others`, which take precedence.
     pub fn and(&self, others: &Self) -> Self {
         let mut all = self.clone();
         all.0.extend(others.0.iter().cloned());
         all
     }
 
-    /// The target that has them.
+    /// Builds the target.
     pub fn into_target(self) -> Target {
         Target::new(self.0)
     }
 }
 
-/// What has a name, labels and annotations.
+/// An object with a name, labels and annotations.
 pub trait Marked {
     fn name(&self) -> &str;
     fn labels(&self) -> impl Iterator<Item = (&str, &str)>;
@@ -94,12 +94,12 @@ pub fn name(metadata: &ObjectMeta) -> &str {
     metadata.name.as_deref().unwrap_or_default()
 }
 
-/// The namespace of an object; empty if it is in none.
+/// The namespace of an object. Empty for cluster-scoped objects.
 pub fn namespace(metadata: &ObjectMeta) -> &str {
     metadata.namespace.as_deref().unwrap_or_default()
 }
 
-/// A text that may be missing.
+/// Returns an optional string, or an empty one.
 pub fn text(value: &Option<String>) -> &str {
     value.as_deref().unwrap_or_default()
 }

@@ -1,10 +1,10 @@
-//! How containers run and end.
+//! Container status and restart policies.
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 
 use super::labels::text;
 
-/// What is known of a container of a pod that runs, or has run.
+/// Returns the status of a container that is running or has run.
 pub fn status<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
     let statuses = pod.status.iter().flat_map(|status| {
         [
@@ -13,12 +13,12 @@ pub fn status<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> 
             &status.ephemeral_container_statuses,
         ]
     });
-    // No two containers of a pod have the same name, of whatever kind they are.
+    // Container names are unique across all container types in a pod.
     let mut statuses = statuses.flatten().flatten();
     statuses.find(|status| status.name == container)
 }
 
-/// Whether a container will be started again once it has ended like that.
+/// Whether a container will be restarted after it exits with `exit_code`.
 pub fn comes_back(pod: &Pod, container: &str, exit_code: i32) -> bool {
     let phase = pod.status.as_ref().map_or("", |status| text(&status.phase));
     if matches!(phase, "Succeeded" | "Failed") {
@@ -31,13 +31,13 @@ pub fn comes_back(pod: &Pod, container: &str, exit_code: i32) -> bool {
     let is_called = |found: &&Container| found.name == container;
     let init = spec.init_containers.iter().flatten().find(is_called);
     match init {
-        // One that runs beside the others has a policy of its own.
+        // A sidecar has its own restart policy.
         Some(init) if text(&init.restart_policy) == "Always" => true,
         Some(_) => exit_code != 0 && policy != "Never",
         None if spec.containers.iter().any(|found| found.name == container) => {
             policy == "Always" || (exit_code != 0 && policy == "OnFailure")
         }
-        // An ephemeral one never is.
+        // Ephemeral containers are never restarted.
         None => false,
     }
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_come_back_as_their_policies_say() {
+    fn restart_follows_the_restart_policy() {
         let pod = |policy: &str, phase: &str| -> Pod {
             serde_json::from_value(json!({
                 "metadata": {},

@@ -1,4 +1,4 @@
-//! Connections to the API server of a Kubernetes cluster, and what is seen there.
+//! Kubernetes API clients, shared watches and object caches.
 
 mod addresses;
 mod client;

@@ -1,4 +1,4 @@
-//! What is kept of a pod, and said of it: a large cluster has ten thousands of them.
+//! A compact cached form of pods, of which a large cluster has tens of thousands.
 
 use engine::discovery::TextMap;
 
@@ -8,21 +8,21 @@ use super::{
     watch::Kept,
 };
 
-/// A pod.
+/// A cached pod.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Pod {
     pub namespace: Box<str>,
     pub name: Box<str>,
     pub uid: Box<str>,
-    /// Empty while it starts or when it was evicted.
+    /// Empty while the pod starts and after eviction.
     pub ip: Box<str>,
-    /// Empty before it has one.
+    /// Empty until the pod is scheduled.
     pub node: Box<str>,
     pub labels: TextMap,
     annotations: TextMap,
-    /// What has no place of its own, by the names of its labels.
+    /// Other fields, keyed by target label name.
     about: TextMap,
-    /// Those that run before the others come last.
+    /// Init containers come last.
     pub containers: Box<[Container]>,
 }
 
@@ -31,9 +31,9 @@ pub struct Pod {
 pub struct Container {
     pub name: Box<str>,
     pub image: Box<str>,
-    /// The engine gives it one when it begins.
+    /// Assigned by the runtime when the container starts.
     pub id: Box<str>,
-    /// Whether it runs before the others.
+    /// Whether it is an init container.
     pub is_init: bool,
     pub ports: Box<[Port]>,
 }
@@ -127,7 +127,7 @@ impl Marked for Pod {
     }
 }
 
-/// What is said of a pod wherever one is behind a target.
+/// Returns the labels of every target that the pod backs.
 pub fn labels(pod: &Pod) -> Labels {
     let mut labels = Labels::default();
     labels.set("pod_ip", &*pod.ip);
@@ -146,14 +146,14 @@ fn ready(status: &PodStatus) -> String {
     ready.map_or("unknown".to_owned(), |ready| ready.status.to_lowercase())
 }
 
-/// What the engine calls the container of this name; empty before it has begun.
+/// Returns a container's runtime ID, or an empty string if it has not started.
 fn id<'a>(status: &'a PodStatus, container: &str) -> &'a str {
     let lists = [
         &status.container_statuses,
         &status.init_container_statuses,
         &status.ephemeral_container_statuses,
     ];
-    // No two containers of a pod have the same name, of whatever kind they are.
+    // Container names are unique across all container types in a pod.
     let mut statuses = lists.into_iter().flatten().flatten();
     let found = statuses.find(|status| status.name == container);
     found.map_or("", |status| text(&status.container_id))
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_pod_is_kept_what_is_said_of_it() {
+    fn cached_pod_keeps_only_labeled_fields() {
         let [old, same, other] =
             [("1", "Running"), ("2", "Running"), ("3", "Failed")].map(|(version, phase)| {
                 Pod::keep(serde_json::from_value(pod(version, phase)).unwrap())

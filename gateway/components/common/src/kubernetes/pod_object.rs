@@ -1,5 +1,5 @@
-//! A pod as the API server gives it out, as far as somebody here asks for it. Variables, volumes, probes and who
-//! changed which field are most of one: they are passed by unread.
+//! The pod fields that Corten deserializes. Environment variables, volumes, probes and managed
+//! fields make up most of a pod, and are skipped.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -21,7 +21,7 @@ pub struct PodObject {
     pub status: Option<PodStatus>,
 }
 
-/// What it should be.
+/// A pod's spec.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodSpec {
@@ -32,7 +32,7 @@ pub struct PodSpec {
     pub node_name: Option<String>,
 }
 
-/// What a container should be.
+/// A container's spec.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
@@ -50,7 +50,7 @@ pub struct ContainerPort {
     pub protocol: Option<String>,
 }
 
-/// What it is now.
+/// A pod's status.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodStatus {
@@ -68,7 +68,7 @@ pub struct PodStatus {
     pub start_time: Option<Time>,
 }
 
-/// Something that is so or not.
+/// A pod condition.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Condition {
@@ -77,7 +77,7 @@ pub struct Condition {
     pub kind: String,
 }
 
-/// What a container is now.
+/// A container's status.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerStatus {
@@ -89,14 +89,14 @@ pub struct ContainerStatus {
     pub restart_count: i32,
 }
 
-/// An address of a pod.
+/// An IP address of a pod.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodAddress {
     pub ip: String,
 }
 
-/// What of the metadata is asked for.
+/// The metadata fields in use.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Metadata {

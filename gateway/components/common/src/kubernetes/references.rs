@@ -1,5 +1,5 @@
-//! What resources refer to: the secrets and config maps with passwords and certificates. They are followed, so
-//! that a change counts at once, and what they hold is shown nowhere.
+//! Watches the Secrets and ConfigMaps that custom resources refer to for passwords and
+//! certificates. Changes take effect immediately, and the contents are never displayed.
 
 use std::{
     cell::RefCell,
@@ -21,22 +21,22 @@ use tokio::{task::JoinSet, time::timeout};
 
 use super::{client::explain, watch::WatchStatus};
 
-/// How long the API server may take to give an object out.
+/// Timeout for reading an object.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// The pause before an object is looked at again: several changes are often made at once.
+/// Delay before rereading a changed object, because changes often come in bursts.
 const AFTER_CHANGE: Duration = Duration::from_millis(200);
 
-/// The same where the server has failed.
+/// Delay before retrying after a server error.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// The same where the object may be read but not watched.
+/// Polling interval for objects that may be read but not watched.
 const UNWATCHED: Duration = Duration::from_secs(60);
 
-/// What the server answers where an object is not there.
+/// The status for a missing object.
 const NOT_FOUND: u16 = 404;
 
-/// An object with data.
+/// A reference to a Secret or ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reference {
     pub kind: Kind,
@@ -60,13 +60,13 @@ impl fmt::Display for Reference {
     }
 }
 
-/// Texts by their keys, or why there are none.
+/// An object's values by key, or the error from reading it.
 pub type Data = Result<BTreeMap<String, Secret>, String>;
 
-/// An object as it was read last; nothing before it was.
+/// The last result of reading an object. `None` before the first read.
 pub type Known = Option<Arc<Data>>;
 
-/// A key in an object, as resources name it.
+/// A key selector in a custom resource.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Key {
@@ -74,7 +74,7 @@ pub struct Key {
     key: String,
 }
 
-/// A key in either kind of object.
+/// A key in either a Secret or a ConfigMap.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AnyKey {
@@ -82,7 +82,7 @@ pub struct AnyKey {
     config_map: Option<Key>,
 }
 
-/// Reads what a resource in a namespace refers to, and notes what it was.
+/// Resolves a resource's references in its namespace, and records which objects it used.
 pub struct Reader<'a> {
     namespace: &'a str,
     find: &'a dyn Fn(&Reference) -> Known,
@@ -99,18 +99,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The text in a secret.
+    /// Returns a value from a Secret.
     ///
     /// # Errors
-    /// If there is none.
+    /// Fails if the Secret or key is missing.
     pub fn secret(&self, key: &Key) -> Result<Secret, String> {
         self.text(Kind::Secret, key)
     }
 
-    /// The text in an object of either kind; none if none is named.
+    /// Returns a value from a Secret or ConfigMap, or `None` if neither is specified.
     ///
     /// # Errors
-    /// If there is none where it should be.
+    /// Fails if the object or key is missing.
     pub fn any(&self, key: &AnyKey) -> Result<Option<Secret>, String> {
         match (&key.secret, &key.config_map) {
             (Some(key), _) => self.text(Kind::Secret, key).map(Some),
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What was read.
+    /// Returns the objects that were used.
     pub fn into_read(self) -> Vec<(Reference, Known)> {
         self.read.into_inner()
     }
@@ -142,29 +142,30 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A secret that was made with `echo` has a line's end, which no password, token or certificate needs.
+/// Strips the trailing newline that `echo` leaves in a secret. No password, token or certificate
+/// needs it.
 fn without_end_of_line(text: &Secret) -> Secret {
     Secret::new(text.expose().trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The objects that are followed.
+/// The watched objects.
 pub struct References {
     client: Client,
     board: Arc<WatchStatus>,
     followed: Mutex<HashMap<Reference, Followed>>,
 }
 
-/// What came of reading an object.
+/// The last result of reading an object.
 #[derive(Default)]
 struct Last {
     known: Known,
-    /// Whether the server has never said anything of the object itself: it did not answer, or failed.
+    /// Whether every request for the object has failed with a server error or a timeout.
     is_unanswered: bool,
 }
 
 struct Followed {
     known: Arc<Mutex<Last>>,
-    /// Ends with it.
+    /// Aborted on drop.
     _task: JoinSet<()>,
 }
 
@@ -177,7 +178,7 @@ impl References {
         }
     }
 
-    /// What is known of an object, which is followed from now on.
+    /// Returns an object's last known state, and starts watching it.
     pub fn find(&self, reference: &Reference) -> Known {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         let found = followed
@@ -187,8 +188,8 @@ impl References {
         known.unwrap_or_else(PoisonError::into_inner).known.clone()
     }
 
-    /// Why it is not known of some object whether it is there, if that is so: the server fails, and no resource is
-    /// to blame.
+    /// Returns an error if some object's existence is unknown because of a server failure, which is
+    /// not the resource's fault.
     pub fn unanswered(&self) -> Option<String> {
         let followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         followed.values().find_map(|followed| {
@@ -201,7 +202,7 @@ impl References {
         })
     }
 
-    /// Lets go of the objects that nobody refers to.
+    /// Stops watching the objects that are no longer referenced.
     pub fn retain(&self, is_wanted: impl Fn(&Reference) -> bool) {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         followed.retain(|reference, _| is_wanted(reference));
@@ -220,7 +221,7 @@ impl References {
     }
 }
 
-/// A kind of object that has data.
+/// A kind of object with key-value data.
 trait HasData:
     Resource<Scope = NamespaceResourceScope, DynamicType = ()>
     + Clone
@@ -250,7 +251,7 @@ impl HasData for SecretObject {
     }
 }
 
-/// Reads an object again and again: after each change, and now and then where it may not be watched.
+/// Rereads an object after every change, or periodically if watching is forbidden.
 async fn follow<K: HasData>(
     client: Client,
     board: Arc<WatchStatus>,
@@ -259,7 +260,7 @@ async fn follow<K: HasData>(
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
-        let failed = |why: String| format!("cannot read {reference}: {why}");
+        let failed = |why: String| format!("failed to read {reference}: {why}");
         let (mut version, mut is_gone) = (None, false);
         let answer = timeout(ANSWER_LIMIT, objects.get(&reference.name)).await;
         let is_answered = match &answer {
@@ -274,14 +275,14 @@ async fn follow<K: HasData>(
             }
             Ok(Err(kube::Error::Api(status))) if status.code == NOT_FOUND => {
                 is_gone = true;
-                Err(format!("{reference} is not there"))
+                Err(format!("{reference} does not exist"))
             }
             Ok(Err(error)) => Err(failed(explain(&error))),
-            Err(_) => Err(failed(format!("no answer within {ANSWER_LIMIT:?}"))),
+            Err(_) => Err(failed(format!("request timed out after {ANSWER_LIMIT:?}"))),
         };
         {
             let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
-            // What was read before counts until the server says something else.
+            // Keep the last good data until the server reports a change.
             let stays =
                 data.is_err() && !is_gone && last.known.as_ref().is_some_and(|it| it.is_ok());
             if !stays && last.known.as_deref() != Some(&data) {
@@ -298,10 +299,10 @@ async fn follow<K: HasData>(
     }
 }
 
-/// Waits until something has happened to an object, and says when it is to be looked at.
+/// Waits for a change to an object. Returns the delay before rereading it.
 async fn changed<K: HasData>(objects: &Api<K>, name: &str, version: Option<String>) -> Duration {
     let which = WatchParams::default().fields(&format!("metadata.name={name}"));
-    // Of an object that is not there all is news.
+    // For a missing object, any event is a change.
     let version = version.as_deref().unwrap_or("0");
     let events = match objects.watch(&which, version).await {
         Ok(events) => events,
@@ -313,7 +314,7 @@ async fn changed<K: HasData>(objects: &Api<K>, name: &str, version: Option<Strin
         match events.next().await {
             Some(Ok(WatchEvent::Bookmark(_))) => {}
             Some(Ok(WatchEvent::Error(_)) | Err(_)) => return AFTER_FAILURE,
-            // Now and then the server ends a watch.
+            // The server closes watches periodically.
             Some(Ok(_)) | None => return AFTER_CHANGE,
         }
     }
@@ -324,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named_and_what_was_read_is_noted() {
+    fn reader_names_missing_keys_and_records_references() {
         let data = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter();
             let texts =
@@ -333,7 +334,7 @@ mod tests {
         };
         let find = |reference: &Reference| match reference.name.as_str() {
             "late" => None,
-            "gone" => Some(Arc::new(Err(format!("{reference} is not there")))),
+            "gone" => Some(Arc::new(Err(format!("{reference} does not exist")))),
             _ => data(&[("password", "hidden"), ("echoed", "hidden\r\n")]),
         };
         let reader = Reader::new("shop", &find);
@@ -347,7 +348,7 @@ mod tests {
         }
         for (name, words) in [
             ("login", "the secret shop/login has no key \"user\""),
-            ("gone", "the secret shop/gone is not there"),
+            ("gone", "the secret shop/gone does not exist"),
             ("late", "the secret shop/late has not been read yet"),
         ] {
             assert_eq!(reader.secret(&key(name, "user")).unwrap_err(), words);
@@ -357,7 +358,7 @@ mod tests {
             config_map: Some(key("gone", "ca")),
         };
         let error = reader.any(&any).unwrap_err();
-        assert_eq!(error, "the config map shop/gone is not there");
+        assert_eq!(error, "the config map shop/gone does not exist");
         assert!(reader.any(&AnyKey::default()).unwrap().is_none());
         assert_eq!(reader.into_read().len(), 6);
     }

@@ -1,4 +1,4 @@
-//! Names that are looked up on loopback.
+//! Tests against a DNS server on loopback.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -17,10 +17,10 @@ use tokio::net::UdpSocket;
 
 use super::*;
 
-/// What the server below answers for each name; a name that is not there has no records.
+/// The server's response for each name. Other names get NXDOMAIN.
 type Zone = Arc<Mutex<BTreeMap<String, Result<Vec<RData>, ResponseCode>>>>;
 
-/// A DNS server on loopback that ends with the test's runtime.
+/// Starts a DNS server that stops with the test's runtime.
 async fn serve(zone: Zone) -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
@@ -51,7 +51,7 @@ async fn serve(zone: Zone) -> SocketAddr {
     address
 }
 
-/// A resolver that asks only that server, once, and completes names with one domain.
+/// A resolver that queries only `server`, without retries and with one search domain.
 fn resolver_of(server: SocketAddr) -> Names {
     let mut connection = ConnectionConfig::udp();
     connection.port = server.port();
@@ -65,7 +65,7 @@ fn resolver_of(server: SocketAddr) -> Names {
 }
 
 #[tokio::test]
-async fn a_name_that_cannot_be_looked_up_keeps_its_targets() {
+async fn failed_lookup_keeps_previous_targets() {
     let address = |last| RData::A(A(Ipv4Addr::new(10, 0, 0, last)));
     let zone: Zone = Arc::default();
     let set = |name: &str, answer| {
@@ -116,12 +116,12 @@ async fn a_name_that_cannot_be_looked_up_keeps_its_targets() {
 }
 
 #[tokio::test]
-async fn a_name_exists_or_not_only_if_that_is_known_of_all_that_it_may_stand_for() {
+async fn search_list_failure_is_not_treated_as_nxdomain() {
     let zone: Zone = Arc::default();
     let resolver = resolver_of(serve(zone.clone()).await);
     let address = |last| RData::A(A(Ipv4Addr::new(10, 0, 0, last)));
     let (there, trouble) = (|last| Ok(vec![address(last)]), Err(ResponseCode::ServFail));
-    // What the servers say of web.test. and web., and what is then known of "web".
+    // The responses for `web.test.` and `web.`, and the expected result for `web`.
     for (completed, whole, expected) in [
         (Some(there(1)), Some(there(2)), Some(vec![address(1)])),
         (None, Some(there(2)), Some(vec![address(2)])),
@@ -148,7 +148,7 @@ async fn a_name_exists_or_not_only_if_that_is_known_of_all_that_it_may_stand_for
 }
 
 #[test]
-fn each_record_has_its_labels() {
+fn each_record_type_has_its_labels() {
     let name = || Name::from_ascii("host.example.com.").unwrap();
     let meta = |label: &'static str, address: &'static str| {
         let mut labels = vec![("__meta_dns_name", "n"), ("__address__", address)];

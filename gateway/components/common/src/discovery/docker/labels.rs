@@ -1,4 +1,4 @@
-//! Containers into targets, with the labels that Prometheus gives them.
+//! Converts containers to targets with the same labels as Prometheus.
 
 use std::{collections::HashMap, net::IpAddr};
 
@@ -7,15 +7,15 @@ use engine::discovery::{Target, join_host_port, sanitize};
 
 use super::Arguments;
 
-/// The network mode of what uses the network of its host.
+/// The network mode of containers on the host network.
 const HOST_MODE: &str = "host";
 
-/// The network mode of what uses the network of another container: followed by its id.
+/// The network mode prefix of containers that share another container's network.
 const CONTAINER_MODE: &str = "container:";
 
 type Labels = Vec<(String, String)>;
 
-/// The targets that containers are: one for each network and each TCP port.
+/// Returns one target per container, network and TCP port.
 pub(super) fn targets(
     arguments: &Arguments,
     containers: &[ContainerSummary],
@@ -84,14 +84,14 @@ fn mode(container: &ContainerSummary) -> &str {
     mode.unwrap_or_default()
 }
 
-/// The networks of a container, or of the container whose networks it uses.
+/// Returns a container's networks, or those of the container whose network it shares.
 fn networks_of<'a>(
     arguments: &Arguments,
     container: &'a ContainerSummary,
     by_id: &HashMap<&str, &'a ContainerSummary>,
 ) -> Vec<&'a EndpointSettings> {
     let mut owner = container;
-    // Those that use each other's would be followed for ever.
+    // Bound the loop, because references may form a cycle.
     for _ in 0..by_id.len() {
         let shared = mode(owner).strip_prefix(CONTAINER_MODE);
         match shared.and_then(|id| by_id.get(id)) {
@@ -113,8 +113,8 @@ fn own_networks(container: &ContainerSummary) -> Vec<(&String, &EndpointSettings
     networks.into_iter().flatten().collect()
 }
 
-/// The labels of each place where a container is reached in a network: its TCP ports, or the one of
-/// the arguments if it has none.
+/// Returns the labels for each of a container's TCP ports in a network, or for the default port if
+/// it has none.
 fn places(
     arguments: &Arguments,
     container: &ContainerSummary,
@@ -150,7 +150,7 @@ fn at(place: String) -> (String, String) {
     ("__address__".to_owned(), place)
 }
 
-/// An IP address in its shortest form; nothing if it is none.
+/// Normalizes an IP address. Returns an empty string if it is invalid.
 fn address(text: Option<&str>) -> String {
     let ip = text.and_then(|text| text.parse::<IpAddr>().ok());
     ip.map_or_else(String::new, |ip| ip.to_string())

@@ -1,4 +1,4 @@
-//! Containers of all kinds, as an engine lists them.
+//! Tests with container lists in the Docker API's format.
 
 use engine::graph;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ fn networks() -> Value {
     ])
 }
 
-/// The targets, each as its labels without the common beginning of their names.
+/// Returns each target's labels without the `__meta_docker_` prefix.
 fn found(containers: Value, match_first_network: bool) -> Vec<Value> {
     let containers: Vec<_> = serde_json::from_value(containers).unwrap();
     let networks: Vec<_> = serde_json::from_value(networks()).unwrap();
@@ -85,7 +85,7 @@ fn each_tcp_port_in_the_first_network_is_a_target() {
 }
 
 #[test]
-fn containers_without_ports_or_networks_of_their_own_have_an_address_too() {
+fn containers_without_ports_or_own_network_get_an_address() {
     let network =
         |ip: &str| json!({ "Networks": { "front": { "NetworkID": "n1", "IPAddress": ip } } });
     let containers = json!([
@@ -104,7 +104,7 @@ fn containers_without_ports_or_networks_of_their_own_have_an_address_too() {
             "NetworkSettings": { "Networks": { "host": { "NetworkID": "n9", "IPAddress": "" } } },
         },
         { "Id": "nameless", "Names": [], "NetworkSettings": network("10.0.1.4") },
-        // Each uses the other's network, and there is none.
+        // A container that refers to itself has no network.
         {
             "Id": "loop", "Names": ["/loop"], "HostConfig": { "NetworkMode": "container:loop" },
             "NetworkSettings": { "Networks": {} },
@@ -131,7 +131,7 @@ fn containers_without_ports_or_networks_of_their_own_have_an_address_too() {
 }
 
 #[test]
-fn an_address_has_a_protocol_that_is_known() {
+fn host_needs_a_supported_scheme() {
     let unix = Host::Unix("/var/run/docker.sock".to_owned());
     assert_eq!(Host::parse("unix:///var/run/docker.sock"), Ok(unix));
     assert_eq!(
@@ -140,16 +140,16 @@ fn an_address_has_a_protocol_that_is_known() {
     );
     assert!(matches!(Host::parse("https://h"), Ok(Host::Http(_))));
     for (text, expected) in [
-        ("", "needs a protocol"),
-        ("/var/run/docker.sock", "needs a protocol"),
-        ("unix://", "lacks the path"),
+        ("", "requires a scheme"),
+        ("/var/run/docker.sock", "requires a scheme"),
+        ("unix://", "has no socket path"),
         (
             "npipe:////./pipe/docker_engine",
             "\"npipe\", which is not supported",
         ),
         ("ssh://h", "not supported"),
         ("http://h/base", "has a path"),
-        ("tcp://", "is no URL"),
+        ("tcp://", "is not a valid URL"),
         ("http://u:p@h", "basic_auth"),
     ] {
         let error = Host::parse(text).unwrap_err();
@@ -158,9 +158,9 @@ fn an_address_has_a_protocol_that_is_known() {
 }
 
 #[test]
-fn what_is_for_the_http_client_is_needless_at_a_socket() {
+fn http_client_arguments_warn_with_a_socket() {
     let said = |host: &str| warnings::<Arguments>(&format!("host = {host:?}\nenable_http2 = true"));
     assert_eq!(said("http://localhost:2375"), [""; 0]);
-    let why = "enable_http2 has no effect: it is for a host that begins with http:// or https://";
+    let why = "enable_http2 has no effect unless host starts with http:// or https://";
     assert_eq!(said("unix:///var/run/docker.sock"), [why]);
 }

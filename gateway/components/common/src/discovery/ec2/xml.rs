@@ -1,13 +1,13 @@
-//! The XML of EC2, as if it were JSON.
+//! Converts EC2's XML responses to JSON values.
 
 use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-/// Elements inside each other, far above what EC2 has.
+/// Maximum nesting depth, far above that of real responses.
 const DEPTH_MAX: usize = 64;
 
-/// An element that has not ended yet.
+/// An element whose end tag has not been read.
 struct Open<'a> {
     name: &'a str,
     fields: Map<String, Value>,
@@ -30,7 +30,7 @@ impl<'a> Open<'a> {
         }
     }
 
-    /// What it says, with the text that stands before its end.
+    /// Returns the element's value. `text` is the content before its end tag.
     fn end(self, text: &str) -> Result<Value, String> {
         if !self.items.is_empty() {
             return Ok(Value::Array(self.items));
@@ -42,10 +42,11 @@ impl<'a> Open<'a> {
     }
 }
 
-/// What the outermost element says. One with `item`s is a list, one with others an object, and any other a text.
+/// Parses the root element. Elements with `item` children become arrays, those with other children
+/// objects, and the rest strings.
 ///
 /// # Errors
-/// Where it is no XML.
+/// Fails on invalid XML.
 pub(super) fn read(text: &str) -> Result<Value, String> {
     let mut open: Vec<Open<'_>> = Vec::new();
     let mut rest = text;
@@ -56,7 +57,7 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
         rest = after;
         if let Some(name) = tag.strip_prefix('/') {
             let Some(element) = open.pop().filter(|element| element.name == name.trim()) else {
-                return Err(format!("</{name}> ends what has not begun"));
+                return Err(format!("unexpected end tag </{name}>"));
             };
             let value = element.end(before)?;
             match open.last_mut() {
@@ -71,21 +72,21 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
         } else if !tag.starts_with(['?', '!']) {
             if open.len() == DEPTH_MAX {
                 return Err(format!(
-                    "there are more than {DEPTH_MAX} elements inside each other"
+                    "elements are nested more than {DEPTH_MAX} levels deep"
                 ));
             }
             open.push(Open::new(name(tag)));
         }
     }
-    Err("it breaks off".to_owned())
+    Err("unexpected end of document".to_owned())
 }
 
-/// The name in a tag, without its attributes.
+/// Returns a tag's name without its attributes.
 fn name(tag: &str) -> &str {
     tag.split_whitespace().next().unwrap_or_default()
 }
 
-/// A text without its `&amp;` and the like.
+/// Decodes entity and character references.
 fn unescape(text: &str) -> Result<Cow<'_, str>, String> {
     if !text.contains('&') {
         return Ok(Cow::Borrowed(text));
@@ -107,7 +108,8 @@ fn unescape(text: &str) -> Result<Cow<'_, str>, String> {
             };
             Some((letter, rest))
         });
-        let (letter, rest) = letter.ok_or_else(|| format!("&{part} is no letter"))?;
+        let (letter, rest) =
+            letter.ok_or_else(|| format!("invalid character reference &{part}"))?;
         found.push(letter);
         found.push_str(rest);
     }
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_are_lists_objects_and_texts() {
+    fn elements_become_arrays_objects_and_strings() {
         let text = "<?xml version=\"1.0\"?>\n<R xmlns=\"x\"><!-- a --><set>\n <item><a>1</a><b/></item>\n \
                     <item><a> x &lt;&#38;&#x41; </a></item></set><none/><empty></empty></R>";
         let expected = json!({
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_xml_is_refused() {
+    fn invalid_xml_is_rejected() {
         let deep = "<a>".repeat(1_000_000);
         for text in [
             "",

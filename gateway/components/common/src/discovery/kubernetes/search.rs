@@ -1,4 +1,4 @@
-//! Finds targets in a cluster, for whoever wants to know them.
+//! The Kubernetes discoverer, which other components also embed.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -21,34 +21,34 @@ use crate::{
     },
 };
 
-/// The shortest and the longest pause after targets were made. Each change costs everybody who uses
-/// them; in between, the pause grows with what it costs here.
+/// Minimum and maximum delay between rebuilds of the targets. Each update is expensive for
+/// downstream components, so the delay grows with the cost.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// A pause is this many times as long as what was done before it.
+/// The delay is this multiple of the time that the last rebuild took.
 const PAUSE_FACTOR: u32 = 100;
 
-/// The same for each target: whoever uses them does something with all of them after each change.
+/// The minimum delay per target, because downstream components process all targets on every update.
 const PAUSE_BY_TARGET: Duration = Duration::from_micros(500);
 
-/// A search for what the arguments say.
+/// Discovers targets in a Kubernetes cluster.
 #[derive(Debug)]
 pub struct Search {
     arguments: Arguments,
     access: Access,
 }
 
-/// What is counted.
+/// Watch metrics.
 pub struct Meters<'a> {
     /// Lists and watches that failed.
     pub failures: Counter,
     pub events: &'a Of<'a>,
 }
 
-/// The counters of a kind of objects.
+/// Returns the event counters for a kind of object.
 type Of<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
 
-/// The objects that are watched: only those that the role needs.
+/// The watches that the role needs.
 struct Cluster {
     role: Role,
     nodes: Option<Seen<Node>>,
@@ -61,7 +61,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// What is known now, once all has been listed.
+    /// Waits for the initial lists and returns a snapshot.
     async fn world(&self) -> World {
         async fn of<K: Kept>(seen: &Option<Seen<K>>) -> Option<Objects<K>> {
             match seen {
@@ -82,10 +82,10 @@ impl Cluster {
 }
 
 impl Search {
-    /// A search that has not begun.
+    /// Creates a discoverer without connecting.
     ///
     /// # Errors
-    /// If the API server cannot be asked like that.
+    /// Fails if the API server settings are invalid.
     pub fn new(arguments: Arguments) -> Result<Self, String> {
         Ok(Self {
             access: arguments.server.access()?,
@@ -93,7 +93,7 @@ impl Search {
         })
     }
 
-    /// Tells of all targets after each change, until that cannot go on. Why.
+    /// Reports all targets after every change. Returns only on a fatal error.
     pub async fn follow(&self, taker: &impl Taker, meters: Meters<'_>) -> String {
         let board = Arc::new(WatchStatus::new(meters.failures));
         let mut tasks = JoinSet::new();
@@ -104,13 +104,13 @@ impl Search {
         tokio::select! {
             never = self.tell(&cluster, &board, taker) => match never {},
             Some(ended) = tasks.join_next() => match ended {
-                Ok(()) => "a watch of the cluster has ended".to_owned(),
-                Err(error) => format!("a watch of the cluster failed: {error}"),
+                Ok(()) => "a Kubernetes watch ended unexpectedly".to_owned(),
+                Err(error) => format!("a Kubernetes watch failed: {error}"),
             },
         }
     }
 
-    /// Starts to watch what the role needs.
+    /// Starts the watches that the role needs.
     #[boxed]
     async fn watch(
         &self,
@@ -127,7 +127,7 @@ impl Search {
                 Err(why) => tracing::warn!("{why}"),
             }
         }
-        // No name stands for all of them.
+        // An empty name means all namespaces.
         if namespaces.iter().any(String::is_empty) {
             namespaces.clear();
         }
@@ -162,7 +162,7 @@ impl Search {
         })
     }
 
-    /// Makes targets of what is seen, again after each change, for ever.
+    /// Rebuilds and reports the targets after every change.
     async fn tell(&self, cluster: &Cluster, board: &WatchStatus, taker: &impl Taker) -> Infallible {
         let mut memory = Memory::default();
         loop {
@@ -170,7 +170,7 @@ impl Search {
                 biased;
                 world = cluster.world() => world,
                 () = board.changed() => {
-                    // Something that is watched has failed, and nothing can be said yet.
+                    // A watch failed before the initial lists completed.
                     if let Some(message) = board.problem() {
                         taker.failed(message);
                     }

@@ -1,4 +1,4 @@
-//! What is known of a cluster at one moment.
+//! A snapshot of the watched Kubernetes objects.
 
 use k8s_openapi::api::{
     core::v1::{Endpoints, Namespace, Node, ObjectReference, Service},
@@ -12,7 +12,7 @@ use crate::kubernetes::{
     watch::{Objects, join},
 };
 
-/// The objects that were seen. Nodes and namespaces are there only to be attached, or for the role.
+/// The watched objects. Nodes and namespaces are present only if they are attached or are the role.
 #[derive(Debug, Default)]
 pub struct World {
     pub nodes: Option<Objects<Node>>,
@@ -25,7 +25,7 @@ pub struct World {
 }
 
 impl World {
-    /// A node by its name.
+    /// Looks up a node by name.
     pub(super) fn node(&self, name: &str) -> Option<&Node> {
         self.nodes
             .as_ref()?
@@ -33,14 +33,14 @@ impl World {
             .map(|node| &**node)
     }
 
-    /// A service by its place.
+    /// Looks up a service by namespace and name.
     pub(super) fn service(&self, namespace: &str, name: &str) -> Option<&Service> {
         self.services
             .get(&join(namespace, name))
             .map(|service| &**service)
     }
 
-    /// The pod that something refers to, if it is one.
+    /// Resolves a reference to a pod.
     pub(super) fn pod(&self, reference: Option<&ObjectReference>) -> Option<&Pod> {
         let reference = reference.filter(|found| found.kind.as_deref() == Some("Pod"))?;
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
@@ -48,14 +48,14 @@ impl World {
         self.pods.get(&key).map(|pod| &**pod)
     }
 
-    /// Adds what is known of a node, if nodes are attached.
+    /// Adds a node's metadata, if nodes are attached.
     pub(super) fn attach_node(&self, labels: &mut Labels, name: Option<&str>) {
         if let Some(node) = name.and_then(|name| self.node(name)) {
             labels.set_object("node", &node.metadata);
         }
     }
 
-    /// Adds what is known of a namespace, if namespaces are attached.
+    /// Adds a namespace's metadata, if namespaces are attached.
     pub(super) fn attach_namespace(&self, labels: &mut Labels, name: &str) {
         let namespaces = self.namespaces.as_ref();
         if let Some(found) = namespaces.and_then(|all| all.get(&join("", name))) {

@@ -1,4 +1,4 @@
-//! Endpoints of services: each address with each port, and the other ports of the pods behind them.
+//! The `endpoints` role: one target per address and port, plus the other ports of the backing pods.
 
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
@@ -6,13 +6,13 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Servi
 use super::{super::world::World, ports::Pods, service::labels};
 use crate::kubernetes::labels::{Labels, name, namespace, text};
 
-/// The service of endpoints: they have its name.
+/// Returns the service with the same name as the endpoints.
 pub(super) fn service<'w>(world: &'w World, endpoints: &Endpoints) -> Option<&'w Service> {
     let metadata = &endpoints.metadata;
     world.service(namespace(metadata), name(metadata))
 }
 
-/// Adds the targets of endpoints.
+/// Adds the targets of an Endpoints object.
 pub(super) fn add(world: &World, endpoints: &Endpoints, targets: &mut Vec<Target>) {
     let namespace = namespace(&endpoints.metadata);
     let mut common = Labels::default();

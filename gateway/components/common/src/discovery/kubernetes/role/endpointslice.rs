@@ -1,4 +1,5 @@
-//! Slices of endpoints: each address with each port, and the other ports of the pods behind them.
+//! The `endpointslice` role: one target per address and port, plus the other ports of the backing
+//! pods.
 
 use engine::discovery::{Target, join_host_port, sanitize};
 use k8s_openapi::api::{
@@ -12,7 +13,7 @@ use crate::kubernetes::labels::{Labels, namespace, text};
 /// The label that names the service of a slice.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
-/// The service of a slice.
+/// Returns the service of a slice.
 pub(super) fn service<'w>(world: &'w World, slice: &EndpointSlice) -> Option<&'w Service> {
     let marks = slice.metadata.labels.as_ref()?;
     world.service(namespace(&slice.metadata), marks.get(SERVICE_NAME)?)
@@ -48,7 +49,7 @@ pub(super) fn add(world: &World, slice: &EndpointSlice, targets: &mut Vec<Target
     pods.add_others(&common, targets);
 }
 
-/// Whether a service has the same endpoints under addresses of another family, which is its first.
+/// Whether a slice duplicates a dual-stack service's endpoints in its secondary IP family.
 fn is_secondary(service: &Service, slice: &EndpointSlice) -> bool {
     let Some(spec) = &service.spec else {
         return false;

@@ -1,4 +1,4 @@
-//! Ingresses: each path of each host.
+//! The `ingress` role: one target per host and path.
 
 use engine::discovery::Target;
 use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
@@ -39,7 +39,7 @@ fn scheme(spec: &IngressSpec, host: &str) -> &'static str {
     }
 }
 
-/// The paths of a rule; without any it is about all of them.
+/// Returns the paths of a rule. A rule without paths matches `/`.
 fn paths(rule: &IngressRule) -> Vec<&str> {
     let Some(http) = &rule.http else {
         return vec!["/"];
@@ -50,7 +50,7 @@ fn paths(rule: &IngressRule) -> Vec<&str> {
         .collect()
 }
 
-/// Whether a host is the one of a certificate. A star stands for its first part.
+/// Whether a host matches a TLS host pattern. `*` matches the first label.
 fn matches(pattern: &str, host: &str) -> bool {
     let (mut wanted, mut found) = (pattern.split('.'), host.split('.'));
     let is_wild = wanted.next() == Some("*") && found.next().is_some();

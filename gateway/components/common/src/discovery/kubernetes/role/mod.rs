@@ -1,4 +1,4 @@
-//! What becomes a target: a file for each role.
+//! The discovery roles, one per module.
 
 mod endpoints;
 mod endpointslice;
@@ -15,38 +15,37 @@ use super::world::World;
 use crate::kubernetes::{labels::namespace, pod::Pod};
 pub(super) use pod::Memory;
 
-/// Says by the namespace and the labels of an object whether it becomes targets. Endpoints are known by the
-/// labels of their services.
+/// Selects objects by namespace and labels. Endpoints are selected by their service's labels.
 type Choice<'a> = &'a dyn Fn(&str, Marks<'_>) -> bool;
 
-/// Says the value of a label by its name.
+/// Looks up a label by name.
 pub type Marks<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
-/// Which objects become targets.
+/// The type of object to discover.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
-    /// Each address of the endpoints of a service.
+    /// One target per address of each Endpoints object.
     #[keyword("endpoints")]
     Endpoints,
-    /// Each address of a slice of endpoints.
+    /// One target per address of each EndpointSlice.
     #[keyword("endpointslice")]
     EndpointSlice,
-    /// Each path of an ingress.
+    /// One target per path of each ingress.
     #[keyword("ingress")]
     Ingress,
-    /// Each node, at its kubelet.
+    /// One target per node, at the kubelet's port.
     #[keyword("node")]
     Node,
-    /// Each port of each container of a pod.
+    /// One target per container port of each pod.
     #[keyword("pod")]
     Pod,
-    /// Each port of a service.
+    /// One target per port of each service.
     #[keyword("service")]
     Service,
 }
 
 impl Role {
-    /// The kinds of objects that are looked at for it, its own among them.
+    /// The kinds of objects that the role needs to watch, including its own.
     pub fn needs(self) -> &'static [Self] {
         match self {
             Self::Endpoints => &[Self::Endpoints, Self::Service, Self::Pod],
@@ -58,17 +57,17 @@ impl Role {
         }
     }
 
-    /// Whether its targets are on nodes.
+    /// Whether the role's targets run on nodes.
     pub fn has_nodes(self) -> bool {
         matches!(self, Self::Endpoints | Self::EndpointSlice | Self::Pod)
     }
 
-    /// The targets that there are.
+    /// Returns all targets.
     pub(super) fn targets(self, world: &World) -> Vec<Target> {
         self.chosen(world, &|_, _| true)
     }
 
-    /// The targets that chosen objects are.
+    /// Returns the targets of the selected objects.
     pub fn chosen(self, world: &World, is_chosen: Choice<'_>) -> Vec<Target> {
         let fits = |metadata: &ObjectMeta, marked: Option<&ObjectMeta>| {
             let labels = marked.and_then(|marked| marked.labels.as_ref());
@@ -123,7 +122,7 @@ impl Role {
     }
 }
 
-/// The targets that a pod is, of which nothing is known around it.
+/// Returns a pod's targets without node or namespace metadata.
 pub(in crate::discovery) fn of_pod(pod: &Pod) -> Vec<Target> {
     let mut targets = Vec::new();
     pod::add(&World::default(), pod, &mut targets);

@@ -1,4 +1,4 @@
-//! Nodes, at the ports of their kubelets.
+//! The `node` role: one target per node, at the kubelet's port.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 
 use crate::kubernetes::labels::{Labels, name, text};
 
-/// Types of addresses, the best first.
+/// Address types in order of preference.
 const BEST_FIRST: [&str; 6] = [
     "InternalIP",
     "InternalDNS",
@@ -17,12 +17,12 @@ const BEST_FIRST: [&str; 6] = [
     "Hostname",
 ];
 
-/// The target that a node is; none if it has no address.
+/// Converts a node to a target. Returns `None` if it has no address.
 pub(super) fn target(node: &Node) -> Option<Target> {
     let status = node.status.as_ref()?;
     let mut addresses = BTreeMap::new();
     for address in status.addresses.iter().flatten() {
-        // The first of a type counts.
+        // The first address of each type wins.
         addresses
             .entry(address.type_.as_str())
             .or_insert(address.address.as_str());

@@ -1,4 +1,4 @@
-//! Pods: each port of each container, or the container where it has none.
+//! The `pod` role: one target per container port, or per container if it has no ports.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,11 +11,11 @@ use crate::kubernetes::{
     watch::{Objects, join},
 };
 
-/// The targets that pods were last. Of thousands that are there, a few change at a time.
+/// Caches each pod's targets, because only a few of thousands of pods change at a time.
 #[derive(Default)]
 pub(in super::super) struct Memory(HashMap<String, Remembered>);
 
-/// What the targets of a pod were made of, and these.
+/// A pod's targets and the objects that they were built from.
 struct Remembered {
     pod: Arc<Pod>,
     node: Option<Arc<Node>>,
@@ -24,7 +24,7 @@ struct Remembered {
 }
 
 impl Memory {
-    /// The targets of all pods.
+    /// Returns the targets of all pods.
     pub(in super::super) fn targets(&mut self, world: &World) -> Vec<Target> {
         self.0.retain(|key, _| world.pods.contains_key(key));
         let mut targets = Vec::new();
@@ -55,7 +55,7 @@ impl Memory {
     }
 }
 
-/// What is attached to a pod, if it is.
+/// Looks up a node or namespace, if that kind is attached.
 fn around<K>(objects: &Option<Objects<K>>, name: &str) -> Option<Arc<K>> {
     let found = objects.as_ref()?.get(&join("", name));
     found.cloned()
@@ -71,7 +71,7 @@ fn is_same<T>(one: &Option<Arc<T>>, other: &Option<Arc<T>>) -> bool {
 
 /// Adds the targets of a pod.
 pub(super) fn add(world: &World, pod: &Pod, targets: &mut Vec<Target>) {
-    // With nodes that are selected, only pods on these are wanted.
+    // With a node selector, skip pods on other nodes.
     let is_elsewhere = world.nodes.is_some() && world.node(&pod.node).is_none();
     if pod.ip.is_empty() || is_elsewhere {
         return;
@@ -87,7 +87,7 @@ pub(super) fn add(world: &World, pod: &Pod, targets: &mut Vec<Target>) {
         of_container.set("pod_container_image", &*container.image);
         of_container.set("pod_container_init", container.is_init.to_string());
         if container.ports.is_empty() {
-            // Who uses it has to add the port.
+            // The user adds the port by relabeling.
             of_container.set_address(&*pod.ip);
             targets.push(of_container.into_target());
             continue;

@@ -1,4 +1,4 @@
-//! The pods behind endpoints: what is said of them, and their ports that no endpoint names.
+//! The pods behind endpoints: their labels, and their ports that no endpoint covers.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::kubernetes::{
     watch::join,
 };
 
-/// The pods that were met, and which of their ports.
+/// The pods seen so far, with the ports that endpoints cover.
 #[derive(Default)]
 pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<i32>)>);
 
 impl<'a> Pods<'a> {
-    /// Says of a target that a pod is behind it. The protocol is that of the endpoint where it says
-    /// more than the container's port.
+    /// Adds a pod's labels to an endpoint target. `endpoint_protocol`, if given, overrides the
+    /// container port's protocol.
     pub(super) fn meet(
         &mut self,
         pod: &'a Pod,
@@ -42,7 +42,7 @@ impl<'a> Pods<'a> {
         labels
     }
 
-    /// Adds a target for each port of these pods that was not met.
+    /// Adds a target for each pod port that no endpoint covers.
     pub(super) fn add_others(&self, common: &Labels, targets: &mut Vec<Target>) {
         for (pod, met) in self.0.values() {
             if pod.ip.is_empty() {

@@ -1,4 +1,4 @@
-//! Services, at their names in the cluster's DNS.
+//! The `service` role: one target per port, at the service's DNS name.
 
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::Service;
@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use super::super::world::World;
 use crate::kubernetes::labels::{Labels, name, namespace, text};
 
-/// What all targets of a service have.
+/// Returns the labels shared by all targets of a service.
 pub(super) fn labels(service: &Service) -> Labels {
     let mut labels = Labels::default();
     labels.set("namespace", namespace(&service.metadata));

@@ -1,4 +1,4 @@
-//! A small cluster, and what becomes of it in each role.
+//! Tests of each role on a small cluster.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ fn objects<K: Kept>(objects: Value) -> Objects<K> {
     objects.into_iter().map(keyed::<K>).collect()
 }
 
-/// A pod with two containers of one port each, one without, and one that has run before them.
+/// A pod with two containers with a port, one without, and an init container.
 fn pod() -> Value {
     json!({
         "metadata": {
@@ -94,7 +94,7 @@ fn with_metadata(world: World) -> World {
 
 type Shown = BTreeMap<String, String>;
 
-/// The targets in the order of their addresses, without the common beginning of labels' names.
+/// Returns the targets sorted by address, without the `__meta_kubernetes_` prefix.
 fn targets(role: Role, world: &World) -> Vec<Shown> {
     let mut targets = role.targets(world);
     targets.sort();
@@ -113,7 +113,7 @@ fn shown(labels: &[(&str, &str)]) -> Shown {
     labels.iter().map(owned).collect()
 }
 
-/// What is said of the pod wherever it is behind a target.
+/// The pod's labels on every target that it backs.
 const OF_POD: [(&str, &str); 13] = [
     ("pod_name", "web-1"),
     ("pod_ip", "10.1.0.1"),
@@ -141,7 +141,7 @@ fn joined(parts: &[&[(&str, &str)]]) -> Shown {
 }
 
 #[test]
-fn a_node_is_a_target_at_its_best_address() {
+fn node_target_uses_preferred_address() {
     let found = targets(Role::Node, &with_metadata(world()));
     let expected = shown(&[
         ("__address__", "10.0.0.1:10250"),
@@ -164,7 +164,7 @@ fn a_node_is_a_target_at_its_best_address() {
 }
 
 #[test]
-fn a_service_is_a_target_for_each_port() {
+fn service_has_one_target_per_port() {
     let common = [
         ("__address__", "web.shop.svc:80"),
         ("namespace", "shop"),
@@ -196,7 +196,7 @@ fn a_service_is_a_target_for_each_port() {
 }
 
 #[test]
-fn a_pod_is_a_target_for_each_port_of_each_container() {
+fn pod_has_one_target_per_container_port() {
     let found = targets(Role::Pod, &world());
     let places: Vec<_> = found
         .iter()
@@ -231,7 +231,7 @@ fn a_pod_is_a_target_for_each_port_of_each_container() {
     assert_eq!(attached[0]["node_label_zone"], "a");
     assert_eq!(attached[0]["node_name"], "n1");
     assert_eq!(attached[0]["namespace_label_team"], "red");
-    // Nodes are selected, and that of the pod is not among them.
+    // The node selector excludes the pod's node.
     let elsewhere = World {
         nodes: Some(Objects::new()),
         ..world()
@@ -247,7 +247,7 @@ fn a_pod_is_a_target_for_each_port_of_each_container() {
 }
 
 #[test]
-fn endpoints_are_targets_with_the_other_ports_of_their_pods() {
+fn endpoints_include_other_pod_ports() {
     let reference = json!({ "kind": "Pod", "namespace": "shop", "name": "web-1" });
     let endpoints = json!([{
         "metadata": { "name": "web", "namespace": "shop", "labels": { "a": "b" } },
@@ -308,7 +308,7 @@ fn endpoints_are_targets_with_the_other_ports_of_their_pods() {
 }
 
 #[test]
-fn slices_are_targets_unless_they_say_the_same_in_another_family() {
+fn secondary_ip_family_slices_are_skipped() {
     let slice = |family: &str, address: &str| {
         json!({
             "metadata": { "name": format!("web-{family}"), "namespace": "shop",
@@ -381,7 +381,7 @@ fn slices_are_targets_unless_they_say_the_same_in_another_family() {
 }
 
 #[test]
-fn an_ingress_is_a_target_for_each_path() {
+fn ingress_has_one_target_per_path() {
     let path = |path: Value| {
         json!({ "path": path, "pathType": "Prefix",
             "backend": { "service": { "name": "web", "port": { "number": 80 } } } })
