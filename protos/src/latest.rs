@@ -135,7 +135,13 @@ impl Series {
             request,
             message: point.bytes().into(),
         };
-        match self.points.entry(sorted(attributes)) {
+        let mut key = sorted(attributes).into_vec();
+        // A new start time is a counter reset. The last point before it must survive, or backends
+        // never see the increase that led up to it.
+        if point.kind() != MetricKind::Gauge {
+            key.extend(point.start_time_unix_nano().to_le_bytes());
+        }
+        match self.points.entry(key.into()) {
             Entry::Vacant(place) => {
                 place.insert(new);
                 None
@@ -205,11 +211,13 @@ mod tests {
                         let number = point.kind().attributes();
                         let attributes = point.fields().filter(|field| field.number == number);
                         let series = format!(
-                            "{:?} {:?} {:?} {:?}",
+                            "{:?} {:?} {:?} {:?} {:?}",
                             identity(resource.identity()),
                             identity(scope.identity()),
                             metric_identity(metric),
-                            sorted(attributes)
+                            sorted(attributes),
+                            (point.kind() != MetricKind::Gauge)
+                                .then(|| point.start_time_unix_nano())
                         );
                         let new = (point.time_unix_nano(), point.bytes().to_vec());
                         let known = latest.entry(series).or_insert_with(|| new.clone());

@@ -4,6 +4,9 @@
 //! other metrics pass through immediately. Pending data points are stored in the WAL, so a crash
 //! loses none of them.
 //!
+//! If the start time of a cumulative series changes, the last data point before the reset is
+//! forwarded too.
+//!
 //! ```alloy
 //! otelcol.processor.interval "default" {
 //!     interval = "30s"

@@ -131,3 +131,22 @@ fn passthrough_selects_held_metrics() {
     let wrong = decode::<Arguments>("interval = \"0s\"\noutput { }").unwrap_err();
     assert!(wrong.contains("interval must be greater than 0"), "{wrong}");
 }
+
+#[tokio::test]
+async fn last_point_before_a_counter_reset_is_forwarded() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Arc::<Output>::default();
+    let fixture = Fixture::run(&services(&folder), &output, "1h");
+    for (start, value, time) in [(1, 100, 2), (1, 200, 3), (4, 1, 5), (4, 2, 6)] {
+        let mut point = point(&[], value, time);
+        point.start_time_unix_nano = start;
+        let total = sum("total", CUMULATIVE, true, vec![point.clone()]);
+        fixture
+            .send(metrics(vec![total, gauge("now", vec![point])]))
+            .await;
+    }
+    fixture.end().await;
+
+    let forwarded = output.taken.lock().unwrap().concat();
+    assert_eq!(forwarded, "total{}=200@3 total{}=2@6 now{}=2@6");
+}
