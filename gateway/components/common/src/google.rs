@@ -164,7 +164,7 @@ impl Bank {
                     ("client_secret", text(file, "client_secret")?),
                     ("refresh_token", text(file, "refresh_token")?),
                 ];
-                self.exchange(file, "token_uri", &form).await
+                Token::access(&self.exchange(file, "token_uri", &form).await?)
             }
             ("external_account", Wanted::Access(scopes)) => self.of_others(file, scopes).await,
             (kind, Wanted::Access(_)) => {
@@ -196,7 +196,11 @@ impl Bank {
             ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
             ("assertion", &*assertion),
         ];
-        self.exchange(file, "token_uri", &form).await
+        let response = self.exchange(file, "token_uri", &form).await?;
+        match wanted {
+            Wanted::Access(_) => Token::access(&response),
+            Wanted::Id(_) => Token::of_id(text(&response, "id_token")?),
+        }
     }
 
     /// Fetches a token through Workload Identity Federation.
@@ -224,7 +228,7 @@ impl Bank {
             ("subject_token_type", text(file, "subject_token_type")?),
             ("subject_token", subject.expose()),
         ];
-        let token = self.exchange(file, "token_url", &form).await?;
+        let token = Token::access(&self.exchange(file, "token_url", &form).await?)?;
         let Some(account) = account else {
             return Ok(token);
         };
@@ -277,7 +281,7 @@ impl Bank {
             Wanted::Access(scopes) => {
                 let path = format!("{account}/token?scopes={}", encode(&scopes.join(",")));
                 let answer = self.metadata(&path).await?;
-                Token::of_answer(&parse("the metadata server", &answer)?)
+                Token::access(&parse("the metadata server", &answer)?)
             }
             Wanted::Id(audience) => {
                 let path = format!(
@@ -309,7 +313,7 @@ impl Bank {
         file: &Json,
         place: &str,
         form: &[(&str, &str)],
-    ) -> Result<Token, String> {
+    ) -> Result<Json, String> {
         let url = text(file, place).unwrap_or(TOKENS);
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let fields = form
@@ -319,15 +323,14 @@ impl Bank {
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
         let answer = ask(&self.client, Method::POST, url, headers, body).await?;
-        Token::of_answer(&parse(url, &answer)?)
+        parse(url, &answer)
     }
 }
 
 impl Token {
-    fn of_answer(answer: &Json) -> Result<Self, String> {
-        if let Ok(token) = text(answer, "id_token") {
-            return Self::of_id(token);
-        }
+    /// Reads the access token from a response. Credentials with the `openid` scope also get an ID
+    /// token, which Google's APIs reject.
+    fn access(answer: &Json) -> Result<Self, String> {
         let seconds = answer["expires_in"].as_u64().unwrap_or_default();
         Ok(Self {
             text: Secret::new(text(answer, "access_token")?),
@@ -415,5 +418,16 @@ async fn ask(
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             Err(format!("{url} returned {}{why}", answer.status))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn access_token_is_used_even_if_the_response_has_an_id_token() {
+        let response = json!({"access_token": "access", "id_token": "a.b.c", "expires_in": 3599});
+        assert_eq!(Token::access(&response).unwrap().text.expose(), "access");
     }
 }
