@@ -33,10 +33,14 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// The lifetime to request for tokens.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
+/// How long before expiry a cached token is renewed.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
+
 /// The token endpoint for credentials that specify none.
 const TOKENS: &str = "https://oauth2.googleapis.com/token";
 
 /// The kind of token to request.
+#[derive(Debug)]
 pub enum Wanted {
     /// An OAuth 2.0 access token with these scopes.
     Access(Vec<String>),
@@ -327,6 +331,49 @@ impl Bank {
     }
 }
 
+/// Caches an access token for one scope and renews it shortly before it expires.
+#[derive(Debug)]
+pub struct AccessTokens {
+    source: Bank,
+    wanted: Wanted,
+    cached: tokio::sync::Mutex<Option<(HeaderMap, SystemTime)>>,
+}
+
+impl AccessTokens {
+    /// Creates a cache that reads environment variables through `variable`.
+    ///
+    /// # Errors
+    /// Fails if the HTTP client cannot be created.
+    pub fn new(scope: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        Ok(Self {
+            source: Bank::new(variable)?,
+            wanted: Wanted::Access(vec![scope.to_owned()]),
+            cached: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Returns the `Authorization` header for a request that is sent now.
+    ///
+    /// # Errors
+    /// Fails if the credentials are invalid or the token request fails.
+    #[boxed]
+    pub async fn authorization(&self) -> Result<HeaderMap, String> {
+        let mut cached = self.cached.lock().await;
+        if let Some((headers, until)) = &*cached
+            && SystemTime::now() + RENEWAL_MARGIN < *until
+        {
+            return Ok(headers.clone());
+        }
+        let failed = |why| format!("failed to get a token from Google: {why}");
+        let credentials = self.source.find().await.map_err(failed)?;
+        let token = self.source.token(&credentials, &self.wanted).await;
+        let token = token.map_err(failed)?;
+        let headers = bearer(&token.text)?;
+        *cached = Some((headers.clone(), token.until));
+        Ok(headers)
+    }
+}
+
 impl Token {
     /// Reads the access token from a response. Credentials with the `openid` scope also get an ID
     /// token, which Google's APIs reject.
@@ -429,5 +476,23 @@ mod tests {
     fn access_token_is_used_even_if_the_response_has_an_id_token() {
         let response = json!({"access_token": "access", "id_token": "a.b.c", "expires_in": 3599});
         assert_eq!(Token::access(&response).unwrap().text.expose(), "access");
+    }
+
+    #[tokio::test]
+    async fn cached_token_is_renewed_shortly_before_it_expires() {
+        let lifetimes = [30, 3600];
+        let bodies = lifetimes.map(|seconds| {
+            let token = json!({"access_token": format!("t{seconds}"), "expires_in": seconds});
+            (200, token.to_string())
+        });
+        let address = crate::testing::mock_server(bodies.to_vec())
+            .await
+            .to_string();
+        let variable = |name: &str| (name == "GCE_METADATA_HOST").then(|| address.clone());
+        let tokens = AccessTokens::new("scope", variable).unwrap();
+        for expected in ["Bearer t30", "Bearer t3600", "Bearer t3600"] {
+            let headers = tokens.authorization().await.unwrap();
+            assert_eq!(headers[header::AUTHORIZATION], expected);
+        }
     }
 }

@@ -26,7 +26,6 @@
 mod entry;
 mod pull;
 mod push;
-mod token;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -6,6 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
+    google::AccessTokens,
     meters::counter,
 };
 use engine::{
@@ -13,10 +14,7 @@ use engine::{
     graph::{ComponentContext, Health},
     relabel::Rules,
 };
-use http::{
-    HeaderMap, HeaderValue, StatusCode, Uri,
-    header::{AUTHORIZATION, CONTENT_TYPE},
-};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::CONTENT_TYPE};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -26,12 +24,14 @@ use super::{
     super::outlet::{Attached, Drops, Outlet},
     Pull,
     entry::EntryConverter,
-    token::Tokens,
 };
 use crate::LogsReceiver;
 
 /// The Pub/Sub API, unless the environment specifies an emulator.
 const API: &str = "https://pubsub.googleapis.com";
+
+/// The OAuth 2.0 scope for Pub/Sub.
+const SCOPE: &str = "https://www.googleapis.com/auth/pubsub";
 
 /// Request timeout. Pub/Sub holds a pull open until messages arrive.
 const TIMEOUT: Duration = Duration::from_secs(100);
@@ -68,7 +68,7 @@ struct Subscription {
     /// The subscription's URL, without the method suffix.
     url: String,
     /// `None` for an emulator, which needs no authentication.
-    tokens: Option<Tokens>,
+    tokens: Option<AccessTokens>,
 }
 
 pub(super) async fn run(
@@ -166,7 +166,7 @@ impl Subscription {
             url: format!("{place}/v1/projects/{project}/subscriptions/{name}"),
             tokens: match emulator {
                 Some(_) => None,
-                None => Some(Tokens::find()?),
+                None => Some(AccessTokens::new(SCOPE, |name| env::var(name).ok())?),
             },
         })
     }
@@ -179,11 +179,7 @@ impl Subscription {
         let json = HeaderValue::from_static("application/json");
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, json)]);
         if let Some(tokens) = &self.tokens {
-            let token = tokens.get().await?;
-            let token = HeaderValue::from_str(&format!("Bearer {token}"));
-            let mut token = token.map_err(|_| "Google's token cannot stand in a header")?;
-            token.set_sensitive(true);
-            headers.insert(AUTHORIZATION, token);
+            headers.extend(tokens.authorization().await?);
         }
         let body = Bytes::from(body.to_string());
         let response = self
