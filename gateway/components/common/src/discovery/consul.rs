@@ -91,8 +91,13 @@ impl Arguments {
         place.map(drop).map_err(|why| ("server", why))
     }
 
+    /// Like Consul's Go client, accepts a scheme in `server` but never downgrades to HTTP.
     fn url(&self) -> String {
-        format!("{}://{}", self.scheme, self.server)
+        match self.server.split_once("://") {
+            Some(("http", rest)) => format!("{}://{rest}", self.scheme),
+            Some(_) => self.server.clone(),
+            None => format!("{}://{}", self.scheme, self.server),
+        }
     }
 }
 
@@ -248,5 +253,31 @@ fn health(checks: &Value) -> &'static str {
         () if is("critical") => "critical",
         () if is("warning") => "warning",
         () => "passing",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::decode;
+
+    #[test]
+    fn server_may_have_a_scheme_and_a_path_prefix() {
+        for (server, scheme, expected) in [
+            ("consul:8500", "http", "http://consul:8500/v1/agent"),
+            ("http://consul:8500", "http", "http://consul:8500/v1/agent"),
+            ("https://consul/api/", "http", "https://consul/api/v1/agent"),
+            (
+                "http://consul:8501",
+                "https",
+                "https://consul:8501/v1/agent",
+            ),
+        ] {
+            let arguments = decode(&format!("server = {server:?}\nscheme = {scheme:?}"));
+            let consul = Consul::new(arguments.unwrap()).unwrap();
+            assert_eq!(below(&consul.url, "/v1/agent", &[]).unwrap(), expected);
+        }
+        let error = decode::<Arguments>("server = \"unix://consul/socket\"").unwrap_err();
+        assert!(error.contains("must start with http://"), "{error}");
     }
 }
