@@ -16,6 +16,15 @@ use crate::{
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
 
+/// Maximum number of attempts per request. Matches the SDKs' standard retry mode.
+const ATTEMPTS: u32 = 3;
+
+/// Maximum delay before the first retry. It doubles for each further one.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Parts of the error codes with which AWS reports throttling, often with status 400.
+const THROTTLING_CODES: [&str; 3] = ["Throttl", "RequestLimitExceeded", "TooManyRequests"];
+
 /// The AWS account and region to discover instances in.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
@@ -175,8 +184,26 @@ impl Aws {
         })
     }
 
-    /// Sends a signed POST request with the given content type and headers.
+    /// Sends a signed POST request with the given content type and headers. Like the AWS SDKs, it
+    /// retries throttling, server errors and connection failures with jittered backoff.
     pub(super) async fn ask(
+        &self,
+        session: &Session,
+        headers: (&'static str, HeaderMap),
+        question: String,
+    ) -> Result<Response<Bytes>, String> {
+        let mut backoff = FIRST_BACKOFF;
+        for _ in 1..ATTEMPTS {
+            match self.send(session, headers.clone(), question.clone()).await {
+                Ok(response) if !is_retryable(&response) => return Ok(response),
+                _ => tokio::time::sleep(backoff.mul_f64(rand::random())).await,
+            }
+            backoff *= 2;
+        }
+        self.send(session, headers, question).await
+    }
+
+    async fn send(
         &self,
         session: &Session,
         (kind, mut headers): (&'static str, HeaderMap),
@@ -199,5 +226,56 @@ impl Aws {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Session>>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_retryable(response: &Response<Bytes>) -> bool {
+    match response.status().as_u16() {
+        429 | 500 | 502..=504 => true,
+        400 | 403 => {
+            let body = String::from_utf8_lossy(response.body());
+            THROTTLING_CODES.iter().any(|code| body.contains(code))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{decode, mock_server};
+
+    /// Returns the status of one request to a server with these responses.
+    async fn final_status(responses: &[(u16, &str)]) -> u16 {
+        let responses = responses
+            .iter()
+            .map(|(status, body)| (*status, (*body).to_owned()));
+        let address = mock_server(responses.collect()).await;
+        let account = decode(&format!(
+            "region = \"r\"\naccess_key = \"a\"\nsecret_key = \"b\"\nendpoint = \"http://{address}\""
+        ));
+        let service = Service {
+            name: "EC2",
+            host: "ec2",
+        };
+        let aws = Aws::new(account.unwrap(), service).unwrap();
+        let session = aws.session().await.unwrap();
+        let response = aws.ask(&session, ("text/plain", HeaderMap::new()), String::new());
+        response.await.unwrap().status().as_u16()
+    }
+
+    #[tokio::test]
+    async fn only_throttling_and_server_errors_are_retried_three_times() {
+        let (ok, unavailable) = ((200, ""), (503, "RequestLimitExceeded"));
+        let throttled = (400, r#"{"__type": "ThrottlingException"}"#);
+        assert_eq!(final_status(&[unavailable, throttled, ok]).await, 200);
+        assert_eq!(
+            final_status(&[unavailable, unavailable, unavailable, ok]).await,
+            503
+        );
+        assert_eq!(
+            final_status(&[(403, "UnauthorizedOperation"), ok]).await,
+            403
+        );
     }
 }
