@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    UniqueTimestamps,
+    Times,
     labeler::Labeler,
     outlet::{Attached, Drops, Outlet},
 };
@@ -154,7 +154,7 @@ impl graph::Component for Component {
 struct Reader {
     labeler: Labeler,
     keeps_time: bool,
-    times: UniqueTimestamps,
+    times: Times,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
     entries: Counter,
@@ -168,7 +168,7 @@ impl Reader {
         Self {
             labeler: Labeler::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
-            times: UniqueTimestamps::default(),
+            times: Times::default(),
             lines: Vec::new(),
             drops: Drops::new(),
             entries: counter(

@@ -51,7 +51,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    UniqueTimestamps,
+    Times,
     labeler::Labeler,
     outlet::{Attached, Drops, Outlet},
     positions::{Position, Positions},
@@ -327,7 +327,7 @@ struct Lines {
 
 struct State {
     labeler: Labeler,
-    times: UniqueTimestamps,
+    times: Times,
     /// This consumer's member ID.
     member: String,
     positions: BTreeMap<Partition, Position<2>>,
@@ -347,7 +347,7 @@ impl Lines {
             positions,
             state: Mutex::new(State {
                 labeler: Labeler::with_job(ctx, labels, rules),
-                times: UniqueTimestamps::default(),
+                times: Times::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
             }),

@@ -58,7 +58,7 @@ pub(super) trait Source<const N: usize>: Send + Sync + 'static {
     /// its load.
     fn reader(
         self: &Arc<Self>,
-        target: &Self::Thing,
+        target: &Self::Target,
         position: Position<N>,
         rest: Option<<Self::Reader as Reader>::ReusableState>,
         load: LoadMeter,
@@ -74,7 +74,7 @@ pub(super) trait Reader: Send + 'static {
     fn follow(&mut self) -> impl Future<Output = ()> + Send;
 
     /// Returns the reusable state of a stopped reader.
-    fn rest(self) -> Option<Self::Rest>;
+    fn rest(self) -> Option<Self::ReusableState>;
 }
 
 /// State that is kept across reloads.
@@ -123,10 +123,10 @@ pub(super) struct Readers<S: Source<N>, const N: usize> {
     kept: Arc<ReaderState<S, N>>,
     positions: Arc<Positions<N>>,
     share: Share,
-    targets: HashMap<u64, (RingKey, S::Thing)>,
+    targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
     mine: HashSet<u64>,
-    running: HashMap<u64, (S::Thing, CancellationToken)>,
+    running: HashMap<u64, (S::Target, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
     leaving: JoinSet<(u64, Left)>,
@@ -173,7 +173,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     }
 
     /// Replaces the targets. Each name must be the same on all nodes.
-    pub(super) async fn set(&mut self, targets: Vec<(String, S::Thing)>) {
+    pub(super) async fn set(&mut self, targets: Vec<(String, S::Target)>) {
         if targets.len() > TARGETS_MAX {
             tracing::error!(
                 component = %self.ctx.id(),

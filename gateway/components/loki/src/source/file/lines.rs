@@ -9,7 +9,7 @@ use tail::Line;
 
 use super::{
     super::{
-        UniqueTimestamps,
+        Times,
         pending::{self, Pending},
         positions::Position,
     },
@@ -20,7 +20,7 @@ use super::{
 pub(super) struct FileLines {
     pending: Pending<5>,
     charset: Charset,
-    times: UniqueTimestamps,
+    times: Times,
     metrics: FileMetrics,
 }
 
@@ -29,7 +29,7 @@ impl FileLines {
         Self {
             pending,
             charset,
-            times: UniqueTimestamps::default(),
+            times: Times::default(),
             metrics,
         }
     }

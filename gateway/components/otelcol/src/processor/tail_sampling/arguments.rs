@@ -436,7 +436,7 @@ impl OttlCondition {
         filter.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn filter(&self) -> Result<Filter, Vec<ottl::ArgumentError>> {
+    fn filter(&self) -> Result<Filter, Vec<ottl::Wrong>> {
         let mode = match self.error_mode {
             ErrorMode::Silent => ottl::ErrorMode::Silent,
             ErrorMode::Ignore | ErrorMode::Propagate => ottl::ErrorMode::Ignore,
