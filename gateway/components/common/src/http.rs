@@ -391,15 +391,9 @@ mod tests {
                 "windows_certificate_filter {\nserver {\nstore = \"My\"\n}\n}",
                 "windows_certificate_filter is not supported",
             ),
-            (
-                "min_version = \"TLS10\"",
-                "the minimum supported version is TLS 1.2",
-            ),
+            ("min_version = \"TLS10\"", "TLS 1.2"),
             ("max_version = \"TLS 1.3\"", "invalid TLS version"),
-            (
-                "curve_preferences = [\"CurveP521\"]",
-                "\"P521\", which is ignored",
-            ),
+            ("curve_preferences = [\"CurveP521\"]", "P521"),
             ("client_auth_type = \"Maybe\"", "Maybe"),
             ("client_ca_file = \"ca\"", "must not be \"NoClientCert\""),
             (

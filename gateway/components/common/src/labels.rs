@@ -1,17 +1,17 @@
-//! The text of a stream's labels, as Loki's clients write it: `{job="a", pod="b"}`.
+//! Loki's text format for stream labels: `{job="a", pod="b"}`.
 
 use std::fmt::Write;
 
 use engine::batch::Labels;
 
-/// What labels begin with that are for components on the way and not for Loki.
+/// Prefix of internal labels, which are not sent to Loki.
 pub const INTERNAL: &str = "__";
 
-/// The label that says whose a stream is, as in Alloy.
+/// The label that holds a stream's tenant, as in Alloy.
 pub const TENANT: &str = "__tenant_id__";
 
-/// The labels that Loki gets to see, as text. In a name that it could not read, for which it would refuse the whole
-/// request, all that is no letter, digit or `_` is `_`, as in the names that it makes of OpenTelemetry's.
+/// Formats the labels that are sent to Loki. Invalid characters in names are replaced with `_`,
+/// because Loki would reject the whole request.
 pub fn write(labels: &Labels) -> String {
     let mut text = String::from("{");
     let mut changed: Vec<String> = Vec::new();
@@ -22,7 +22,7 @@ pub fn write(labels: &Labels) -> String {
         let new;
         if !is_name(name) {
             new = sanitize(name);
-            // Nor could it read one name twice.
+            // Loki also rejects duplicate names.
             if labels.get(&new).is_some() || changed.contains(&new) {
                 continue;
             }
@@ -40,14 +40,14 @@ pub fn write(labels: &Labels) -> String {
     text
 }
 
-/// Whether a name can be that of a label in Loki.
+/// Whether `name` is a valid Loki label name.
 pub fn is_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     let is_first = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
     bytes.next().is_some_and(is_first) && bytes.all(|byte| is_first(byte) || byte.is_ascii_digit())
 }
 
-/// A name in which all that cannot be in the name of a label is an underscore.
+/// Replaces the characters that are invalid in a label name with underscores.
 pub fn sanitize(name: &str) -> String {
     if name.is_empty() {
         return "_".to_owned();
@@ -60,7 +60,7 @@ pub fn sanitize(name: &str) -> String {
     name.char_indices().map(good).collect()
 }
 
-/// Appends a text in double quotes, as Go quotes.
+/// Appends `text` in double quotes with Go's escapes.
 pub fn quote(out: &mut String, text: &str) {
     out.push('"');
     for character in text.chars() {
@@ -80,34 +80,34 @@ pub fn quote(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Reads the text of labels. A name in front of the braces is the label `__name__`, as in a query.
+/// Parses labels. A name before the braces becomes the `__name__` label, as in a query.
 ///
 /// # Errors
-/// A sentence that says what is wrong, and where.
+/// Fails with the reason and byte offset of a syntax error.
 pub fn read(text: &str) -> Result<Labels, String> {
     let mut reader = Reader { text, at: 0 };
     reader.labels().map_err(|reason| {
         let shown: String = text.chars().take(SHOWN_MAX).collect();
-        format!("labels {shown:?}: at byte {}: {reason}", reader.at)
+        format!("invalid labels {shown:?} at byte {}: {reason}", reader.at)
     })
 }
 
-/// Characters of bad labels that are shown.
+/// Maximum number of input characters quoted in an error.
 const SHOWN_MAX: usize = 200;
 
-/// A place in a text of the query language.
+/// A tokenizer for LogQL labels and selectors.
 pub struct Reader<'t> {
     text: &'t str,
     at: usize,
 }
 
 impl<'t> Reader<'t> {
-    /// The beginning of a text.
+    /// Starts at the beginning of `text`.
     pub fn new(text: &'t str) -> Self {
         Self { text, at: 0 }
     }
 
-    /// How far it was read, in bytes.
+    /// The current byte offset.
     pub fn at(&self) -> usize {
         self.at
     }
@@ -124,17 +124,14 @@ impl<'t> Reader<'t> {
         while !self.take("}") {
             let name = match self.quoted()? {
                 Some(name) => name,
-                None => self
-                    .name()
-                    .ok_or("expected the name of a label or }")?
-                    .to_owned(),
+                None => self.name().ok_or("expected a label name or }")?.to_owned(),
             };
             self.expect("=")?;
-            let value = self.quoted()?.ok_or("expected a value in quotes")?;
+            let value = self.quoted()?.ok_or("expected a quoted value")?;
             if labels.get(&name).is_some() {
-                return Err(format!("label {name:?} is there twice"));
+                return Err(format!("duplicate label {name:?}"));
             }
-            // An empty value is no label.
+            // An empty value means that the label is absent.
             if !value.is_empty() {
                 labels.set(name, value);
             }
@@ -145,11 +142,11 @@ impl<'t> Reader<'t> {
         }
         match self.is_done() {
             true => Ok(labels),
-            false => Err("there is more behind the closing brace".to_owned()),
+            false => Err("unexpected text after the closing brace".to_owned()),
         }
     }
 
-    /// The rest of the text, without blanks in front.
+    /// Skips whitespace and returns the remaining input.
     pub fn rest(&mut self) -> &'t str {
         let rest = &self.text[self.at..];
         let trimmed = rest.trim_start();
@@ -157,12 +154,12 @@ impl<'t> Reader<'t> {
         trimmed
     }
 
-    /// Whether nothing is left.
+    /// Whether the input is exhausted.
     pub fn is_done(&mut self) -> bool {
         self.rest().is_empty()
     }
 
-    /// Goes over a word or sign, if it is next.
+    /// Consumes the token if it is next.
     pub fn take(&mut self, sign: &str) -> bool {
         let is_next = self.rest().starts_with(sign);
         if is_next {
@@ -171,10 +168,10 @@ impl<'t> Reader<'t> {
         is_next
     }
 
-    /// Goes over a word or sign.
+    /// Consumes the token.
     ///
     /// # Errors
-    /// If something else is next.
+    /// Fails if something else is next.
     pub fn expect(&mut self, sign: &str) -> Result<(), String> {
         match self.take(sign) {
             true => Ok(()),
@@ -182,7 +179,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Goes over a name, if one is next.
+    /// Consumes an identifier, if one is next.
     pub fn name(&mut self) -> Option<&'t str> {
         let rest = self.rest();
         let is_first = |byte: u8| byte.is_ascii_alphabetic() || matches!(byte, b'_' | b':');
@@ -195,11 +192,11 @@ impl<'t> Reader<'t> {
         Some(&rest[..length])
     }
 
-    /// Goes over a text in quotes, if one is next: in double or single ones with escapes, or in
-    /// backticks without.
+    /// Consumes a quoted string, if one is next. Double and single quotes support escapes;
+    /// backticks do not.
     ///
     /// # Errors
-    /// If it does not end, or an escape means nothing.
+    /// Fails on an unterminated string or an invalid escape.
     pub fn quoted(&mut self) -> Result<Option<String>, String> {
         let rest = self.rest();
         let quote = match rest.chars().next() {
@@ -215,7 +212,7 @@ impl<'t> Reader<'t> {
                     let text = String::from_utf8(out);
                     return text
                         .map(Some)
-                        .map_err(|_| "the value is not UTF-8".to_owned());
+                        .map_err(|_| "the value is not valid UTF-8".to_owned());
                 }
                 '\\' if quote != '`' => {
                     let skipped = escape(&rest[at + 1..], &mut out)?;
@@ -230,7 +227,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Writes what an escape stands for, and says how many characters it has.
+/// Decodes one escape sequence into `out` and returns its length in characters.
 fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, String> {
     let Some(letter) = text.chars().next() else {
         return Err("the value has no closing quote".to_owned());
@@ -250,16 +247,17 @@ fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, String> {
                 'u' => (1, 4, 16),
                 'U' => (1, 8, 16),
                 '0'..='7' => (0, 3, 8),
-                _ => return Err(format!("\\{letter} is no escape")),
+                _ => return Err(format!("invalid escape sequence \\{letter}")),
             };
             let number = text.get(start..start + digits);
             let number = number.and_then(|digits| u32::from_str_radix(digits, radix).ok());
-            let number = number.ok_or("an escape has too few digits")?;
+            let number = number.ok_or("too few digits in escape sequence")?;
             if matches!(letter, 'u' | 'U') {
-                let character = char::from_u32(number).ok_or("an escape is no character")?;
+                let character = char::from_u32(number)
+                    .ok_or("escape sequence is not a valid Unicode code point")?;
                 out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
-                out.push(u8::try_from(number).map_err(|_| "an escape is above \\377")?);
+                out.push(u8::try_from(number).map_err(|_| "octal escape sequence exceeds \\377")?);
             }
             return Ok(start + digits);
         }
@@ -273,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_as_it_was() {
+    fn labels_round_trip() {
         let labels: Labels = [("job", "a"), ("odd", "\"\\\n\t\u{1}ä\u{7f}"), ("z", "`'")]
             .into_iter()
             .collect();
@@ -292,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_loki_cannot_read_are_changed() {
+    fn sanitizes_invalid_names() {
         let names = [
             "service.name",
             "service_name",
@@ -306,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_read_as_in_queries() {
+    fn parses_query_syntax() {
         for (text, expected) in [
             ("{}", &[][..]),
             (" { a = 'b' , } ", &[("a", "b")]),
@@ -324,18 +322,18 @@ mod tests {
     }
 
     #[test]
-    fn bad_labels_are_refused_with_words() {
+    fn rejects_invalid_labels() {
         for (text, reason) in [
             ("", "expected {"),
             ("{a}", "expected ="),
             (r#"{a="b"#, "no closing quote"),
             (r#"{a="b" c="d"}"#, "expected }"),
             (r#"{a="b",a="c"}"#, "twice"),
-            (r#"{a="\q"}"#, "no escape"),
+            (r#"{a="\q"}"#, "invalid escape"),
             (r#"{a="\x4"}"#, "digits"),
-            (r#"{a="b"} x"#, "more behind"),
-            (r#"{1="b"}"#, "name of a label"),
-            ("{a=1}", "in quotes"),
+            (r#"{a="b"} x"#, "unexpected text"),
+            (r#"{1="b"}"#, "label name"),
+            ("{a=1}", "quoted value"),
         ] {
             let error = read(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");

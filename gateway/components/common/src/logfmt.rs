@@ -1,10 +1,10 @@
-//! Pairs of `key=value`, as Go's logfmt reads them.
+//! A logfmt parser compatible with Go's `go-logfmt`.
 
 use std::borrow::Cow;
 
 use crate::go_text;
 
-/// All pairs of a text; none if it is not logfmt from its beginning to its end.
+/// Returns all pairs, or `None` unless the whole text is valid logfmt.
 pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
     let mut pairs = Pairs::new(text);
     let found = pairs
@@ -14,15 +14,15 @@ pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
     (!pairs.is_broken).then_some(found)
 }
 
-/// The pairs of a text, up to the first that is none.
+/// An iterator over pairs that stops at the first syntax error.
 pub struct Pairs<'t> {
     rest: &'t str,
-    /// Whether something was no pair.
+    /// Whether a syntax error was found.
     is_broken: bool,
 }
 
 impl<'t> Pairs<'t> {
-    /// Begins to read a text.
+    /// Starts parsing `text`.
     pub fn new(text: &'t str) -> Self {
         Self {
             rest: text,
@@ -79,7 +79,7 @@ impl<'t> Iterator for Pairs<'t> {
         if !inner.contains('\\') {
             return Some((key, inner.into()));
         }
-        // Escapes are JSON's.
+        // logfmt uses JSON's escapes.
         match serde_json::from_str(&go_text::json(&value[..end + 2])) {
             Ok(text) => Some((key, Cow::Owned(text))),
             Err(_) => {
@@ -90,7 +90,7 @@ impl<'t> Iterator for Pairs<'t> {
     }
 }
 
-/// A text up to the first sign that ends a key or a value, and the rest.
+/// Splits at the first character that ends a key or a value.
 fn word(text: &str) -> (&str, &str) {
     let ends = |byte: u8| byte <= b' ' || byte == b'=' || byte == b'"';
     text.split_at(text.bytes().position(ends).unwrap_or(text.len()))
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_are_read_as_go_logfmt_reads_them() {
+    fn parses_like_go_logfmt() {
         for (text, expected) in [
             (
                 r#"time=2020 app=loki level=WARN msg="a \"b\" c" empty= alone"#,

@@ -1,4 +1,4 @@
-//! What components count, each under its own id.
+//! Metrics labelled with a component ID.
 
 use engine::graph::ComponentContext;
 use prometheus_client::{
@@ -6,14 +6,14 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
 };
 
-/// Whose metric it is.
+/// The `component_id` label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Labels {
     component_id: String,
 }
 
 impl Labels {
-    /// Those of the component that stands here.
+    /// Returns the labels for this component.
     pub fn of(ctx: &ComponentContext) -> Self {
         Self {
             component_id: ctx.id().to_string(),
@@ -21,20 +21,20 @@ impl Labels {
     }
 }
 
-/// The counter of that name for the component that stands here.
+/// Returns this component's counter in the family `name`.
 pub fn counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
     let family: Family<Labels, Counter> = ctx.services().metrics().family(name, help);
     family.get_or_create(&Labels::of(ctx)).clone()
 }
 
-/// The gauge of that name for the component that stands here.
+/// Returns this component's gauge in the family `name`.
 pub fn gauge(ctx: &ComponentContext, name: &'static str, help: &str) -> Gauge {
     let family: Family<Labels, Gauge> = ctx.services().metrics().family(name, help);
     family.get_or_create(&Labels::of(ctx)).clone()
 }
 
-/// Samples that the component that stands here handed on.
+/// Returns this component's counter of forwarded samples.
 pub fn forwarded(ctx: &ComponentContext) -> Counter {
-    let help = "Samples that were handed on";
+    let help = "Total number of samples sent to downstream components";
     counter(ctx, "prometheus_forwarded_samples", help)
 }

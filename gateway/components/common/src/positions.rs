@@ -1,8 +1,7 @@
-//! How far a source has read.
+//! Read positions of log sources.
 //!
-//! A position is some numbers of the log: which thing it is of, and how far that was taken. They change
-//! in the very commit with which the lines are on disk, so a position never runs ahead of the lines and
-//! never stays behind.
+//! A position is a set of WAL counters: a key that identifies the target, and its offsets. They are
+//! updated in the same commit as the entries, so a position is never ahead of or behind the data.
 
 use std::{
     collections::HashMap,
@@ -11,35 +10,35 @@ use std::{
 
 use engine::boxed;
 
-/// The positions of a component, each of `N` numbers.
+/// A component's positions, each consisting of `N` numbers.
 pub struct Positions<const N: usize> {
     log: wal::Log,
-    /// What the names of its numbers begin with.
+    /// Prefix of the counter names.
     prefix: String,
     names: [&'static str; N],
     slots: Mutex<Slots<N>>,
 }
 
-/// The numbers that there are, and which things have them.
+/// All slots, indexed by target key.
 #[derive(Debug)]
 struct Slots<const N: usize> {
     all: Vec<Slot<N>>,
     by_key: HashMap<u64, usize>,
-    /// Those that nothing has; the last is given away first.
+    /// Unused slots, reused from the end.
     free: Vec<usize>,
 }
 
-/// Numbers that one thing after the other may have.
+/// A reusable set of counters.
 #[derive(Clone, Debug)]
 struct Slot<const N: usize> {
-    /// Which thing they are of; 0 is none.
+    /// The persisted key of the owning target, or 0.
     key: wal::Tally,
     numbers: [wal::Tally; N],
-    /// Which thing was given it, since the log was opened; 0 is none.
+    /// The key that the slot was assigned to since the WAL was opened, or 0.
     given_to: u64,
 }
 
-/// How far something was read.
+/// The read position of one target.
 #[derive(Clone, Debug)]
 pub struct Position<const N: usize> {
     slot: Slot<N>,
@@ -47,18 +46,18 @@ pub struct Position<const N: usize> {
 }
 
 impl<const N: usize> Positions<N> {
-    /// The positions that were kept for a component, whose numbers have these names. What the component's instance
-    /// before this one has handed on may be on its way to the disk: it is waited for, as it moves them.
+    /// Loads a component's positions. First waits for commits in flight from the component's
+    /// previous instance, since they can still move positions.
     ///
     /// # Errors
-    /// If the log cannot give them out.
+    /// Fails if the WAL cannot provide the counters.
     #[boxed]
     pub async fn open(
         log: &wal::Log,
         component: &str,
         names: [&'static str; N],
     ) -> Result<Self, String> {
-        // An error says that all is settled, too.
+        // Earlier commits have finished even if this one fails.
         let _ = log.commit(Vec::new()).await;
         let prefix = format!("position:{}:", component.replace('/', "|"));
         let positions = Self {
@@ -89,7 +88,7 @@ impl<const N: usize> Positions<N> {
             key: tally("key")?,
             numbers: numbers?
                 .try_into()
-                .map_err(|_| "a number has no name".to_owned())?,
+                .map_err(|_| "wrong number of position counters".to_owned())?,
             given_to: 0,
         })
     }
@@ -98,10 +97,10 @@ impl<const N: usize> Positions<N> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The position of what has this key, which is not 0.
+    /// Returns the position for `key`, which must not be 0.
     ///
     /// # Errors
-    /// If the log cannot give it out.
+    /// Fails if the WAL cannot provide the counters.
     pub fn of(&self, key: u64) -> Result<Position<N>, String> {
         let mut slots = self.lock();
         let slots = &mut *slots;
@@ -123,7 +122,7 @@ impl<const N: usize> Positions<N> {
         })
     }
 
-    /// Forgets the positions of which this is not true, by their keys and numbers.
+    /// Removes the positions for which `keep` returns false.
     pub fn retain(&self, mut keep: impl FnMut(u64, [u64; N]) -> bool) {
         let mut slots = self.lock();
         let slots = &mut *slots;
@@ -140,8 +139,8 @@ impl<const N: usize> Positions<N> {
         }
     }
 
-    /// Forgets positions of things that are not there any more, if there are more of these than that: those
-    /// that were read longest ago. Their first number is a time.
+    /// Keeps only the `count` most recent positions of targets that no longer exist. The first
+    /// number of a position must be a timestamp.
     pub fn retain_latest(&self, count: usize, is_there: impl Fn(u64) -> bool) {
         let mut gone = Vec::new();
         self.retain(|key, numbers| {
@@ -171,7 +170,7 @@ impl<const N: usize> Slots<N> {
 }
 
 impl<const N: usize> Slot<N> {
-    /// The thing that has it.
+    /// The key of the owning target, or 0.
     fn thing(&self) -> u64 {
         match self.given_to {
             0 => self.key.get(),
@@ -185,24 +184,24 @@ impl<const N: usize> Slot<N> {
 }
 
 impl<const N: usize> Position<N> {
-    /// How far it was read; nothing if it never was.
+    /// Returns the position, or `None` if none was saved.
     pub fn get(&self) -> Option<[u64; N]> {
         (self.slot.key.get() == self.key).then(|| self.slot.get())
     }
 
-    /// What is to be counted with a commit for the position to be another.
+    /// Returns the counter increments that move the position to `wanted` when committed.
     pub fn to(&self, wanted: [u64; N]) -> Vec<(wal::Tally, u64)> {
         let numbers = self.slot.numbers.iter().zip(wanted);
         let changes = [(&self.slot.key, self.key)].into_iter().chain(numbers);
         let changes = changes.filter_map(|(tally, wanted)| {
-            // Numbers of the log only count on, but they do so in a circle.
+            // WAL counters can only be incremented, but they wrap around.
             let change = wanted.wrapping_sub(tally.get());
             (change != 0).then(|| (tally.clone(), change))
         });
         changes.collect()
     }
 
-    /// Makes the position another, where nothing is committed with it.
+    /// Moves the position without a commit.
     pub fn set(&self, wanted: [u64; N]) {
         for (tally, change) in self.to(wanted) {
             tally.add(change);
@@ -215,7 +214,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn positions_outlive_the_log_and_slots_are_used_again() {
+    async fn positions_persist_and_slots_are_reused() {
         let folder = tempfile::tempdir().unwrap();
         let open = async |log: &wal::Log, component: &str| {
             let opened = Positions::open(log, component, ["file", "offset"]);
@@ -238,9 +237,13 @@ mod tests {
         positions.retain(|key, _| key == 7);
         let new = positions.of(9).unwrap();
         assert_eq!(new.get(), None);
-        assert_eq!(new.slot.key.name(), "position:a|b.c:1:key", "the slot of 8");
+        assert_eq!(
+            new.slot.key.name(),
+            "position:a|b.c:1:key",
+            "reuses the slot of key 8"
+        );
         assert_eq!(open(&log, "other").await.of(7).unwrap().get(), None);
-        // Whoever was given one and has not read yet keeps it.
+        // A slot stays assigned even before a position is saved in it.
         assert_eq!(
             positions.of(9).unwrap().slot.key.name(),
             new.slot.key.name()
@@ -254,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn positions_are_those_behind_lines_that_are_still_being_written() {
+    async fn open_waits_for_commits_in_flight() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let queue = log.queue("lines", wal::QueueLimits::default()).unwrap();
@@ -263,7 +266,7 @@ mod tests {
             let position = positions.of(7).unwrap();
             let expected = (offset > 1).then_some([offset - 1]);
             assert_eq!(position.get(), expected);
-            // Whoever waits for the answer is stopped before it comes.
+            // The caller is cancelled before the commit finishes.
             let record = wal::Record {
                 payload: "line".into(),
                 attributes: "".into(),

@@ -1,5 +1,4 @@
-//! Rules for the labels of streams and profiles, and what they made of labels: the same come again and
-//! again.
+//! Cached relabeling for log streams and profiles, whose label sets repeat.
 
 use std::{
     collections::HashMap,
@@ -15,14 +14,14 @@ use protos::prometheus::LabelSet;
 
 use crate::blocks::rule::{self, RuleBlock};
 
-/// What `loki.relabel` and `pyroscope.relabel` take beside who comes next.
+/// Arguments shared by `loki.relabel` and `pyroscope.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RelabelArguments {
-    /// Sets of labels of which it is remembered what the rules made of them.
+    /// Maximum number of label sets in the relabeling cache.
     #[attr(default = 10000)]
     max_cache_size: u64,
-    /// What is done to the labels, in this order.
+    /// Relabeling rules, applied in order.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
 }
@@ -30,24 +29,24 @@ pub struct RelabelArguments {
 impl RelabelArguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.max_cache_size {
-            0 => Err(("max_cache_size", "must be above zero".to_owned())),
+            0 => Err(("max_cache_size", "must be greater than 0".to_owned())),
             _ => Ok(()),
         }
     }
 }
 
-/// Rules with a memory.
+/// Relabeling rules with a result cache.
 pub struct Relabeller {
     rules: Rules,
-    /// Sets of labels that are remembered.
+    /// Capacity of the cache.
     known_max: usize,
     known: Mutex<Known>,
-    /// How often labels were known, and how often not.
+    /// Cache hits and misses.
     hits: Counter,
     misses: Counter,
 }
 
-/// What became of labels; nothing of those that were dropped.
+/// Relabeling results. `None` means that the label set was dropped.
 #[derive(Default)]
 struct Known {
     labels: HashMap<Labels, Option<Labels>>,
@@ -55,17 +54,17 @@ struct Known {
     scratch: Scratch,
 }
 
-/// The rules at work on one batch.
+/// Holds the cache lock for one batch.
 pub struct Relabelling<'r> {
     relabeller: &'r Relabeller,
     known: MutexGuard<'r, Known>,
 }
 
 impl Relabeller {
-    /// The rules of a component, which counts how often labels were known, and how often not.
+    /// Compiles the rules.
     ///
     /// # Errors
-    /// If one of them cannot be used.
+    /// Fails if a rule is invalid.
     pub fn new(arguments: &RelabelArguments, [hits, misses]: [Counter; 2]) -> Result<Self, String> {
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
@@ -76,12 +75,12 @@ impl Relabeller {
         })
     }
 
-    /// The rules themselves.
+    /// The compiled rules.
     pub fn rules(&self) -> &Rules {
         &self.rules
     }
 
-    /// Begins with a batch.
+    /// Locks the cache for a batch.
     pub fn begin(&self) -> Relabelling<'_> {
         Relabelling {
             relabeller: self,
@@ -91,7 +90,7 @@ impl Relabeller {
 }
 
 impl Relabelling<'_> {
-    /// What the rules make of labels; nothing if they drop them or leave none.
+    /// Relabels `labels`. Returns `None` if they are dropped or end up empty.
     pub fn labels(&mut self, labels: &Labels) -> Option<Labels> {
         let Relabeller {
             rules,
@@ -114,13 +113,13 @@ impl Relabelling<'_> {
         made
     }
 
-    /// Sets of labels that are remembered.
+    /// Number of cached label sets.
     pub fn known(&self) -> usize {
         self.known.labels.len()
     }
 }
 
-/// What rules make of labels; nothing if they drop them or leave none.
+/// Relabels `labels` without a cache. Returns `None` if they are dropped or end up empty.
 pub fn relabel(
     rules: &Rules,
     labels: &Labels,
@@ -144,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_changed_or_dropped_and_remembered() {
+    fn relabels_drops_and_caches() {
         let arguments: RelabelArguments = crate::testing::decode(
             r#"max_cache_size = 2
             rule {
@@ -172,6 +171,6 @@ mod tests {
         assert_eq!((hits.get(), misses.get()), (2, 2));
         let kept = apply(&[("pod", "x"), ("job", "a")]);
         assert_eq!(kept.as_deref(), Some(r#"{job="a"}"#));
-        assert_eq!(relabelling.known(), 1, "what was known made room");
+        assert_eq!(relabelling.known(), 1, "the full cache was cleared");
     }
 }

@@ -1,5 +1,4 @@
-//! Signs requests for Amazon Web Services with the keys that the arguments, the environment or the machine
-//! have: in the order of AWS's own clients.
+//! AWS Signature Version 4 signing. Credentials are looked up in the same order as in the AWS SDKs.
 
 mod keys;
 mod profile;
@@ -20,42 +19,42 @@ use keys::{Asker, Keys};
 pub use signature::Scope;
 use source::Source;
 
-/// Keys are renewed so long before they expire, or at half of their time if that is less.
+/// Credentials are refreshed this long before they expire, or halfway through a shorter lifetime.
 const MARGIN: Duration = Duration::from_secs(300);
 
-/// Credentials for Amazon Web Services. Without keys here they are those of the environment, of a profile, or
-/// of the pod, the task or the machine that Corten runs on.
+/// Signs requests with AWS Signature Version 4. Without `access_key` and `secret_key`, credentials
+/// come from the environment, a profile, or the role of the pod, ECS task or EC2 instance.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Sigv4 {
-    /// Name of the key.
+    /// AWS access key ID.
     #[attr(default)]
     pub(crate) access_key: String,
-    /// What the owner of `role_arn` wants to hear from those who assume it.
+    /// External ID to send when assuming `role_arn`.
     #[attr(default)]
     pub(crate) external_id: String,
-    /// Profile in AWS's shared files; without it, `AWS_PROFILE` of the environment.
+    /// Profile in the shared AWS configuration files. Defaults to `AWS_PROFILE`.
     #[attr(default)]
     pub(crate) profile: String,
-    /// Region; without it, `AWS_REGION` or `AWS_DEFAULT_REGION` of the environment, or the profile's.
+    /// AWS region. Defaults to `AWS_REGION`, `AWS_DEFAULT_REGION` or the profile's region.
     #[attr(default)]
     pub(crate) region: String,
-    /// Role to assume with the keys that were found.
+    /// ARN of a role to assume.
     #[attr(default)]
     pub(crate) role_arn: String,
-    /// The key.
+    /// AWS secret access key.
     #[attr]
     pub(crate) secret_key: Option<Secret>,
-    /// Service that requests are for.
+    /// The AWS service name to sign requests for.
     #[attr(default = "aps")]
     pub(crate) service_name: String,
-    /// Whether roles are assumed at an endpoint that complies with FIPS 140.
+    /// Whether to use a FIPS 140 STS endpoint to assume roles.
     #[attr(default = false)]
     pub(crate) use_fips_sts_endpoint: bool,
 }
 
 impl Sigv4 {
-    /// The keys of the environment, or of a role that is assumed with them if it has a name.
+    /// Uses the default credentials, and assumes `role_arn` with them unless it is empty.
     pub fn of_role(
         region: &str,
         (role_arn, external_id): (&str, &str),
@@ -75,20 +74,19 @@ impl Sigv4 {
             true => Ok(()),
             false => Err((
                 "access_key",
-                "and secret_key must both be set, or neither".to_owned(),
+                "and secret_key must be set together".to_owned(),
             )),
         }
     }
 
-    /// The key, if there is something in it.
+    /// Returns the secret key unless it is empty.
     fn own_secret(&self) -> Option<&Secret> {
         let key = self.secret_key.as_ref();
         key.filter(|key| !key.expose().is_empty())
     }
 }
 
-/// Where a service of AWS is asked: where the environment says, by the service's name there, or at its own host
-/// in the region.
+/// Returns a service's endpoint: the `AWS_ENDPOINT_URL*` override, or its regional host.
 pub fn endpoint(
     (name, host): (&str, &str),
     region: &str,
@@ -104,14 +102,14 @@ pub fn endpoint(
         })
 }
 
-/// What signs requests.
+/// Signs requests and caches credentials.
 pub struct Signer {
     source: Source,
     scope: Scope,
     asker: Asker,
-    /// The keys that were given out last, and when they are to be renewed.
+    /// Cached credentials and their refresh time.
     kept: Mutex<Option<(Keys, Option<SystemTime>)>>,
-    /// One request at a time asks for keys; the others wait for what it gets.
+    /// Lets one request at a time fetch credentials while the others wait for the result.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -122,18 +120,18 @@ impl std::fmt::Debug for Signer {
 }
 
 impl Signer {
-    /// A signer with what the block says, and the environment.
+    /// Creates a signer from the block and the environment.
     ///
     /// # Errors
-    /// If something is missing in both.
+    /// Fails if the region is missing or the credential settings are invalid.
     pub fn new(block: &Sigv4) -> Result<Self, String> {
         Self::with(block, |name| std::env::var(name).ok()).map_err(|why| format!("sigv4: {why}"))
     }
 
-    /// A signer for a service, with a key and its name, or with what the environment has.
+    /// Creates a signer for a service with a static key, or with the default credentials.
     ///
     /// # Errors
-    /// If nothing there says whose keys to use.
+    /// Fails if the region is missing or the credential settings are invalid.
     pub fn of(region: &str, service: &str, key: Option<(&str, &Secret)>) -> Result<Self, String> {
         let block = Sigv4 {
             access_key: key.map_or_else(String::new, |(name, _)| name.to_owned()),
@@ -145,48 +143,49 @@ impl Signer {
         Self::with(&block, |name| std::env::var(name).ok())
     }
 
-    /// The headers that sign a `GET` of `url` now.
+    /// Returns the headers that sign a `GET` of `url`.
     ///
     /// # Errors
-    /// If no keys are given out.
+    /// Fails if credentials cannot be obtained.
     #[boxed]
     pub async fn sign_question(&self, url: &Uri) -> Result<HeaderMap, String> {
         let now = SystemTime::now();
         let keys = self.keys(now).await;
-        let keys = keys.map_err(|why| format!("no credentials of AWS: {why}"))?;
+        let keys = keys.map_err(|why| format!("failed to get AWS credentials: {why}"))?;
         self.scope.sign(&keys, ("GET", url, b""), now)
     }
 
-    /// The region that is signed for.
+    /// The signing region.
     pub fn region(&self) -> &str {
         &self.scope.region
     }
 
-    /// The region of the block, the environment or the profile; without one, that of this machine.
+    /// Returns the configured region, falling back to the instance metadata service.
     ///
     /// # Errors
-    /// If nobody names one.
+    /// Fails if no region is found.
     #[boxed]
     pub async fn find_region(&self) -> Result<String, String> {
         match self.region() {
             "" => self.asker.region().await.map_err(|why| {
                 format!(
-                    "set region, or AWS_REGION in the environment; this machine says none: {why}"
+                    "set region, or AWS_REGION in the environment; failed to get the region \
+                     from instance metadata: {why}"
                 )
             }),
             region => Ok(region.to_owned()),
         }
     }
 
-    /// A token that says who we are: the URL of a question, signed, which whoever gets it can ask.
+    /// Returns an identity token: a presigned URL that the recipient can call to verify the caller.
     ///
     /// # Errors
-    /// If no keys are given out.
+    /// Fails if credentials cannot be obtained.
     #[boxed]
     pub async fn token(&self, url: &Uri) -> Result<String, String> {
         let now = SystemTime::now();
         let keys = self.keys(now).await;
-        let keys = keys.map_err(|why| format!("no credentials of AWS: {why}"))?;
+        let keys = keys.map_err(|why| format!("failed to get AWS credentials: {why}"))?;
         let signed = self.scope.presign(&keys, url, now);
         Ok(URL_SAFE_NO_PAD.encode(format!("{signed}&User-Agent=corten")))
     }
@@ -199,10 +198,10 @@ impl Signer {
         }
     }
 
-    /// A signer that may have no region of its own, with the block and these variables of the environment.
+    /// Creates a signer that may have no region. `variable` looks up environment variables.
     ///
     /// # Errors
-    /// If no keys can be had.
+    /// Fails if the credential settings are invalid.
     pub fn anywhere(
         block: &Sigv4,
         variable: impl Fn(&str) -> Option<String>,
@@ -221,19 +220,19 @@ impl Signer {
         })
     }
 
-    /// The headers that sign a `POST` of `body` to `url` at that time.
+    /// Returns the headers that sign a `POST` of `body` to `url` at `now`.
     ///
     /// # Errors
-    /// If no keys are given out.
+    /// Fails if credentials cannot be obtained.
     #[boxed]
     pub async fn sign(&self, url: &Uri, body: &[u8], now: SystemTime) -> Result<HeaderMap, String> {
         self.sign_for(&self.scope, url, body, now).await
     }
 
-    /// The same for another region and service.
+    /// Like [`Self::sign`], for another region and service.
     ///
     /// # Errors
-    /// If no keys are given out.
+    /// Fails if credentials cannot be obtained.
     #[boxed]
     pub async fn sign_for(
         &self,

@@ -1,10 +1,10 @@
-//! The components that are here because others build on them.
+//! The components that this crate registers.
 
 use engine::graph::{Definition, block, component};
 
 use crate::{discovery, http, local};
 
-/// A row for each.
+/// One definition per component.
 pub static TABLE: &[Definition] = &[
     component::<discovery::consul::Component>("discovery.consul"),
     component::<discovery::dns::Component>("discovery.dns"),

@@ -1,5 +1,5 @@
-//! Go's text templates, as `stage.template` and `stage.replace` have them, with the functions of Sprig.
-//! `prometheus.exporter.process` names groups with them.
+//! Go text templates with the Sprig functions, used by `stage.template`, `stage.replace` and
+//! `prometheus.exporter.process`.
 
 mod functions;
 mod lexer;
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use parser::Tree;
 pub use value::Datum;
 
-/// A template, compiled.
+/// A compiled template.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Template(Tree);
 
@@ -21,23 +21,23 @@ impl Template {
     /// Compiles a template.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails on a syntax error or an unknown function.
     pub fn new(text: &str) -> Result<Self, String> {
         parser::parse(text).map(Self)
     }
 
-    /// What becomes of it with this data: names and values, of which the last with a name counts.
+    /// Executes the template on name-value pairs. For duplicate names, the last value wins.
     ///
     /// # Errors
-    /// If a function is given what it cannot take.
+    /// Fails if a function rejects its arguments.
     pub fn run(&self, data: &[(&str, Cow<'_, str>)]) -> Result<String, String> {
         run::run(&self.0, data)
     }
 
-    /// The same with a value of any kind as the data.
+    /// Executes the template on an arbitrary value.
     ///
     /// # Errors
-    /// As [`Template::run`].
+    /// See [`Template::run`].
     pub fn run_on(&self, value: &Datum) -> Result<String, String> {
         run::run_on(&self.0, value)
     }

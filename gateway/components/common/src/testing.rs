@@ -1,4 +1,4 @@
-//! For tests: arguments out of text.
+//! Test helpers.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use syntax::{
     stdlib::{Library, System},
 };
 
-/// The arguments of a component of this text.
+/// Decodes a component's arguments from the body of its block.
 ///
 /// # Errors
-/// All that is wrong with it.
+/// Returns the rendered diagnostics.
 pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
     match read(text) {
         (Some(arguments), found) if !found.has_errors() => Ok(arguments),
@@ -20,7 +20,7 @@ pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
     }
 }
 
-/// What is said of a text that is taken.
+/// Returns the warnings for a valid block body.
 pub fn warnings<A: Arguments>(text: &str) -> Vec<String> {
     let (arguments, found) = read::<A>(text);
     assert!(arguments.is_some(), "{}", found.render());

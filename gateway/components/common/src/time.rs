@@ -1,6 +1,6 @@
-//! Times as Go's layouts write them: `2006-01-02T15:04:05Z07:00`.
+//! Go time layouts, such as `2006-01-02T15:04:05Z07:00`.
 //!
-//! What a layout means, and what is taken where it says nothing, is as in Go's `time.Parse`.
+//! Parsing follows Go's `time.Parse`, including the defaults for missing fields.
 
 mod format;
 
@@ -11,12 +11,12 @@ use jiff::{
 
 use crate::clock;
 
-/// The present time, in nanoseconds since 1970.
+/// The current Unix time in nanoseconds.
 pub fn now() -> i64 {
     clock::nanoseconds().cast_signed()
 }
 
-/// A layout, taken apart.
+/// A parsed layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     parts: Vec<Part>,
@@ -48,19 +48,18 @@ enum Part {
     UpperHalf,
     LowerHalf,
     ZoneName,
-    /// An offset: whether `Z` is taken for it, whether it has colons, minutes and seconds.
+    /// A UTC offset. The flags say whether `Z` is accepted and which parts are present.
     Offset {
         zulu: bool,
         colon: bool,
         minutes: bool,
         seconds: bool,
     },
-    /// A fraction of so many digits, all of which must be there.
+    /// A fraction with exactly this many digits.
     Fraction(usize),
-    /// A fraction of at most so many digits, which may be missing.
+    /// An optional fraction with at most this many digits.
     AnyFraction(usize),
-    /// A colon behind seconds, and as many digits as a fraction may have. To Go it is a text, but IBM's servers write
-    /// fractions so.
+    /// A fraction after a colon, as IBM servers write it. Go treats this as literal text.
     ColonFraction(String),
 }
 
@@ -89,7 +88,7 @@ const LONG_DAYS: [&str; 7] = [
     "Saturday",
 ];
 
-/// What stands for what in a layout; longer texts before their beginnings.
+/// Layout tokens, each listed before its prefixes.
 const SIGNS: &[(&str, Part)] = &[
     ("January", Part::LongMonth),
     ("Jan", Part::Month),
@@ -135,7 +134,7 @@ const fn offset(zulu: bool, colon: bool, minutes: bool, seconds: bool) -> Part {
     }
 }
 
-/// The layouts that have names.
+/// Go's predefined layouts.
 const NAMED: &[(&str, &str)] = &[
     ("ANSIC", "Mon Jan _2 15:04:05 2006"),
     ("UnixDate", "Mon Jan _2 15:04:05 MST 2006"),
@@ -149,13 +148,13 @@ const NAMED: &[(&str, &str)] = &[
     ("RFC3339Nano", "2006-01-02T15:04:05.999999999Z07:00"),
 ];
 
-/// The layout that has this name.
+/// Looks up a predefined layout.
 pub fn named(name: &str) -> Option<Layout> {
     let (_, layout) = NAMED.iter().find(|(known, _)| *known == name)?;
     Some(Layout::new(layout))
 }
 
-/// A time of RFC 3339, in nanoseconds since 1970.
+/// Parses an RFC 3339 time to Unix nanoseconds.
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok().and_then(nanoseconds)
 }
@@ -164,7 +163,7 @@ fn nanoseconds(time: jiff::Timestamp) -> Option<i64> {
     i64::try_from(time.as_nanosecond()).ok()
 }
 
-/// The parts of a time as they were found in a text.
+/// The fields parsed from a timestamp.
 #[derive(Debug, Default)]
 struct Found {
     year: Option<i64>,
@@ -181,7 +180,7 @@ struct Found {
 }
 
 impl Layout {
-    /// A layout in Go's words.
+    /// Parses a Go layout.
     pub fn new(layout: &str) -> Self {
         let mut parts: Vec<Part> = Vec::new();
         let mut rest = layout;
@@ -201,22 +200,22 @@ impl Layout {
         Self { parts }
     }
 
-    /// Whether it has a year.
+    /// Whether the layout includes a year.
     pub fn has_year(&self) -> bool {
         let is_year = |part: &Part| matches!(part, Part::Year | Part::LongYear);
         self.parts.iter().any(is_year)
     }
 
-    /// A time in nanoseconds since 1970. Where there is no zone in the text it is this one; where there
-    /// is no year it is the one that makes the time nearest to `now`, across New Year's Eve.
+    /// Parses `text` to Unix nanoseconds. `zone` applies if the text has none. A missing year is
+    /// taken from `now`, adjusted around New Year.
     ///
     /// # Errors
-    /// What in the text is not as the layout says.
+    /// Fails if the text does not match the layout or a field is out of range.
     pub fn parse(&self, text: &str, zone: &TimeZone, now: jiff::Timestamp) -> Result<i64, String> {
         let mut found = Found::default();
         let rest = self.read(text, &mut found)?;
         if !rest.is_empty() {
-            return Err(format!("{text:?} has {rest:?} behind the time"));
+            return Err(format!("{text:?} has extra text {rest:?}"));
         }
         if !self.has_year() {
             let now = now.to_zoned(TimeZone::UTC);
@@ -230,7 +229,7 @@ impl Layout {
         let time = found
             .time(zone)
             .map_err(|error| format!("{text:?}: {error}"))?;
-        nanoseconds(time).ok_or_else(|| format!("{text:?} is too far from 1970"))
+        nanoseconds(time).ok_or_else(|| format!("{text:?} is out of range"))
     }
 
     fn read<'t>(&self, text: &'t str, found: &mut Found) -> Result<&'t str, String> {
@@ -239,13 +238,13 @@ impl Layout {
             let next = self.parts.get(at + 1);
             rest = part
                 .read(rest, next, found)
-                .ok_or_else(|| format!("{text:?} is not as the layout says at {rest:?}"))?;
+                .ok_or_else(|| format!("{text:?} does not match the layout at {rest:?}"))?;
         }
         Ok(rest)
     }
 }
 
-/// A colon with at least three zeros or nines, and no digit behind them, and its length.
+/// Matches a colon followed by three or more zeros or nines. Returns the part and its length.
 fn colon_fraction(layout: &str) -> Option<(Part, usize)> {
     let digits = layout.strip_prefix(':')?;
     let other = digits.find(|letter: char| !letter.is_ascii_digit());
@@ -257,10 +256,10 @@ fn colon_fraction(layout: &str) -> Option<(Part, usize)> {
     (digits.len() >= 3 && is_fraction).then(|| (Part::ColonFraction(text.to_owned()), text.len()))
 }
 
-/// What the beginning of a layout stands for, and its length.
+/// Matches the token at the start of `layout`. Returns the part and its length.
 fn sign(layout: &str) -> Option<(Part, usize)> {
     let digit = |at: usize| layout.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
-    // A fraction is a point or comma with zeros or nines, and no digit behind them.
+    // A fraction is a period or comma followed by only zeros or only nines.
     if layout.starts_with(['.', ',']) {
         for fill in [b'0', b'9'] {
             let digits = layout
@@ -278,7 +277,7 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
         }
         return None;
     }
-    // `Jan` within a word, as in `Janet`, stands for nothing; `_2006` is a line and a year.
+    // `Jan` in a word such as `Janet` is literal text, and `_2006` is an underscore and a year.
     if layout.starts_with("_2006") {
         return None;
     }
@@ -290,7 +289,7 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
 }
 
 impl Part {
-    /// Goes over the part in a text, and says what is behind it.
+    /// Parses this part and returns the remaining text.
     fn read<'t>(&self, text: &'t str, next: Option<&Self>, found: &mut Found) -> Option<&'t str> {
         match self {
             Self::Text(expected) => skip(text, expected),
@@ -394,14 +393,14 @@ impl Part {
         let is_second = matches!(self, Self::Second | Self::ZeroSecond);
         let is_fraction = matches!(next, Some(Self::Fraction(_) | Self::AnyFraction(_)));
         match is_second && !is_fraction {
-            // A fraction behind seconds is taken although the layout has none.
+            // Go accepts a fraction after the seconds even if the layout has none.
             true => Some(fraction(rest, found)),
             false => Some(rest),
         }
     }
 }
 
-/// Goes over a text. A blank stands for any number of them.
+/// Skips literal text. A space matches any number of spaces.
 fn skip<'t>(text: &'t str, expected: &str) -> Option<&'t str> {
     let mut rest = text;
     let mut expected = expected;
@@ -420,7 +419,7 @@ fn skip<'t>(text: &'t str, expected: &str) -> Option<&'t str> {
     Some(rest)
 }
 
-/// Goes over one of these words, of which only so many letters count, in upper or lower case.
+/// Matches the first `letters` characters of one of `words`, ignoring case.
 fn word<'t>(text: &'t str, words: &[&str], letters: usize) -> Option<(i64, &'t str)> {
     words.iter().zip(0..).find_map(|(word, index)| {
         let word = &word[..letters.min(word.len())];
@@ -430,7 +429,7 @@ fn word<'t>(text: &'t str, words: &[&str], letters: usize) -> Option<(i64, &'t s
     })
 }
 
-/// Goes over a number of at least and at most so many digits.
+/// Parses a number with `least` to `most` digits.
 fn number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
     let digits = text
         .bytes()
@@ -443,7 +442,7 @@ fn number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
     Some((text[..digits].parse().ok()?, &text[digits..]))
 }
 
-/// Goes over a fraction, if there is one.
+/// Parses an optional fraction.
 fn fraction<'t>(text: &'t str, found: &mut Found) -> &'t str {
     let Some(rest) = text.strip_prefix(['.', ',']) else {
         return text;
@@ -452,7 +451,7 @@ fn fraction<'t>(text: &'t str, found: &mut Found) -> &'t str {
     if digits == 0 {
         return text;
     }
-    // What is below a nanosecond is left out.
+    // Digits beyond nanoseconds are ignored.
     let counted = digits.min(9);
     if let Ok(fraction) = rest[..counted].parse() {
         found.nanosecond = scaled(fraction, counted);
@@ -464,7 +463,7 @@ fn scaled(fraction: i64, digits: usize) -> i64 {
     (digits..9).fold(fraction, |fraction, _| fraction * 10)
 }
 
-/// Goes over an abbreviation of three to five letters, or `GMT+3`, or `+03`.
+/// Parses a zone abbreviation of three to five letters, `GMT+3` or `+03`.
 fn zone_name<'t>(text: &'t str, found: &mut Found) -> Option<&'t str> {
     if let Some(rest) = text.strip_prefix("UTC") {
         found.offset_seconds = Some(0);
@@ -482,7 +481,7 @@ fn zone_name<'t>(text: &'t str, found: &mut Found) -> Option<&'t str> {
     }
     let (name, rest) = text.split_at(letters);
     found.zone = Some(name.to_owned());
-    // The hours behind GMT are part of the name, and no more is known of them, as in Go.
+    // As in Go, the hours after GMT are only part of the name.
     if name == "GMT"
         && rest.starts_with(['+', '-'])
         && let Some((_, behind)) = number(&rest[1..], 1, 2)
@@ -567,8 +566,8 @@ impl Found {
         Ok(zoned.timestamp())
     }
 
-    /// The zone of an abbreviation: one that the expected zone uses; any other counts as UTC, for an
-    /// abbreviation alone says nothing.
+    /// Resolves a zone abbreviation. Abbreviations are ambiguous, so any that the default zone does
+    /// not use is treated as UTC.
     fn named_zone(&self, zone: &TimeZone, civil: DateTime) -> TimeZone {
         let Some(name) = &self.zone else {
             return zone.clone();
@@ -605,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_as_go_reads_them() {
+    fn parses_like_go() {
         for (layout, text, expected) in [
             ("RFC3339", "2019-07-23T15:24:28Z", "2019-07-23T15:24:28Z"),
             (
@@ -681,11 +680,11 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_counts_where_the_text_has_none() {
+    fn uses_default_zone() {
         let layout = "2006-01-02 15:04:05";
         let text = "2021-07-01 12:00:00";
         if TimeZone::get("America/New_York").is_err() {
-            // Without a database of zones there is nothing to look up.
+            // The time zone database is not installed.
             return;
         }
         let read = |text: &str, layout: &str| parse(layout, text, "America/New_York").unwrap();
@@ -702,7 +701,7 @@ mod tests {
     }
 
     #[test]
-    fn a_year_is_found_where_there_is_none() {
+    fn infers_missing_year() {
         let at = |now: &str, text: &str| {
             let layout = Layout::new("Jan _2 15:04:05");
             let time = layout
@@ -726,7 +725,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_the_layout_says_is_refused() {
+    fn rejects_mismatched_text() {
         for (layout, text) in [
             ("RFC3339", "2019-07-23 15:24:28Z"),
             ("RFC3339", "2019-13-23T15:24:28Z"),

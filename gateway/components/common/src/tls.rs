@@ -1,4 +1,4 @@
-//! The `tls` block of servers, and what the one of clients has in common with it.
+//! The server `tls` block, and code shared with the client block.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -9,79 +9,78 @@ use engine::net::{
 };
 use syntax::Secret;
 
-/// How connections are encrypted, and which clients are let in.
+/// TLS settings of the server, including client certificate verification.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct ServerTlsBlock {
-    /// Path of a file with certificate authorities.
-    #[attr(file, unused = "client_ca_file is what asks clients for certificates")]
+    /// Path of a CA certificate file.
+    #[attr(file, unused = "use client_ca_file to require client certificates")]
     pub ca_file: Option<String>,
-    /// The authorities of `ca_file` in PEM form.
-    #[attr(unused = "client_ca_file is what asks clients for certificates")]
+    /// PEM-encoded CA certificates, instead of `ca_file`.
+    #[attr(unused = "use client_ca_file to require client certificates")]
     pub ca_pem: Option<String>,
-    /// Path of the server's certificate, with its chain.
+    /// Path of the server certificate, including its chain.
     #[attr(file)]
     pub cert_file: Option<String>,
-    /// The certificate itself, in PEM form.
+    /// PEM-encoded server certificate, instead of `cert_file`.
     #[attr]
     pub cert_pem: Option<String>,
-    /// Names of TLS 1.2 cipher suites to offer, all safe ones when empty. Suites of TLS 1.3 are
+    /// TLS 1.2 cipher suites to offer. If empty, all secure suites are offered. TLS 1.3 suites are
     /// always offered.
     #[attr(default)]
     pub cipher_suites: Vec<String>,
-    /// Path of a file with the authorities that may vouch for clients. When it is set, clients
-    /// without a certificate are turned away.
+    /// Path of the CA certificates that verify clients. If set, clients without a valid certificate
+    /// are rejected.
     #[attr(file)]
     pub client_ca_file: Option<String>,
-    /// Key exchange groups to offer, best first: `X25519`, `P256`, `P384`; all when empty.
+    /// Key exchange groups in order of preference: `X25519`, `P256` or `P384`. If empty, all are
+    /// offered.
     #[attr(default)]
     pub curve_preferences: Vec<String>,
-    /// Whether `cipher_suites` may name broken suites.
-    #[attr(
-        default = false,
-        unused = "broken cipher suites are not offered at all"
-    )]
+    /// Whether `cipher_suites` may include insecure suites.
+    #[attr(default = false, unused = "insecure cipher suites are never offered")]
     pub include_insecure_cipher_suites: bool,
-    /// Whether the system's authorities belong to those of `ca_file`.
+    /// Whether to add the system's CA certificates to those of `ca_file`.
     #[attr(
         default = false,
-        unused = "client_ca_file is what asks clients for certificates"
+        unused = "use client_ca_file to require client certificates"
     )]
     pub include_system_ca_certs_pool: bool,
-    /// Path of the key of the certificate.
+    /// Path of the certificate's private key.
     #[attr(file)]
     pub key_file: Option<String>,
-    /// The key itself, in PEM form.
+    /// PEM-encoded private key, instead of `key_file`.
     #[attr]
     pub key_pem: Option<Secret>,
-    /// Newest TLS version to speak.
+    /// Maximum TLS version.
     #[attr(default = "TLS 1.3")]
     pub max_version: String,
-    /// Oldest TLS version to speak; for 1.0 and 1.1 it is 1.2.
+    /// Minimum TLS version. 1.0 and 1.1 are treated as 1.2.
     #[attr(default = "TLS 1.2")]
     pub min_version: String,
-    /// How often the files are read again; zero is never.
+    /// How often to reload the certificate files. `"0s"` disables reloading.
     #[attr(default = "0s")]
     pub reload_interval: Duration,
-    /// A trusted platform module that holds the key. Not supported, so `enabled` must stay false.
+    /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
+    /// false.
     #[block]
     pub tpm: Option<Tpm>,
 }
 
-/// A trusted platform module.
+/// Trusted Platform Module (TPM) settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Tpm {
-    /// Authorization of the key.
+    /// Authorization value of the key.
     #[attr]
     pub auth: Option<Secret>,
-    /// Whether the key is in the module; `true` is refused.
+    /// Whether to load the key from the TPM. Must be false.
     #[attr(default = false)]
     pub enabled: bool,
-    /// Authorization of the owner.
+    /// Authorization value of the TPM's owner.
     #[attr]
     pub owner_auth: Option<Secret>,
-    /// Path of the module's device.
+    /// Path of the TPM device.
     #[attr]
     pub path: Option<String>,
 }
@@ -89,8 +88,8 @@ pub struct Tpm {
 impl Tpm {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.enabled {
-            let reason = "must be false: keys in a trusted platform module are not supported, set \
-                          key_file or key_pem in the tls block";
+            let reason = "must be false: keys in a trusted platform module are not supported; set \
+                 key_file or key_pem in the tls block";
             return Err(("enabled", reason.to_owned()));
         }
         Ok(())
@@ -98,18 +97,18 @@ impl Tpm {
 }
 
 impl ServerTlsBlock {
-    /// Reads what the block names.
+    /// Loads the certificates and builds the server's TLS configuration.
     ///
     /// # Errors
-    /// A sentence that names the argument or the file at fault.
+    /// Fails with a message that names the invalid argument or file.
     pub fn server(&self, versions: Versions) -> Result<ServerTls, String> {
         self.speaking(versions.alpn())
     }
 
-    /// The same for a server that speaks these protocols, by their names in the TLS handshake.
+    /// Like [`ServerTlsBlock::server`], with explicit ALPN protocols.
     ///
     /// # Errors
-    /// As [`ServerTlsBlock::server`].
+    /// See [`ServerTlsBlock::server`].
     pub fn speaking(&self, protocols: &'static [&'static str]) -> Result<ServerTls, String> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let settings = Settings {
@@ -151,7 +150,7 @@ impl ServerTlsBlock {
     }
 }
 
-/// The path of a file and the text that may stand in its place; empty is not given.
+/// A file path and its inline alternative. Empty means unset.
 type Pair<'a> = (&'a str, &'a str);
 
 fn pair<'a>(file: &'a Option<String>, text: Option<&'a str>) -> Pair<'a> {
@@ -161,19 +160,21 @@ fn pair<'a>(file: &'a Option<String>, text: Option<&'a str>) -> Pair<'a> {
     )
 }
 
-/// What holds for the blocks of servers and of clients: each text, called by its argument, is given
-/// once.
+/// Checks that no `*_pem` argument is set together with its `*_file` counterpart.
 pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), (&'static str, String)> {
     for (name, (file, text)) in pairs {
         if !file.is_empty() && !text.is_empty() {
             let file = name.replace("_pem", "_file");
-            return Err((name, format!("and {file} are both set, keep one of them")));
+            return Err((
+                name,
+                format!("and {file} are mutually exclusive; set only one"),
+            ));
         }
     }
     Ok(())
 }
 
-/// Where to read certificates or a key, if anything is given.
+/// Returns the source of a certificate or key, if one is set.
 pub fn pem((file, text): Pair<'_>) -> Option<Pem> {
     match (file, text) {
         ("", "") => None,

@@ -1,8 +1,8 @@
-//! Names that nothing else has.
+//! UUID generation.
 
 use rand::Rng;
 
-/// A random UUID, of version 4.
+/// Returns a random (version 4) UUID.
 pub fn uuid() -> String {
     let bits: u128 = rand::rng().random();
     let bits = bits & !(0xF << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;

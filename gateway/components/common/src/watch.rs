@@ -1,8 +1,8 @@
-//! Notices that a file, or what is in a folder, has changed.
+//! Detects changes to a file or directory.
 //!
-//! Besides a file its folder is watched, because files are rarely rewritten: editors and
-//! Kubernetes put a new one in their place, which a watch on the old one does not see. Of what
-//! happens in the folder only the names count that lead to the file: others may be busy there.
+//! The parent directory is watched too, because editors and Kubernetes replace files instead of
+//! rewriting them. Only events for names that lead to the file count, since the directory may be
+//! busy.
 
 use std::{
     collections::HashSet,
@@ -21,24 +21,24 @@ use tokio::{
     time::{Interval, MissedTickBehavior},
 };
 
-/// Pause between an event and reading, so that a file that is being written is read once and whole.
+/// Debounce delay, so that a file being written is read once and in full.
 const SETTLE: Duration = Duration::from_millis(30);
 
-/// Links that are followed from the file's name: as many as the kernel follows.
+/// Maximum number of symlinks to follow, the same as the kernel's limit.
 const LINKS_MAX: usize = 40;
 
-/// How changes are noticed.
+/// How to detect changes.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detector {
-    /// By events of the file system.
+    /// File system notifications.
     #[keyword("fsnotify")]
     FileSystem,
-    /// By looking.
+    /// Polling.
     #[keyword("poll")]
     Poll,
 }
 
-/// A file or a folder that is watched, polled, or both.
+/// Watches or polls a file or directory.
 #[derive(Debug)]
 pub struct Watch {
     id: Arc<str>,
@@ -51,7 +51,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches for the component of this id. The first change is reported at once.
+    /// Creates a watch for the component `id`. The first call to `changed` returns immediately.
     pub fn new(id: &Arc<str>, path: &Path, detector: Detector, every: Duration) -> Self {
         let (sender, events) = mpsc::channel(1);
         let mut poll = tokio::time::interval(every);
@@ -67,35 +67,35 @@ impl Watch {
         }
     }
 
-    /// Waits until it is time to look: something has happened, or nothing was seen for a while.
+    /// Waits for a notification or the next poll.
     pub async fn changed(&mut self) {
         tokio::select! {
             _ = self.poll.tick() => {}
             _ = self.events.recv() => tokio::time::sleep(SETTLE).await,
         }
-        // What was watched may have been replaced, so the watch is made anew each time, and
-        // before reading: nothing that happens in between is missed.
+        // The watched inode may have been replaced. Recreate the watch before the caller reads, so
+        // that no change is missed.
         if self.detector == Detector::FileSystem {
             match watch(&self.path, self.sender.clone()) {
                 Ok(watcher) => self.watcher = Some(watcher),
                 Err(error) => {
                     let (component, path) = (&*self.id, self.path.display());
-                    tracing::warn!(component, %path, %error, "cannot watch, only polling");
+                    tracing::warn!(component, %path, %error, "failed to watch the path; falling back to polling");
                 }
             }
         }
     }
 }
 
-/// The folder that a file is in.
+/// Returns the parent directory.
 fn folder_of(path: &Path) -> &Path {
     path.parent()
         .filter(|folder| !folder.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
 }
 
-/// The names in the file's folder over which its content is reached: its own, and where that is a
-/// link within the folder the next one, as `..data` in a volume of Kubernetes.
+/// Returns the names in the parent directory that lead to the file: its own and any symlinks on the
+/// way, such as `..data` in a Kubernetes volume.
 fn names(path: &Path) -> HashSet<OsString> {
     let folder = folder_of(path);
     let mut names = HashSet::new();
@@ -116,9 +116,9 @@ fn names(path: &Path) -> HashSet<OsString> {
     names
 }
 
-/// Sends a word at each change of the file, or of what leads to it in its folder.
+/// Notifies `sender` when the file, or a name that leads to it, changes.
 fn watch(path: &Path, sender: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
-    // In a folder everything counts: what leads to its files may have any name.
+    // For a directory, every event counts, since symlinks to its files can have any name.
     let whole = path.is_dir();
     let folder = match whole {
         true => path.to_owned(),
@@ -127,23 +127,23 @@ fn watch(path: &Path, sender: mpsc::Sender<()>) -> notify::Result<RecommendedWat
     let names = names(path);
     let watched = folder.clone();
     let ours = move |event: &Event| {
-        // An event without a path says that others were lost.
+        // An event without a path means that events were lost.
         let known = |path: &PathBuf| {
             *path == folder || path.file_name().is_some_and(|name| names.contains(name))
         };
         whole || event.paths.is_empty() || event.paths.iter().any(known)
     };
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<Event>| {
-        // Reading is an event too, and must not be a reason to read.
+        // Ignore read events, or each read would trigger another.
         let written = AccessKind::Close(AccessMode::Write);
         let changed = |kind: EventKind| !kind.is_access() || kind == EventKind::Access(written);
         if event.is_ok_and(|event| changed(event.kind) && ours(&event)) {
-            // A word that is waiting stands for this one too.
+            // A pending notification covers this event too.
             let _ = sender.try_send(());
         }
     })?;
     watcher.watch(&watched, RecursiveMode::NonRecursive)?;
-    // Through a link the file is elsewhere. Without one this adds nothing.
+    // Watch the target too, in case the path is a symlink.
     let _ = watcher.watch(path, RecursiveMode::NonRecursive);
     Ok(watcher)
 }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_link_of_a_volume_is_noticed_and_a_neighbour_is_not() {
+    async fn detects_volume_symlink_swap_and_ignores_siblings() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         for (version, text) in [("..1", "one"), ("..2", "two")] {
@@ -172,7 +172,7 @@ mod tests {
         std::fs::rename(at("neighbour"), at("other")).unwrap();
         std::fs::remove_file(at("other")).unwrap();
         let quiet = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
-        assert!(quiet.is_err(), "a neighbour was noticed");
+        assert!(quiet.is_err(), "a sibling file triggered the watch");
         std::os::unix::fs::symlink("..2", at("..data_tmp")).unwrap();
         std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
         let event = tokio::time::timeout(Duration::from_secs(5), events.recv()).await;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn links_in_a_circle_end() {
+    fn symlink_cycle_terminates() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         std::os::unix::fs::symlink("b", at("a")).unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writing_replacing_and_linking_are_noticed_and_reading_is_not() {
+    async fn detects_writes_and_replacements_but_not_reads() {
         let folder = tempfile::tempdir().unwrap();
         let (path, other) = (folder.path().join("file"), folder.path().join("other"));
         std::fs::write(&path, "one").unwrap();
@@ -199,11 +199,11 @@ mod tests {
         let _watcher = watch(&path, sender).unwrap();
         read_to_string(&path).unwrap();
         let quiet = tokio::time::timeout(Duration::from_millis(50), events.recv()).await;
-        assert!(quiet.is_err(), "reading was noticed");
+        assert!(quiet.is_err(), "a read triggered the watch");
         let mut noticed = async || {
             let event = tokio::time::timeout(Duration::from_secs(5), events.recv()).await;
             assert_eq!(event, Ok(Some(())));
-            // One change makes several events.
+            // One change produces several events.
             tokio::time::sleep(SETTLE).await;
             while events.try_recv().is_ok() {}
         };
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_files_of_a_folder_are_noticed() {
+    async fn detects_any_file_in_directory() {
         let folder = tempfile::tempdir().unwrap();
         let (sender, mut events) = mpsc::channel(1);
         let _watcher = watch(folder.path(), sender).unwrap();

@@ -1,4 +1,4 @@
-//! Writes the lines that arrive to Corten's own log, for a person to read.
+//! Writes incoming log entries to Corten's own log, for debugging.
 //!
 //! ```alloy
 //! loki.echo "default" { }
@@ -16,11 +16,11 @@ use engine::{
 
 use super::{LogsReceiver, ReceiverExports};
 
-/// It takes none.
+/// This component has no arguments.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {}
 
-/// A writer of what arrives.
+/// The `loki.echo` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,

@@ -1,4 +1,4 @@
-//! Gives lines labels of the targets that they are of, such as those that discovery finds for their host.
+//! Adds labels from discovered targets to log entries, matched by a label such as the host name.
 //!
 //! ```alloy
 //! loki.enrich "hosts" {
@@ -25,30 +25,31 @@ use engine::{
 
 use super::{LogsReceiver, ReceiverExports, fanout};
 
-/// Where lines go, and how their targets are found.
+/// Arguments of `loki.enrich`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Labels of the target that lines get, in place of those that they may have; all if it is empty.
+    /// Target labels to copy to matching entries, replacing existing values. If empty, all labels
+    /// are copied.
     #[attr(default)]
     labels_to_copy: Vec<String>,
-    /// The label of a line that says which target it is of; `target_match_label` if it is empty.
+    /// The log entry label to match targets by. Defaults to `target_match_label`.
     #[attr(default)]
     logs_match_label: String,
-    /// The label of a target that has the same value.
+    /// The target label to match log entries by.
     #[attr]
     target_match_label: String,
-    /// The targets. Of several with the same value the last counts.
+    /// Targets to copy labels from. If several have the same match value, the last one is used.
     #[attr]
     targets: Vec<Target>,
 }
 
-/// The targets, and the way on.
+/// The `loki.enrich` component.
 pub type Component = Processing<Enricher>;
 
-/// The targets, by the label that lines name them with.
+/// Looks up targets by the match label.
 pub struct Enricher {
     matcher: Matcher,
     copies_all: bool,
@@ -98,7 +99,7 @@ impl Processor for Enricher {
 }
 
 impl Enricher {
-    /// Labels with those of the target that they name.
+    /// Returns `labels` with the matching target's labels added.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
         for (name, value) in self.matcher.labels(|name| labels.get(name)) {
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_get_the_labels_of_their_target() {
+    fn copies_labels_from_matching_target() {
         let enriched = |more: &str| {
             let text = format!(
                 r#"forward_to = []

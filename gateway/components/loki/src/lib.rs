@@ -1,4 +1,4 @@
-//! Components of Loki's family: streams of log lines.
+//! The `loki.*` components.
 
 pub mod echo;
 pub mod enrich;
@@ -17,19 +17,19 @@ use std::fmt::Write;
 use common::{labels, receivers::loki as receiver, time::now};
 use engine::batch::Loki;
 
-/// Lines of one batch that are shown to people who watch.
+/// Maximum number of entries per batch shown in live debugging.
 const DESCRIBED_LINES_MAX: usize = 1000;
 
-/// Text that is UTF-8, with a mark in place of what is not: a line is not lost for a broken byte.
+/// Converts bytes to a string, replacing invalid UTF-8 so that one bad byte does not lose a line.
 pub fn text(bytes: &[u8]) -> String {
-    // Good text, which nearly all is, is looked through much faster this way.
+    // Strict validation is much faster than the lossy conversion, and nearly all input is valid.
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => String::from_utf8_lossy(bytes).into_owned(),
     }
 }
 
-/// Streams in words, for people who watch what flows.
+/// Formats streams for live debugging.
 pub fn describe(loki: &Loki) -> String {
     let mut text = String::new();
     let lines = loki.streams().iter().flat_map(|stream| {

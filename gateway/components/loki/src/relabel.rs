@@ -1,4 +1,4 @@
-//! Changes the labels of streams, and drops streams, by rules.
+//! Rewrites the labels of log streams, or drops streams, with relabeling rules.
 //!
 //! ```alloy
 //! loki.relabel "prod" {
@@ -35,31 +35,31 @@ use super::{LogsReceiver, fanout};
 
 pub(super) use common::relabeller::relabel;
 
-/// Where streams go, and the rules for them.
+/// Arguments of `loki.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the streams that are kept.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
     #[squash]
     relabel: RelabelArguments,
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes streams of log lines.
+    /// Accepts log entries.
     #[attr]
     receiver: LogsReceiver,
-    /// The rules, for components that apply the same ones.
+    /// The relabeling rules, for use in other components.
     #[attr]
     rules: Rules,
 }
 
-/// The rules, and the way on.
+/// The `loki.relabel` component.
 pub type Component = Processing<Relabel>;
 
-/// The rules, and what is counted of them.
+/// The relabeling rules and their metrics.
 pub struct Relabel {
     relabeller: Relabeller,
     processed: Counter,
@@ -79,13 +79,19 @@ impl Processor for Relabel {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
         let metric = |name, help| counter(ctx, name, help);
         let cache = [
-            metric("loki_relabel_cache_hits", "Streams whose labels were known"),
-            metric("loki_relabel_cache_misses", "Streams whose labels were new"),
+            metric("loki_relabel_cache_hits", "Total number of cache hits"),
+            metric("loki_relabel_cache_misses", "Total number of cache misses"),
         ];
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,
-            processed: metric("loki_relabel_entries_processed", "Log entries that came in"),
-            written: metric("loki_relabel_entries_written", "Log entries that were kept"),
+            processed: metric(
+                "loki_relabel_entries_processed",
+                "Total number of log entries processed",
+            ),
+            written: metric(
+                "loki_relabel_entries_written",
+                "Total number of log entries forwarded",
+            ),
         })
     }
 

@@ -1,4 +1,9 @@
-//! Redacts secrets in log lines: keys, tokens and passwords, as gitleaks knows them.
+//! Redacts secrets such as keys, tokens and passwords in log lines, using Gitleaks rules.
+//!
+//! Only the log line is scanned, not labels or structured metadata. Secrets that match no rule are
+//! not redacted, so this does not replace keeping secrets out of logs. To allow false positives,
+//! use `gitleaks_config`. The metric `loki_secretfilter_secrets_redacted_by_category_total` shows
+//! which rule matched.
 //!
 //! ```alloy
 //! loki.secretfilter "default" {
@@ -38,41 +43,42 @@ use tokio::time::Instant;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
 
-/// How much of a secret is redacted if nothing is said.
+/// Default percentage of a secret to redact.
 const REDACT_PERCENT: u64 = 80;
 
-/// Where lines go, and what is done to secrets in them.
+/// Arguments of `loki.secretfilter`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Whether lines are dropped that take longer than `processing_timeout`, instead of going on with the secrets that
-    /// were not found by then.
+    /// Whether to drop entries that exceed `processing_timeout`. Otherwise they are forwarded and
+    /// may still contain secrets.
     #[attr(default = false)]
     drop_on_timeout: bool,
-    /// Path of a file with rules in the form of gitleaks, instead of those that are built in or beside them.
+    /// Path of a Gitleaks configuration file that replaces or extends the built-in rules.
     #[attr(file, default)]
     gitleaks_config: String,
-    /// Whether lines that go on after `processing_timeout` get the label `secretfilter` with the value `timed-out`.
+    /// Whether to add the label `secretfilter="timed-out"` to entries that are forwarded after
+    /// exceeding `processing_timeout`.
     #[attr(default = false)]
     label_timed_out: bool,
-    /// A label of lines that says in metrics where secrets come from.
+    /// A log label whose value is used as the `origin` label of the redaction metrics.
     #[attr(default)]
     origin_label: String,
-    /// How long a line may take; 0 is no bound.
+    /// Maximum time to scan one entry. `"0s"` means no limit.
     #[attr(default = "0s")]
     processing_timeout: Duration,
-    /// The share of lines that is looked at, from 0 to 1. The others go on as they are.
+    /// Fraction of entries to scan, from 0 to 1. The rest are forwarded unchanged.
     #[attr(default = 1.0)]
     rate: f64,
-    /// How much of a secret is redacted, in percent, where `redact_with` is not set: the beginning stays. 100 leaves
-    /// nothing of it.
+    /// Percentage of each secret to redact, counted from its end. 100 redacts the whole secret.
+    /// Ignored if `redact_with` is set.
     #[attr(default = 80)]
     redact_percent: u64,
-    /// What stands in the place of a secret. `$SECRET_NAME` is the rule that found it, and `$SECRET_HASH` tells secrets
-    /// apart.
+    /// Replacement text for secrets. `$SECRET_NAME` expands to the matching rule, and
+    /// `$SECRET_HASH` to a hash of the secret.
     #[attr(default)]
     redact_with: String,
 }
@@ -81,15 +87,15 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match (0.0..=1.0).contains(&self.rate) {
             true => Ok(()),
-            false => Err(("rate", "must be from 0 to 1".to_owned())),
+            false => Err(("rate", "must be between 0 and 1".to_owned())),
         }
     }
 }
 
-/// A filter, and the way on.
+/// The `loki.secretfilter` component.
 pub type Component = Processing<Redactor>;
 
-/// The filter, which large batches take to another thread.
+/// Runs the filter, on a blocking thread for large batches.
 pub struct Redactor {
     filter: Arc<Filter>,
 }
@@ -114,24 +120,25 @@ impl Processor for Redactor {
             detector: Detector::new(rules)?,
             redacted: metric(
                 "loki_secretfilter_secrets_redacted",
-                "Secrets that were redacted",
+                "Total number of secrets redacted",
             ),
             by_category: ctx.services().metrics().family(
                 "loki_secretfilter_secrets_redacted_by_category",
-                "Secrets that were redacted, by the rule that found them and where they come from",
+                "Total number of secrets redacted, by rule and origin",
             ),
             component_id: ctx.id().to_string(),
             bypassed: metric(
                 "loki_secretfilter_entries_bypassed",
-                "Lines that were not looked at, as rate says",
+                "Total number of log entries forwarded without scanning because of the \
+                 sampling rate",
             ),
             timed_out: metric(
                 "loki_secretfilter_lines_timed_out",
-                "Lines that took longer than processing_timeout",
+                "Total number of log entries that exceeded processing_timeout",
             ),
             dropped: metric(
                 "loki_secretfilter_lines_dropped",
-                "Lines that were dropped for that",
+                "Total number of log entries dropped for exceeding processing_timeout",
             ),
             arguments,
         };
@@ -157,15 +164,16 @@ impl Processor for Redactor {
         let bytes = lines.map(|entry| entry.line.len()).sum();
         let filter = self.filter.clone();
         let filtered = offload(bytes, move || filter.apply(&loki)).await;
-        let (filtered, counted) = filtered
-            .map_err(|error| Refusal::unavailable("stopping", format!("not filtered: {error}")))?;
+        let (filtered, counted) = filtered.map_err(|error| {
+            Refusal::unavailable("stopping", format!("failed to scan for secrets: {error}"))
+        })?;
         effects.merge(counted);
         batch.payload = Payload::Loki(filtered);
         Ok(())
     }
 }
 
-/// What is done to lines.
+/// The detector, its settings and its metrics.
 struct Filter {
     arguments: Arguments,
     detector: Detector,
@@ -215,7 +223,7 @@ impl Filter {
         (Loki::new(streams), effects)
     }
 
-    /// A line without its secrets, and whether it took too long.
+    /// Returns the redacted entry and whether the scan timed out.
     fn line(&self, entry: &Entry, origin: &str, effects: &mut Effects) -> (Entry, bool) {
         let arguments = &self.arguments;
         if arguments.rate < 1.0 && rand::random::<f64>() >= arguments.rate {
@@ -240,7 +248,7 @@ impl Filter {
         (entry, is_late)
     }
 
-    /// What stands in the place of a secret.
+    /// Returns the replacement for a secret.
     fn mark(&self, Finding { rule, secret }: &Finding) -> String {
         if !self.arguments.redact_with.is_empty() {
             let digest = Sha1::digest(secret.as_bytes());
@@ -268,7 +276,7 @@ mod tests {
 
     use super::*;
 
-    /// Something that looks like the key of an AWS user, and is written so that it looks like none here.
+    /// A fake AWS access key, assembled at run time so that secret scanners ignore this file.
     fn key() -> String {
         format!("AKIA{}", "Z7QWERTY2B3C4D5F")
     }
@@ -297,11 +305,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn secrets_are_redacted_as_it_is_said() {
+    async fn redacts_as_configured() {
         let line = format!("user {} logs in", key());
         let only = |arguments: &str| {
             let [(_, line)] = &filtered(arguments, &line)[..] else {
-                panic!("there is one line");
+                panic!("expected exactly one line");
             };
             line.clone()
         };
@@ -314,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_that_take_too_long_are_marked_or_dropped() {
+    async fn timed_out_entries_are_labelled_or_dropped() {
         let line = format!("user {}", key());
         let slow = |more: &str| filtered(&format!("processing_timeout = \"1ns\"\n{more}"), &line);
         assert_eq!(slow("")[0].0, "{job=\"a\"}");

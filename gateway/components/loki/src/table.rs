@@ -1,10 +1,10 @@
-//! The components of Loki's family, by name.
+//! The registry of `loki.*` components.
 
 use engine::graph::{Definition, Stability, component};
 
 use crate::{echo, enrich, process, relabel, rules, secretfilter, source, write};
 
-/// A row for each.
+/// One definition per component.
 pub static TABLE: &[Definition] = &[
     component::<echo::Component>("loki.echo"),
     Definition::component::<enrich::Component>("loki.enrich", Stability::Experimental)

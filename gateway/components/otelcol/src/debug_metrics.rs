@@ -1,16 +1,16 @@
 //! The `debug_metrics` block of most components.
 
-/// Which metrics about itself a component gives.
+/// Configures the component's own metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DebugMetrics {
-    /// Whether labels that can take very many values are left out.
+    /// Whether to omit high-cardinality labels.
     #[attr(
         default = true,
-        unused = "there are no metrics with addresses or ports of single connections"
+        unused = "Corten has no per-connection address or port labels"
     )]
     pub disable_high_cardinality_metrics: bool,
-    /// How much detail is asked for. Corten's own metrics are few and always all there: every
-    /// level gets at least what it asks for, so none stops a file that comes from Alloy.
+    /// Level of detail. Accepted for compatibility with Alloy: Corten always exposes all of its
+    /// metrics.
     #[attr(default = Level::Detailed)]
     pub level: Level,
 }
@@ -21,13 +21,13 @@ pub enum Level {
     /// No metrics.
     #[keyword("none")]
     None,
-    /// The most important ones.
+    /// Essential metrics only.
     #[keyword("basic")]
     Basic,
-    /// More of them.
+    /// Essential and additional metrics.
     #[keyword("normal")]
     Normal,
-    /// All of them.
+    /// All metrics.
     #[keyword("detailed")]
     Detailed,
 }

@@ -1,5 +1,5 @@
-//! `otelcol.Handler`: what `otelcol.auth` and `otelcol.storage` components export, for others to
-//! take as an argument.
+//! `otelcol.Handler`, which `otelcol.auth.*` and `otelcol.storage.*` components export for use as
+//! an argument of other components.
 
 use std::{
     any::Any,
@@ -13,23 +13,23 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
-/// Says to a backend who we are.
+/// Authenticates outgoing requests.
 pub trait ClientAuth: Send + Sync + 'static {
-    /// Puts credentials into the headers of a request that sends a batch with this metadata.
+    /// Adds credentials to the headers of a request for a batch with this metadata.
     ///
     /// # Errors
-    /// Why there are no credentials at the moment; a later attempt may have them.
+    /// Fails if credentials are currently unavailable. The request can be retried.
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String>;
 
-    /// The metadata that `apply` looks at, which must stay with the batch through the log.
+    /// The metadata keys that `apply` reads, which must be stored with the batch in the WAL.
     fn context_keys(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether what `apply` adds must not be sent unencrypted.
+    /// Whether the credentials require an encrypted connection.
     fn is_secret(&self) -> bool;
 
-    /// What signs each request, where that is how we say who we are. Only HTTP allows it.
+    /// The signer, for schemes that sign each request. Only HTTP supports this.
     fn signer(&self) -> Option<&dyn RequestSigner> {
         None
     }
@@ -37,33 +37,33 @@ pub trait ClientAuth: Send + Sync + 'static {
 
 /// Signs requests.
 pub trait RequestSigner: Send + Sync {
-    /// The headers that sign a `POST` of `body` to `url`, or why there are none at the moment.
+    /// Returns the headers that sign a `POST` of `body` to `url`.
     fn sign<'a>(&'a self, url: &'a Uri, body: &'a [u8])
     -> BoxFuture<'a, Result<HeaderMap, String>>;
 }
 
-/// Finds out who a client is.
+/// Authenticates incoming requests.
 pub trait ServerAuth: Send + Sync + 'static {
-    /// Looks at the headers of a request.
+    /// Authenticates a request by its headers.
     ///
     /// # Errors
-    /// `Unauthenticated` if they do not say who sent it.
+    /// Returns `Unauthenticated` if credentials are missing or invalid.
     fn authenticate(&self, headers: &HeaderMap) -> Result<Identity, Refusal>;
 
-    /// The value of `WWW-Authenticate` for those who were refused.
+    /// The `WWW-Authenticate` value for rejected requests.
     fn challenge(&self) -> &str;
 }
 
-/// What is known of an authenticated client, as metadata for the batch. Its names begin with a
-/// colon, which no header's name can, so that no client can claim them.
+/// An authenticated client's attributes, as batch metadata. Their names start with a colon, which
+/// is invalid in header names, so clients cannot forge them.
 pub type Identity = Vec<(String, String)>;
 
-/// The name under which an authenticated client's attribute stays with the batch.
+/// The metadata key of an authentication attribute.
 pub fn attribute_key(attribute: &str) -> String {
     format!(":auth.{attribute}")
 }
 
-/// A handler as a value of the language.
+/// A handler, as a configuration value.
 #[derive(Clone)]
 pub struct Handler(Arc<Sides>);
 
@@ -71,12 +71,13 @@ struct Sides {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
-    /// The folder of its files, if it is a storage; nothing where nothing runs.
+    /// `Some` for a storage handler. The inner directory is `None` when the configuration is only
+    /// validated.
     storage: Option<Option<PathBuf>>,
 }
 
 impl Handler {
-    /// The handler of an authentication component, with the sides that it has.
+    /// Creates an authentication handler for clients, servers or both.
     pub fn auth(
         component: &Arc<str>,
         client: Option<Arc<dyn ClientAuth>>,
@@ -90,7 +91,7 @@ impl Handler {
         }))
     }
 
-    /// The handler of a storage component, which would have its files in this folder.
+    /// Creates a storage handler for a directory.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
         Self(Arc::new(Sides {
@@ -101,10 +102,10 @@ impl Handler {
         }))
     }
 
-    /// The side that an exporter needs.
+    /// Returns the client authenticator, for exporters.
     ///
     /// # Errors
-    /// If the component has none.
+    /// Fails if the component does not provide one.
     pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
         self.0
             .client
@@ -112,10 +113,10 @@ impl Handler {
             .ok_or_else(|| self.lacks("client authentication"))
     }
 
-    /// The side that a receiver needs.
+    /// Returns the server authenticator, for receivers.
     ///
     /// # Errors
-    /// If the component has none.
+    /// Fails if the component does not provide one.
     pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
         self.0
             .server
@@ -123,10 +124,10 @@ impl Handler {
             .ok_or_else(|| self.lacks("server authentication"))
     }
 
-    /// Where a storage would have its files, if that is known.
+    /// Returns the storage directory, if it is known.
     ///
     /// # Errors
-    /// If it is no storage.
+    /// Fails if this is not a storage handler.
     pub fn storage(&self) -> Result<Option<&Path>, String> {
         let storage = self.0.storage.as_ref();
         let folder = storage.ok_or_else(|| self.lacks("storage"))?;
@@ -180,10 +181,10 @@ impl FromValue for Handler {
     }
 }
 
-/// What every component that is a handler exports.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct HandlerExports {
-    /// Lets other components use it.
+    /// The handler to pass to other components.
     #[attr]
     pub handler: Handler,
 }

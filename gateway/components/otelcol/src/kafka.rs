@@ -1,4 +1,4 @@
-//! What `otelcol.exporter.kafka` and `otelcol.receiver.kafka` say of a cluster.
+//! Connection blocks shared by `otelcol.exporter.kafka` and `otelcol.receiver.kafka`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,65 +11,65 @@ use syntax::Secret;
 
 use super::exporter::blocks::ClientTlsBlock;
 
-/// How brokers know who we are.
+/// Authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Authentication {
-    /// Kerberos, which is not supported.
+    /// Kerberos authentication. Not supported.
     #[block]
     pub kerberos: Option<Kerberos>,
-    /// A name and a password, which brokers see. The same as `sasl` with the mechanism `PLAIN`.
+    /// Username and password authentication. Equivalent to `sasl` with the `PLAIN` mechanism.
     #[block]
     pub plaintext: Option<Plaintext>,
-    /// One of the other ways.
+    /// SASL authentication.
     #[block]
     pub sasl: Option<SaslBlock>,
-    /// Encryption. The same as the block `tls` beside this one.
+    /// TLS settings. Equivalent to the component's top-level `tls` block.
     #[block]
     pub tls: Option<ClientTlsBlock>,
 }
 
-/// A name and a password.
+/// A username and password.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Plaintext {
     /// The password.
     #[attr]
     password: Secret,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
 }
 
-/// Kerberos.
+/// Kerberos authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Kerberos {
-    /// Path of its configuration.
+    /// Path of the Kerberos configuration file.
     #[attr(file, default)]
     config_file: String,
-    /// Whether it goes without an extension.
+    /// Whether to disable PA-FX-FAST negotiation.
     #[attr(default = false)]
     disable_fast_negotiation: bool,
-    /// Path of a key.
+    /// Path of the keytab file.
     #[attr(file, default)]
     keytab_file: String,
     /// The password.
     #[attr]
     password: Option<Secret>,
-    /// The realm.
+    /// The Kerberos realm.
     #[attr(default)]
     realm: String,
-    /// The service.
+    /// The Kerberos service name.
     #[attr(default)]
     service_name: String,
-    /// Whether the key is used.
+    /// Whether to use the keytab instead of the password.
     #[attr(default = false)]
     use_keytab: bool,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
 }
 
-/// One way of SASL.
+/// SASL authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct SaslBlock {
     /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `AWS_MSK_IAM_OAUTHBEARER`.
@@ -78,50 +78,60 @@ pub struct SaslBlock {
     /// The password.
     #[attr]
     password: Secret,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
-    /// Version of the way in which it is said.
+    /// The SASL handshake version.
     #[attr(
         default = 0,
-        unused = "all brokers since Kafka 1.0 speak version 1, which is what is spoken"
+        unused = "version 1 is always used, which all brokers since Kafka 1.0 support"
     )]
     version: i64,
-    /// Which cluster it is, for `AWS_MSK_IAM_OAUTHBEARER`.
+    /// Amazon MSK settings for `AWS_MSK_IAM_OAUTHBEARER`.
     #[block]
     aws_msk: Option<AwsMsk>,
 }
 
-/// A cluster at AWS. The keys are those of the environment, of a profile, or of the pod, the task or the machine.
+/// Amazon MSK settings. Credentials come from the environment, a profile, or the role of the pod,
+/// ECS task or EC2 instance.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct AwsMsk {
-    /// Its region.
+    /// The cluster's AWS region.
     #[attr]
     region: String,
 }
 
-/// How it is found out which topics there are.
+/// How cluster metadata is fetched.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Metadata {
-    /// Whether all topics are asked for.
-    #[attr(default = true, unused = "only topics are asked for that are needed")]
+    /// Whether to fetch metadata for all topics.
+    #[attr(
+        default = true,
+        unused = "metadata is only fetched for the topics in use"
+    )]
     pub full: bool,
-    /// How long it is believed who leads what.
+    /// How often to refresh cluster metadata.
     #[attr(default = "10m")]
     pub refresh_interval: Duration,
-    /// What happens when no broker answers.
+    /// Retries of metadata requests.
     #[block]
     pub retry: Option<MetadataRetry>,
 }
 
-/// What happens when no broker answers.
+/// Retries of metadata requests.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MetadataRetry {
-    /// How long to wait.
-    #[attr(default = "250ms", unused = "it is asked again until a broker answers")]
+    /// Delay between retries.
+    #[attr(
+        default = "250ms",
+        unused = "metadata requests are retried until a broker responds"
+    )]
     pub backoff: Duration,
-    /// How often it is asked again.
-    #[attr(default = 3, unused = "it is asked again until a broker answers")]
+    /// Maximum number of retries.
+    #[attr(
+        default = 3,
+        unused = "metadata requests are retried until a broker responds"
+    )]
     pub max_retries: i64,
 }
 
@@ -130,13 +140,13 @@ type Wrong = (&'static str, String);
 impl Authentication {
     fn check(&self) -> Result<(), Wrong> {
         if self.kerberos.is_some() {
-            let why = "is not supported: use sasl with \"SCRAM-SHA-512\", or certificates";
+            let why = "is not supported; use sasl with \"SCRAM-SHA-512\", or client certificates";
             return Err(("kerberos", why.to_owned()));
         }
         if self.plaintext.is_some() && self.sasl.is_some() {
             return Err((
                 "plaintext",
-                "and sasl are both set, keep one of them".into(),
+                "and sasl are mutually exclusive; set only one".into(),
             ));
         }
         match &self.sasl {
@@ -153,7 +163,7 @@ impl Authentication {
     }
 }
 
-/// What tokens for AWS begin with.
+/// The SASL mechanism name for Amazon MSK IAM authentication.
 const AWS: &str = "AWS_MSK_IAM_OAUTHBEARER";
 
 impl SaslBlock {
@@ -176,7 +186,7 @@ impl SaslBlock {
         let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
         let url: http::Uri = url
             .parse()
-            .map_err(|_| format!("{region:?} is no region of AWS"))?;
+            .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
         Ok(Sasl::Token(Tokens::new(move |_| {
             let (signer, url) = (signer.clone(), url.clone());
             Box::pin(async move { signer.token(&url).await })
@@ -184,10 +194,10 @@ impl SaslBlock {
     }
 }
 
-/// How a cluster is reached.
+/// Builds the connection settings for a cluster.
 ///
 /// # Errors
-/// A sentence that names the argument or file at fault.
+/// Fails with a message that names the invalid argument or file.
 pub(super) fn access(
     brokers: &[String],
     client_id: &str,

@@ -1,4 +1,4 @@
-//! The `otelcol` components, and what several of them share.
+//! The `otelcol.*` components and their shared code.
 
 pub mod auth;
 pub mod connector;

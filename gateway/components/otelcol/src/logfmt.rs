@@ -1,23 +1,23 @@
-//! Lines of `key=value`, as Alloy writes them.
+//! A logfmt encoder that matches Alloy's output.
 
-/// Pairs as a line.
+/// Encodes pairs as one line.
 pub fn line<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.into_iter();
     let written = pairs.map(|(name, text)| format!("{}={}", key(name), value(text)));
     written.collect::<Vec<_>>().join(" ")
 }
 
-/// What makes a reader take a word for something else.
+/// Whether a character is invalid in a key and requires quoting in a value.
 fn is_special(letter: char) -> bool {
     letter <= ' ' || matches!(letter, '=' | '"' | '\u{fffd}')
 }
 
-/// A key without what cannot be in one.
+/// Removes invalid characters from a key.
 fn key(key: &str) -> String {
     key.chars().filter(|letter| !is_special(*letter)).collect()
 }
 
-/// A value, in quotes where it needs them.
+/// Quotes a value if necessary.
 fn value(value: &str) -> String {
     match value.contains(is_special) {
         true => serde_json::Value::from(value).to_string(),

@@ -1,4 +1,4 @@
-//! The `output` block: where a component hands its batches on.
+//! The `output` block.
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp},
@@ -6,22 +6,22 @@ use engine::{
 };
 use protos::Signal;
 
-/// Where telemetry goes. A receiver refuses a signal without a consumer.
+/// Where to send telemetry. A receiver rejects a signal that has no consumer.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Output {
-    /// Consumers of logs.
+    /// Consumers to send logs to.
     #[attr(default)]
     pub logs: Vec<ConsumerHandle>,
-    /// Consumers of metrics.
+    /// Consumers to send metrics to.
     #[attr(default)]
     pub metrics: Vec<ConsumerHandle>,
-    /// Consumers of traces.
+    /// Consumers to send traces to.
     #[attr(default)]
     pub traces: Vec<ConsumerHandle>,
 }
 
 impl Output {
-    /// The ways out of the component that stands here, for each signal its own.
+    /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> Outputs {
         let fanout = |handles: &[ConsumerHandle]| {
             Fanout::new(handles.iter().map(|handle| handle.0.clone())).of(ctx)
@@ -34,7 +34,7 @@ impl Output {
     }
 }
 
-/// A consumer that leads each signal its own way.
+/// A consumer that routes each batch by its signal.
 #[derive(Clone, Debug, Default)]
 pub struct Outputs {
     logs: Fanout,

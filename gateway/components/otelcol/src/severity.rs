@@ -1,15 +1,15 @@
-//! The severities of log records.
+//! Log record severities.
 
 use syntax::{FromValue, Value, ValueError};
 
-/// Their names, from number 1 on.
+/// Severity names, starting at number 1.
 pub const SEVERITIES: [&str; 24] = [
     "TRACE", "TRACE2", "TRACE3", "TRACE4", "DEBUG", "DEBUG2", "DEBUG3", "DEBUG4", "INFO", "INFO2",
     "INFO3", "INFO4", "WARN", "WARN2", "WARN3", "WARN4", "ERROR", "ERROR2", "ERROR3", "ERROR4",
     "FATAL", "FATAL2", "FATAL3", "FATAL4",
 ];
 
-/// A severity by its number.
+/// A severity number, configured by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Severity(pub i32);
 

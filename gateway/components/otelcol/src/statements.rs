@@ -1,5 +1,5 @@
-//! What components have in common that take statements or conditions of the OpenTelemetry
-//! Transformation Language (OTTL).
+//! Code shared by the components that take OpenTelemetry Transformation Language (OTTL) statements
+//! or conditions.
 
 use engine::{batch::Context, relabel::search};
 use ottl::{Client, Failure, Level, Wrong};
@@ -10,17 +10,17 @@ use tokio::time::Instant;
 
 use super::{failures::Failures, handler::attribute_key};
 
-/// What happens when a statement or condition fails for an item.
+/// What to do when a statement or condition fails.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
 pub(super) enum ErrorMode {
-    /// The next one is tried, and the failure is logged.
+    /// Log the error and continue with the next one.
     #[keyword("ignore")]
     Ignore,
-    /// The next one is tried.
+    /// Continue with the next one without logging.
     #[keyword("silent")]
     Silent,
-    /// The request is refused.
+    /// Reject the request.
     #[keyword("propagate")]
     Propagate,
 }
@@ -35,26 +35,26 @@ impl From<ErrorMode> for ottl::ErrorMode {
     }
 }
 
-/// What statements or conditions are about.
+/// The OTTL context of statements or conditions.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
 pub(super) enum StatementContext {
-    /// Who has sent the telemetry.
+    /// Resources.
     #[keyword("resource")]
     Resource,
-    /// The part of it that made the telemetry.
+    /// Instrumentation scopes.
     #[keyword("scope")]
     Scope,
     /// Spans.
     #[keyword("span")]
     Span,
-    /// What happened during a span.
+    /// Span events.
     #[keyword("spanevent")]
     SpanEvent,
     /// Metrics.
     #[keyword("metric")]
     Metric,
-    /// Data points of a metric.
+    /// Metric data points.
     #[keyword("datapoint")]
     DataPoint,
     /// Log records.
@@ -76,17 +76,17 @@ impl From<StatementContext> for Level {
     }
 }
 
-/// Signals as parameters of blocks, which so know what their statements are about.
+/// Signals as const parameters, which tell a block type which signal its statements apply to.
 pub(super) const LOGS: usize = Signal::Logs as usize;
 pub(super) const METRICS: usize = Signal::Metrics as usize;
 pub(super) const TRACES: usize = Signal::Traces as usize;
 
-/// The regular expressions of functions like `IsMatch`.
+/// Compiles the regular expressions of functions such as `IsMatch`.
 pub fn pattern(source: &str) -> Result<Regex, String> {
     search(source).map_err(|error| error.to_string())
 }
 
-/// The errors, each at its place in the list that it is from.
+/// Converts OTTL errors to diagnostics that point into the list elements they came from.
 pub(super) fn explain(wrong: &[Wrong], lists: &[(&'static str, &[String])]) -> Invalid {
     let placed = |wrong: &Wrong| {
         let place = lists.iter().find_map(|(name, texts)| {
@@ -94,22 +94,22 @@ pub(super) fn explain(wrong: &[Wrong], lists: &[(&'static str, &[String])]) -> I
             Some((*name, element))
         });
         match place {
-            Some((name, element)) => Invalid::from((name, format!("cannot be used: {wrong}")))
+            Some((name, element)) => Invalid::from((name, format!("is invalid: {wrong}")))
                 .within(element, wrong.error.offset),
             None => Invalid::from(wrong.to_string()),
         }
     };
     let all = wrong.iter().map(placed).reduce(Invalid::and);
-    all.unwrap_or_else(|| Invalid::from("cannot be used"))
+    all.unwrap_or_else(|| Invalid::from("is invalid"))
 }
 
-/// All errors in a line.
+/// Joins errors into one line.
 pub(super) fn sentence(wrong: &[Wrong]) -> String {
     let each: Vec<String> = wrong.iter().map(Wrong::to_string).collect();
     each.join("; ")
 }
 
-/// What statements can ask of who has sent a batch.
+/// Returns the client information that statements can read.
 pub(super) fn client(context: &Context) -> Client {
     let mut client = Client {
         address: context.client,
@@ -131,10 +131,15 @@ pub(super) fn client(context: &Context) -> Client {
     client
 }
 
-/// Notes that a statement or condition has failed for an item, and says so once in a while.
+/// Counts a failed statement or condition and logs it, rate-limited.
 pub(super) fn note(failures: &Failures, component: &str, statement: &str, failure: &Failure) {
     if let Some(times) = failures.count(statement, Instant::now()) {
-        tracing::warn!(component, statement, times, "a statement fails: {failure}");
+        tracing::warn!(
+            component,
+            statement,
+            times,
+            "failed to execute statement: {failure}"
+        );
     }
 }
 
@@ -145,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_authentication_found_out_is_no_header() {
+    fn auth_attributes_are_separate_from_headers() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata = Metadata::new([
             pair("X-Team", "a"),

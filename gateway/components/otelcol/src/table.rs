@@ -1,10 +1,10 @@
-//! The components of the Collector's family, by name.
+//! The registry of `otelcol.*` components.
 
 use engine::graph::{Definition, Stability, component};
 
 use crate::{auth, connector, exporter, extension, processor, receiver, storage};
 
-/// A row for each.
+/// One definition per component.
 pub static TABLE: &[Definition] = &[
     component::<auth::basic::Component>("otelcol.auth.basic"),
     component::<auth::bearer::Component>("otelcol.auth.bearer"),

@@ -1,7 +1,8 @@
-//! Says in a cluster which of its resources are refused, and why: `kubectl describe` shows that at each of them.
+//! Reports rejected custom resources as Kubernetes events, which `kubectl describe` shows.
 //!
-//! What is wrong with a resource is one event, whichever node says it and however often: its name is made of what it
-//! says, and the cluster counts the rest. Events go after an hour, so what stays wrong is said again before.
+//! An event's name is derived from its content, so each problem is a single event with a repeat
+//! count, whichever node reports it. Events expire after an hour, so persistent problems are
+//! reported again before that.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -30,35 +31,36 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{client::explain, labels::text, watch::join};
 
-/// Who says it.
+/// The event's reporting controller.
 const CONTROLLER: &str = "corten";
 
-/// What Prometheus's operator gives as the reason.
+/// The event reason, as in the Prometheus Operator.
 const REASON: &str = "InvalidConfiguration";
 
-/// How long nothing is said again. Clusters forget events after an hour.
+/// Interval between repeats of an event. Clusters delete events after an hour.
 const SILENCE: Duration = Duration::from_secs(30 * 60);
 
-/// The pause after the server has failed.
+/// Delay before retrying after a server error.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// How many bytes of an event's text the server takes.
+/// The API server's limit on an event note, in bytes.
 const NOTE_MAX: usize = 1024;
 
-/// How many characters of a resource's name an event's has: it ends with a hash, and may have 253 in all.
+/// Characters of the resource name kept in the event name, which ends with a hash and is limited to
+/// 253.
 const NAME_MAX: usize = 200;
 
-/// What the server answers where there is such an event.
+/// The status returned when the event already exists.
 const CONFLICT: u16 = 409;
 
-/// A resource that is not used as it is.
+/// A rejected resource.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
-    /// Which one it is.
+    /// The resource.
     pub resource: ObjectReference,
-    /// What was done with it, in the words of Prometheus's operator.
+    /// The event action, as in the Prometheus Operator.
     pub action: &'static str,
-    /// What is wrong.
+    /// The reason for the rejection.
     pub why: String,
 }
 
@@ -107,24 +109,24 @@ impl Refusal {
         }
     }
 
-    /// What its event is called: the same on each node, and after each start.
+    /// The event name, which is stable across nodes and restarts.
     fn name(&self) -> String {
         let name: String = text(&self.resource.name).chars().take(NAME_MAX).collect();
         let said = [text(&self.resource.uid), self.action, &self.why].join("\0");
-        // A part of a name must not end with a dot or a dash.
+        // A name segment must not end with a dot or a dash.
         let name = name.trim_end_matches(['.', '-']);
         format!("{name}.{:016x}", xxh64(said.as_bytes(), 0))
     }
 }
 
-/// Says what is refused, for as long as it is there.
+/// Reports rejections in the background until it is dropped.
 pub struct Refusals {
     said: watch::Sender<Vec<Refusal>>,
     _task: JoinSet<()>,
 }
 
 impl Refusals {
-    /// `component` is who says it in the log.
+    /// `component` is the component ID used in log messages.
     pub fn new(client: &Client, component: &str) -> Self {
         let (said, all) = watch::channel(Vec::new());
         let writer = Writer {
@@ -138,7 +140,7 @@ impl Refusals {
         Self { said, _task: task }
     }
 
-    /// These are refused now, and no others.
+    /// Replaces the set of rejected resources.
     pub fn are(&self, all: Vec<Refusal>) {
         self.said.send_if_modified(|last| {
             let has_changed = *last != all;
@@ -152,9 +154,9 @@ impl Refusals {
 struct Writer {
     client: Client,
     component: String,
-    /// When each event was written last, by its name.
+    /// When each event was last written, by name.
     written: HashMap<String, Instant>,
-    /// Whether the log has said that events cannot be written.
+    /// Whether the failure to write events has been logged.
     has_complained: bool,
 }
 
@@ -175,7 +177,7 @@ impl Writer {
         }
     }
 
-    /// Writes what was not written lately.
+    /// Writes the events that were not written recently.
     async fn write(&mut self, refusals: &[Refusal]) -> Result<(), String> {
         self.written.retain(|_, at| at.elapsed() < SILENCE);
         let mut may_write = HashMap::new();
@@ -195,21 +197,22 @@ impl Writer {
             };
             if allowed {
                 match self.say(refusal).await {
-                    // Such as in a namespace that is about to go.
+                    // For example, the namespace is terminating.
                     Err(kube::Error::Api(status)) if is_final(status.code) => {
                         self.complain(&status.message);
                     }
                     said => said.map_err(|error| explain(&error))?,
                 }
             } else {
-                self.complain("the service account may not create and patch them");
+                self.complain("the service account is not allowed to create and patch events");
             }
             self.written.insert(name, Instant::now());
         }
         Ok(())
     }
 
-    /// Whether the account may write events: what it may not is not tried, which a cluster would note.
+    /// Checks for permission first, so that denied requests do not show up in the cluster's audit
+    /// log.
     async fn may_write(&self, namespace: &str) -> Result<bool, String> {
         let reviews: Api<SelfSubjectAccessReview> = Api::all(self.client.clone());
         for verb in ["create", "patch"] {
@@ -229,7 +232,7 @@ impl Writer {
             };
             let review = match reviews.create(&PostParams::default(), &review).await {
                 Ok(review) => review,
-                // Who may not even ask may not write either.
+                // An account that cannot run the access review cannot write events either.
                 Err(kube::Error::Api(status)) if is_final(status.code) => return Ok(false),
                 Err(error) => return Err(explain(&error)),
             };
@@ -248,7 +251,7 @@ impl Writer {
             written => return written.map(drop),
         }
         let (name, parameters) = (refusal.name(), PatchParams::default());
-        // A change of nothing gives the event out, which the account may not be allowed to read.
+        // An empty patch returns the event without needing the `get` permission.
         let nothing = Patch::Merge(json!({}));
         let known = events.patch(&name, &parameters, &nothing).await?;
         let count = known.series.map_or(2, |series| series.count + 1);
@@ -257,18 +260,18 @@ impl Writer {
         events.patch(&name, &parameters, &again).await.map(drop)
     }
 
-    /// Once is enough: all that is refused is in the log and in the component's health, too.
+    /// Logs only once, since rejections are also logged and shown in the component's health.
     fn complain(&mut self, why: &str) {
         if !std::mem::replace(&mut self.has_complained, true) {
             tracing::info!(
                 component = %self.component,
-                "no events are written about resources that are refused: {why}"
+                "failed to write events for rejected resources: {why}"
             );
         }
     }
 }
 
-/// Whether the server would say the same again.
+/// Whether a retry would fail in the same way.
 fn is_final(code: u16) -> bool {
     (400..500).contains(&code)
 }
@@ -287,7 +290,7 @@ mod tests {
 
     use super::*;
 
-    /// A cluster's events by their paths, and what it was asked.
+    /// A mock API server that stores events by path and records requests.
     struct Server {
         may_write: bool,
         events: Mutex<BTreeMap<String, Value>>,
@@ -329,7 +332,7 @@ mod tests {
                 match events.entry(path) {
                     Entry::Occupied(_) => {
                         let status = json!({ "kind": "Status", "status": "Failure", "code": 409,
-                            "reason": "AlreadyExists", "message": "there is one" });
+                            "reason": "AlreadyExists", "message": "already exists" });
                         (409, status)
                     }
                     Entry::Vacant(place) => (201, place.insert(body).clone()),
@@ -349,7 +352,7 @@ mod tests {
             response.body(Body::from(body)).unwrap()
         }
 
-        /// Waits until it was asked for something so often.
+        /// Waits until the request has been seen `times` times.
         async fn was_asked(&self, what: &str, times: usize) {
             let mut asked = self.asked.subscribe();
             let asked = asked.wait_for(|all| all.iter().filter(|it| *it == what).count() >= times);
@@ -372,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_wrong_with_a_resource_is_one_event_that_is_counted() {
+    async fn repeated_rejection_updates_one_event() {
         let server = Server::new(true);
         let refusals = Refusals::new(&server.client(), "a");
         refusals.are(vec![refusal("no port")]);
@@ -397,7 +400,7 @@ mod tests {
             assert_eq!(first[field], expected, "{first}");
         }
         assert_eq!(first["regarding"]["uid"], "u1");
-        // Another node says the same, and this one again before the cluster forgets it.
+        // A second node reports the same problem, then the first repeats it before it expires.
         let others = Refusals::new(&server.client(), "b");
         others.are(vec![refusal("no port")]);
         server.was_asked("PATCH 200", 2).await;
@@ -405,7 +408,7 @@ mod tests {
         drop(others);
         server.was_asked("PATCH 200", 4).await;
         assert_eq!(event().1["series"]["count"], 3);
-        // Something else that is wrong is another event.
+        // A different problem is a new event.
         refusals.are(vec![refusal(&"long".repeat(1000))]);
         server.was_asked("POST 201", 4 + 2 * 3).await;
         let events = server.events.lock().unwrap();
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_may_not_write_events_does_not_try() {
+    async fn skips_events_without_permission() {
         let server = Server::new(false);
         let refusals = Refusals::new(&server.client(), "a");
         refusals.are(vec![refusal("no port"), refusal("no path")]);

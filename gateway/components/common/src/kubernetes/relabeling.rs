@@ -1,10 +1,10 @@
-//! Rules for labels, as custom resources have them.
+//! Relabeling rules in custom resources.
 
 use engine::relabel::{Action, Rule, Settings};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 
-/// A rule, as Prometheus's operator has it. An empty `regex` or `action` is as if it were not there.
+/// The Prometheus Operator's `RelabelConfig`. An empty `regex` or `action` selects the default.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Relabeling {
@@ -18,10 +18,10 @@ pub struct Relabeling {
 }
 
 impl Relabeling {
-    /// The rule that it is.
+    /// Compiles the rule.
     ///
     /// # Errors
-    /// If it cannot be used.
+    /// Fails if the rule is invalid.
     pub fn compile(&self) -> Result<Rule, String> {
         let mut settings = Settings {
             source_labels: self.source_labels.clone(),
@@ -40,7 +40,7 @@ impl Relabeling {
             }
         }
         if !self.action.is_empty() {
-            // It may be written as LabelMap, too.
+            // Actions are case-insensitive, as in `LabelMap`.
             let word = Value::from(self.action.to_lowercase());
             let action = Action::from_value(&word);
             settings.action = action.map_err(|error| format!("action {error}"))?;
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_replacement_or_separator_counts() {
+    fn keeps_empty_replacement_and_separator() {
         let rule = json!({ "targetLabel": "x", "replacement": "", "separator": "", "regex": "" });
         let expected = Settings {
             target_label: "x".to_owned(),

@@ -1,30 +1,29 @@
-//! The blocks that select objects by their labels, `selector` say.
+//! Kubernetes label selector blocks, such as `selector`.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use kube::core::Selector;
 
-/// Which labels objects have. All of them fit if nothing is asked for.
+/// A Kubernetes label selector. An empty selector matches all objects.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SelectorBlock {
-    /// Labels with their values.
+    /// Labels that an object must have, with their values.
     #[attr(default)]
     match_labels: BTreeMap<String, String>,
-    /// What else is asked of a label.
+    /// Further requirements on labels. All of them must match.
     #[block(name = "match_expression")]
     match_expressions: Vec<MatchExpression>,
 }
 
-/// What is asked of a label.
+/// A requirement on one label.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct MatchExpression {
-    /// The name of the label.
+    /// The label name.
     #[attr]
     key: String,
-    /// Whether its value is one of `values` (`In`), none of them (`NotIn`), or whether it is there (`Exists`)
-    /// or not (`DoesNotExist`).
+    /// `In`, `NotIn`, `Exists` or `DoesNotExist`.
     #[attr]
     operator: String,
     /// Values for `In` and `NotIn`.
@@ -43,7 +42,8 @@ impl SelectorBlock {
                 "Exists" | "DoesNotExist" => false,
                 other => {
                     let why = format!(
-                        "has the operator {other:?}, which should be In, NotIn, Exists or DoesNotExist"
+                        "has an unknown operator {other:?}; expected In, NotIn, Exists or \
+                         DoesNotExist"
                     );
                     return Err(("match_expression", why));
                 }
@@ -60,10 +60,10 @@ impl SelectorBlock {
         selector.map(drop).map_err(|why| ("match_expression", why))
     }
 
-    /// The selector that the blocks are.
+    /// Converts the block to a selector.
     ///
     /// # Errors
-    /// If Kubernetes knows no such one.
+    /// Fails if it is not a valid Kubernetes selector.
     pub fn selector(&self) -> Result<Selector, String> {
         let expressions = self.match_expressions.iter();
         let expressions = expressions.map(|expression| LabelSelectorRequirement {

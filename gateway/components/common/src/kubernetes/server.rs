@@ -1,17 +1,17 @@
-//! Which API server is asked, and how.
+//! Arguments for connecting to a Kubernetes API server.
 
 use super::client::Access;
 use crate::blocks::http_client::HttpClientArguments;
 
-/// How the cluster is reached: without `api_server` and `kubeconfig_file` it is the one that Corten runs
-/// in. A kubeconfig file counts before the rest.
+/// How to connect to the Kubernetes API server. Without `api_server` and `kubeconfig_file`, the
+/// in-cluster configuration is used. `kubeconfig_file` takes precedence over all other settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct ServerArguments {
-    /// URL of the API server, which is asked as the arguments and blocks of the HTTP client say.
+    /// URL of the API server. The HTTP client arguments and blocks apply to it.
     #[attr(default)]
     api_server: String,
-    /// Path of a kubeconfig file, which says how the API server is asked.
+    /// Path of a kubeconfig file.
     #[attr(file, default)]
     kubeconfig_file: String,
     #[squash]
@@ -19,10 +19,10 @@ pub struct ServerArguments {
 }
 
 impl ServerArguments {
-    /// A server at a URL.
+    /// Creates arguments for the server at `api_server`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the URL is invalid.
     pub fn new(api_server: String, client: HttpClientArguments) -> Result<Self, String> {
         let arguments = Self {
             api_server,
@@ -44,22 +44,22 @@ impl ServerArguments {
         }
     }
 
-    /// What does not count, because the API server is found in another way.
+    /// Warns about arguments that the chosen connection method ignores.
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let why = match (self.kubeconfig_file.as_str(), self.api_server.as_str()) {
-            ("", "") => "has no effect without api_server: the pod's own account counts",
+            ("", "") => "has no effect without api_server: the pod's service account is used",
             ("", _) => return Vec::new(),
-            _ => "has no effect: kubeconfig_file counts",
+            _ => "has no effect: kubeconfig_file takes precedence",
         };
         let server = (!self.api_server.is_empty()).then_some("api_server");
         let unused = server.into_iter().chain(self.client.set());
         unused.map(|name| (name, why)).collect()
     }
 
-    /// The way to the API server.
+    /// Returns the connection method.
     ///
     /// # Errors
-    /// If a file that the arguments of the HTTP client name cannot be read.
+    /// Fails if a file named by the HTTP client arguments cannot be read.
     pub fn access(&self) -> Result<Access, String> {
         match (self.kubeconfig_file.as_str(), self.api_server.as_str()) {
             ("", "") => Ok(Access::Pod),

@@ -1,12 +1,12 @@
-//! What a custom resource says, read so that a mistake is named by its field.
+//! Deserializes the `spec` of a custom resource, with the field path in errors.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
-/// The `spec` of a resource.
+/// Deserializes a `spec`.
 ///
 /// # Errors
-/// If its fields are not what they should be: which, and how.
+/// Fails with the path of the first invalid field.
 pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, String> {
     S::deserialize(spec).map_err(|error| {
         let error = error.to_string();
@@ -16,13 +16,13 @@ pub fn read<S: DeserializeOwned>(spec: &Json) -> Result<S, String> {
     })
 }
 
-/// The way to the innermost part of a value that fails in the same way when it stands alone. Serde cannot tell it
-/// below a flattened struct.
+/// Returns the path of the innermost part of `value` that fails in the same way on its own. Serde
+/// cannot track paths through flattened structs.
 fn path(value: &Json, fails: &dyn Fn(Json) -> bool) -> String {
     let inside =
         |part: &Json, fails: &dyn Fn(Json) -> bool| fails(part.clone()).then(|| path(part, fails));
     let found = match value {
-        // An empty one that fails is itself of the wrong type.
+        // If an empty container fails too, the container itself has the wrong type.
         Json::Object(members) if !fails(json!({})) => members.iter().find_map(|(name, member)| {
             let rest = inside(member, &|part| fails(json!({ name: part })))?;
             Some(format!(".{name}{rest}"))
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_type_is_named_by_its_field() {
+    fn error_names_the_invalid_field() {
         for (spec, expected) in [
             (
                 json!({ "samples": "5" }),

@@ -1,4 +1,4 @@
-//! The objects of one kind in one place, as they were seen last.
+//! A cache of the objects of one kind in one namespace or cluster.
 
 use std::{
     any::Any,
@@ -21,47 +21,47 @@ use super::{
     watch::{Objects, Taker, Watched, is_refused, key},
 };
 
-/// What is kept of an object.
+/// The cached form of an API object.
 pub trait Kept: Send + Sync + Sized + 'static {
-    /// What the API server gives out.
+    /// The object as the API server returns it.
     type Object: Watched;
 
     fn keep(object: Self::Object) -> Self;
 
-    /// Whether nobody could tell them apart: then nobody is told of a change.
+    /// Whether the two are equivalent, in which case subscribers are not notified of the update.
     fn is_same(&self, _: &Self) -> bool {
         false
     }
 }
 
-/// Most objects are few: they are kept almost as they are.
+/// Most kinds have few objects, so they are cached almost unchanged.
 impl<K: Watched> Kept for K {
     type Object = K;
 
     fn keep(mut object: K) -> K {
-        // Who changed which field when is half of an object.
+        // Managed fields are about half of an object's size.
         object.managed_fields_mut().clear();
         if let Some(node) = (&mut object as &mut dyn Any).downcast_mut::<Node>()
             && let Some(status) = &mut node.status
         {
-            // The images that a node has are most of it.
+            // The image list is most of a node's size.
             status.images = None;
         }
         object
     }
 }
 
-/// An object with its key.
+/// Converts an object to its key and cached form.
 pub fn keyed<K: Kept>(object: K::Object) -> (String, Arc<K>) {
     (key(object.meta()), Arc::new(K::keep(object)))
 }
 
-/// The objects, for those who look at them.
+/// The cached objects.
 pub(super) struct Store<K> {
     objects: Mutex<Objects<K>>,
-    /// Whether all have been listed.
+    /// Whether the initial list is complete.
     is_ready: watch::Sender<bool>,
-    /// Whether they may not be seen, and never were.
+    /// Whether access was denied before any list succeeded.
     is_refused: AtomicBool,
 }
 
@@ -76,9 +76,9 @@ impl<K> Default for Store<K> {
 }
 
 impl<K> Store<K> {
-    /// Waits until all have been listed.
+    /// Waits for the initial list.
     pub(super) async fn ready(&self) {
-        // An error would say that there is no store.
+        // This fails only if the sender is dropped, and `self` owns it.
         let _ = self
             .is_ready
             .subscribe()
@@ -98,7 +98,7 @@ impl<K> Store<K> {
         self.objects().len()
     }
 
-    /// Adds all that are known, once they have been listed.
+    /// Copies the objects into `objects`, if the initial list is complete.
     pub(super) fn add_to(&self, objects: &mut Objects<K>) {
         if self.is_ready() {
             let known = self.objects();
@@ -112,11 +112,11 @@ impl<K> Store<K> {
     }
 }
 
-/// Keeps a store up to date.
+/// Applies watch events to a store.
 pub(super) struct Keeper<K> {
     store: Arc<Store<K>>,
     audience: Arc<Audience>,
-    /// The keys of those that were listed, while they are.
+    /// The keys seen by the list in progress.
     listed: HashSet<String>,
 }
 
@@ -129,7 +129,7 @@ impl<K: Kept> Keeper<K> {
         }
     }
 
-    /// Whether somebody may want to know of this object.
+    /// Inserts or updates an object and returns whether it changed.
     fn put(&self, object: K::Object) -> bool {
         let (key, object) = keyed::<K>(object);
         match self.store.objects().entry(key) {
@@ -146,7 +146,7 @@ impl<K: Kept> Keeper<K> {
         true
     }
 
-    /// Removes all that were not listed.
+    /// Removes the objects that the last list did not contain.
     fn keep_listed(&mut self) {
         let listed = std::mem::take(&mut self.listed);
         let mut objects = self.store.objects();

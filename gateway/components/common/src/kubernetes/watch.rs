@@ -1,4 +1,4 @@
-//! Watches the objects of one kind, and says when something has changed.
+//! Watches Kubernetes objects and signals changes.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,39 +26,39 @@ use super::{
     labels::{name, namespace},
 };
 
-/// Objects that the server lists in one answer. Several of these stand in memory as texts and as objects.
+/// Objects per list page. A page is in memory both as JSON and as decoded objects.
 const PAGE: u32 = 200;
 
-/// What the server answers when it no longer has the changes since the last one that was seen.
+/// The status returned when the requested resource version has expired.
 const GONE: u16 = 410;
 
-/// What it answers where it does not know a kind of objects.
+/// The status returned for an unknown resource kind.
 const MISSING: u16 = 404;
 
 /// Objects by `namespace/name`.
 pub type Objects<K> = HashMap<String, Arc<K>>;
 
-/// The name of an object among all of its kind.
+/// Returns the `namespace/name` key of an object.
 pub fn key(metadata: &ObjectMeta) -> String {
     join(namespace(metadata), name(metadata))
 }
 
-/// The same from its parts; the namespace is empty where there is none.
+/// Builds a key. `namespace` is empty for cluster-scoped objects.
 pub fn join(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-/// What all watches of a component have in common.
+/// The combined status of a component's watches.
 #[derive(Debug, Default)]
 pub struct WatchStatus {
-    /// Something has changed.
+    /// Notified on every change.
     changed: Notify,
-    /// What is wrong with each watch, by its path.
+    /// The current error of each failing watch, by API path.
     problems: Mutex<BTreeMap<String, String>>,
     pub failures: Counter,
 }
 
-/// How many objects of one kind came, changed and went.
+/// Counters of watch events for one kind.
 #[derive(Clone, Debug, Default)]
 pub struct Events {
     pub added: Counter,
@@ -74,17 +74,17 @@ impl WatchStatus {
         }
     }
 
-    /// Waits until something has changed since the last time.
+    /// Waits for a change since the previous call.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// What is wrong, if something is.
+    /// Returns the error of one failing watch, if any.
     pub fn problem(&self) -> Option<String> {
         self.problems().values().next().cloned()
     }
 
-    /// Something has changed that is not watched here.
+    /// Signals a change that did not come from a watch.
     pub fn notice(&self) {
         self.changed.notify_one();
     }
@@ -94,12 +94,12 @@ impl WatchStatus {
     }
 }
 
-/// Who wants to know how watches are.
+/// Receives status changes of watches.
 pub trait StatusListener: Send + Sync {
-    /// What is at this path cannot be watched now.
+    /// The watch on `path` failed.
     fn failed(&self, path: &str, message: String);
 
-    /// Nothing is wrong with what is at this path, or nobody wants it any more.
+    /// The watch on `path` is healthy or no longer needed.
     fn is_well(&self, path: &str);
 }
 
@@ -124,7 +124,7 @@ impl Opened for WatchStatus {
     }
 }
 
-/// Which objects are watched.
+/// Label and field selectors of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     pub label: String,
@@ -150,11 +150,11 @@ pub struct Watches<'a> {
     pub tasks: &'a mut JoinSet<()>,
 }
 
-/// The objects of one kind, in each of the namespaces that are watched.
+/// The cached objects of one kind across the watched namespaces.
 pub struct Seen<K: Kept>(Vec<Look<K>>);
 
 impl Watches<'_> {
-    /// Watches objects of a kind in namespaces; in all of them if none is named.
+    /// Watches a kind in `namespaces`, or in all namespaces if the list is empty.
     pub fn namespaced<K>(
         &mut self,
         namespaces: &[String],
@@ -176,14 +176,14 @@ impl Watches<'_> {
         self.seen(looks)
     }
 
-    /// Watches objects of a kind in the whole cluster.
+    /// Watches a kind in the whole cluster.
     pub fn everywhere<K: Kept>(&mut self, selector: &Selector, events: &Events) -> Seen<K> {
         let feed = self.in_cluster::<K::Object>(selector);
         let look = feed.look::<K>(Listener::new(self.board, events));
         self.seen(vec![look])
     }
 
-    /// Tells somebody of the objects of a kind in a namespace, or in all of them, for as long as the tasks run.
+    /// Sends a kind's events in one namespace, or in all, to a handler while the tasks run.
     pub fn tell_within<O>(
         &mut self,
         namespace: Option<&str>,
@@ -199,7 +199,7 @@ impl Watches<'_> {
         self.tell(feed, taker);
     }
 
-    /// Tells somebody of the objects of a kind in the whole cluster, for as long as the tasks run.
+    /// Sends a kind's events in the whole cluster to a handler while the tasks run.
     pub fn tell_everywhere<O: Watched>(&mut self, selector: &Selector, taker: impl Taker<O>) {
         let feed = self.in_cluster(selector);
         self.tell(feed, taker);
@@ -235,7 +235,7 @@ impl Watches<'_> {
     }
 }
 
-/// What can be watched.
+/// A resource type that can be watched.
 pub trait Watched:
     Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static
 {
@@ -251,8 +251,8 @@ impl<K: Kept> Seen<K> {
         self.0.iter().map(Look::store)
     }
 
-    /// The objects, once all have been listed. Where they may not be seen there are none, unless that is so
-    /// everywhere: then nothing is known.
+    /// Waits for the initial lists and returns the objects. Forbidden namespaces count as empty,
+    /// unless all are forbidden, in which case this keeps waiting.
     pub async fn objects(&self) -> Objects<K> {
         let mut objects = Objects::new();
         let knows_nothing = self.stores().all(Store::is_refused);
@@ -264,33 +264,33 @@ impl<K: Kept> Seen<K> {
         objects
     }
 
-    /// Whether all have been listed, as far as they may be seen.
+    /// Whether every initial list has completed or been denied.
     pub fn is_settled(&self) -> bool {
         self.stores()
             .all(|store| store.is_ready() || store.is_refused())
     }
 
-    /// Whether some may not be seen, and never were.
+    /// Whether any initial list was denied.
     pub fn is_refused(&self) -> bool {
         self.stores().any(Store::is_refused)
     }
 
-    /// Adds the objects that are known now.
+    /// Copies the currently known objects into `objects`.
     pub fn listed(&self, objects: &mut Objects<K>) {
         self.stores().for_each(|store| store.add_to(objects));
     }
 }
 
-/// Who is told what is seen of the objects of one kind.
+/// Handles the watch events of one kind.
 pub trait Taker<K>: Send + 'static {
-    /// They are listed, or one of them came, changed or went.
+    /// Handles a list or watch event.
     fn take(&mut self, event: Event<K>);
 
-    /// They cannot be seen now. They are asked for again after a pause.
+    /// Handles an error. The watch is retried after a backoff.
     fn failed(&mut self, error: &watcher::Error);
 }
 
-/// The way to the objects of one kind in one place.
+/// A watch on one kind in one namespace or cluster.
 pub(super) struct Watch<K> {
     api: Api<K>,
     path: String,
@@ -299,7 +299,7 @@ pub(super) struct Watch<K> {
 }
 
 impl<K: Watched> Watch<K> {
-    /// Those of one namespace.
+    /// Watches one namespace.
     fn within(
         client: &Client,
         namespace: &str,
@@ -313,7 +313,7 @@ impl<K: Watched> Watch<K> {
         Self::new(api, Some(namespace), selector, hears)
     }
 
-    /// Those of the whole cluster.
+    /// Watches the whole cluster.
     fn everywhere(client: &Client, selector: &Selector, hears: Arc<dyn StatusListener>) -> Self {
         Self::new(Api::all(client.clone()), None, selector, hears)
     }
@@ -332,9 +332,9 @@ impl<K: Watched> Watch<K> {
         }
     }
 
-    /// Says what is seen, for ever. It begins with all that there is.
+    /// Lists all objects, then streams changes forever.
     pub(super) async fn follow(&self, taker: &mut impl Taker<K>) -> Infallible {
-        // Whether it is, because changes were gone.
+        // Set while relisting after the resource version expired.
         let mut is_anew = false;
         loop {
             let stream = watcher::watcher(self.api.clone(), self.config.clone());
@@ -343,7 +343,7 @@ impl<K: Watched> Watch<K> {
             while let Some(event) = stream.next().await {
                 match event {
                     Ok(event) => {
-                        // That it begins to list is no success yet.
+                        // `Init` is emitted before the list request is sent, so it proves nothing.
                         if !matches!(event, Event::Init) {
                             self.hears.is_well(&self.path);
                             backoff = DefaultBackoff::default();
@@ -351,7 +351,8 @@ impl<K: Watched> Watch<K> {
                         }
                         taker.take(event);
                     }
-                    // A server keeps changes for some minutes, and none through a restart: then all is listed anew.
+                    // Servers keep a few minutes of history and lose it on restart. Relist without
+                    // reporting an error.
                     Err(error) if is_gone(&error) && !is_anew => {
                         is_anew = true;
                         tokio::time::sleep(backoff.next().unwrap_or_default()).await;
@@ -379,24 +380,24 @@ impl<K: Watched> Watch<K> {
                 if status.code == MISSING =>
             {
                 format!(
-                    "the cluster has no {path}: for custom resources their definitions must be \
-                     installed; they are looked for again and again"
+                    "the cluster has no {path}; install the CustomResourceDefinition if this \
+                     is a custom resource (retrying)"
                 )
             }
             watcher::Error::InitialListFailed(error)
             | watcher::Error::WatchStartFailed(error)
             | watcher::Error::WatchFailed(error) => {
-                format!("cannot watch {path}: {}", explain(error))
+                format!("failed to watch {path}: {}", explain(error))
             }
             watcher::Error::WatchError(status) if !status.message.is_empty() => {
-                format!("cannot watch {path}: {}", status.message)
+                format!("failed to watch {path}: {}", status.message)
             }
-            _ => format!("cannot watch {path}: {error}"),
+            _ => format!("failed to watch {path}: {error}"),
         }
     }
 }
 
-/// Whether the server says that these objects are not for us, or not there at all.
+/// Whether the initial list was unauthorized, forbidden or not found.
 pub fn is_refused(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status)) => {
@@ -406,7 +407,7 @@ pub fn is_refused(error: &watcher::Error) -> bool {
     }
 }
 
-/// Whether changes are asked for that the server no longer has.
+/// Whether the requested resource version has expired.
 fn is_gone(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::WatchStartFailed(kube::Error::Api(status))
@@ -415,7 +416,8 @@ fn is_gone(error: &watcher::Error) -> bool {
     }
 }
 
-/// Whether a watch was refused at once. Such a one is not begun anew by itself.
+/// Whether the watch request itself was rejected. The watcher does not relist on its own after
+/// that.
 fn is_not_begun(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::WatchStartFailed(_))
 }

@@ -1,4 +1,4 @@
-//! Exposes the content of a file to other components, and keeps up with its changes.
+//! Exports the contents of a file and updates them when the file changes.
 //!
 //! ```alloy
 //! local.file "token" {
@@ -24,25 +24,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::watch::{Detector, Watch};
 
-/// Largest file exposed: secrets, target lists and configurations are far below, and each change
-/// is evaluated in memory.
+/// Maximum file size. Every change is evaluated in memory, and secrets, target lists and
+/// configurations are far smaller.
 const CONTENT_BYTES_MAX: u64 = 8 << 20;
 
-/// The file, and how to see its changes.
+/// Arguments of `local.file`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How changes are noticed: `fsnotify` listens to the file system and polls besides, `poll`
-    /// only polls.
+    /// How to detect changes: `fsnotify` uses file system notifications as well as polling, and
+    /// `poll` only polls.
     #[attr(default = Detector::FileSystem)]
     detector: Detector,
     /// Path of the file.
     #[attr(file)]
     filename: String,
-    /// Whether the content is a secret, which is never shown and only fits where secrets do.
+    /// Whether to export the contents as a secret, which is never displayed and can only be used
+    /// where a secret is accepted.
     #[attr(default = false)]
     is_secret: bool,
-    /// How often to look whether the file has changed.
+    /// How often to poll the file for changes.
     #[attr(default = "1m")]
     poll_frequency: Duration,
 }
@@ -50,21 +51,21 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.poll_frequency.is_zero() {
-            return Err(("poll_frequency", "must be above zero".to_owned()));
+            return Err(("poll_frequency", "must be greater than 0".to_owned()));
         }
         Ok(())
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The content as it was read last.
+    /// The contents of the file at the last successful read.
     #[attr]
     content: OptionalSecret,
 }
 
-/// Reads the file again and again.
+/// The `local.file` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -86,7 +87,7 @@ impl graph::Component for Component {
         let content = Mutex::new(read(Path::new(&arguments.filename))?);
         let family: Family<Labels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
-            "When the file was last read with success",
+            "Unix time of the last successful read of the file",
         );
         let labels = Labels {
             component_id: ctx.id().to_string(),
@@ -138,14 +139,14 @@ impl Component {
     async fn refresh(&self) {
         let path = PathBuf::from(&self.arguments.filename);
         let result = tokio::task::spawn_blocking(move || read(&path)).await;
-        match result.unwrap_or_else(|error| Err(format!("reading the file failed: {error}"))) {
+        match result.unwrap_or_else(|error| Err(format!("failed to read the file: {error}"))) {
             Ok(text) => {
                 let now = SystemTime::now()
                     .duration_since(UNIX_EPOCH)
                     .unwrap_or_default();
                 self.accessed
                     .set(i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
-                self.ctx.report(Health::healthy("file was read"));
+                self.ctx.report(Health::healthy("read file"));
                 if self.replace(text) {
                     self.ctx.publish(&graph::Component::exports(self));
                 }
@@ -157,7 +158,7 @@ impl Component {
         }
     }
 
-    /// Whether the text is another than before.
+    /// Stores the contents and returns whether they changed.
     fn replace(&self, text: String) -> bool {
         let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = *content != text;
@@ -167,7 +168,7 @@ impl Component {
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    let failed = |error| format!("cannot read {}: {error}", path.display());
+    let failed = |error| format!("failed to read {}: {error}", path.display());
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
     file.take(CONTENT_BYTES_MAX + 1)
@@ -187,10 +188,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_text_of_a_sane_size_is_read() {
+    fn rejects_binary_and_oversized_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        assert!(read(&path).unwrap_err().contains("cannot read"));
+        assert!(read(&path).unwrap_err().contains("failed to read"));
         std::fs::write(&path, "text\n").unwrap();
         assert_eq!(read(&path).as_deref(), Ok("text\n"));
         std::fs::write(&path, [0xff]).unwrap();

@@ -1,4 +1,4 @@
-//! Finds files by patterns, and makes targets of them.
+//! Discovers files by glob patterns and exports them as targets.
 //!
 //! ```alloy
 //! local.file_match "logs" {
@@ -20,18 +20,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::glob::Glob;
 
-/// Where files are looked for.
+/// Arguments of `local.file_match`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The age of the last change of a file above which it is passed by; `"0s"` is never.
+    /// Ignores files that were last modified longer ago than this. `"0s"` disables the check.
     #[attr(default = "0s")]
     ignore_older_than: Duration,
-    /// Labels of what is found: `__path__` is a pattern, and what `__path_exclude__` matches is left
-    /// out.
+    /// Targets to expand. `__path__` is a glob pattern of files to include, and `__path_exclude__`
+    /// a pattern of files to skip. Other labels are copied to each file's target.
     #[attr]
     path_targets: Vec<Target>,
-    /// How often files are looked for.
+    /// How often to search for files.
     #[attr(default = "10s")]
     sync_period: Duration,
 }
@@ -39,7 +39,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.sync_period.is_zero() {
-            return Err(("sync_period", "must be above zero".to_owned()));
+            return Err(("sync_period", "must be greater than 0".to_owned()));
         }
         let patterns = Pattern::all(&self.path_targets);
         patterns.map(drop).map_err(|error| ("path_targets", error))
@@ -47,23 +47,23 @@ impl Arguments {
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let mut targets = self.path_targets.iter();
-        let why = "has a target without __path__, which finds nothing. An exclusion belongs into the target \
-                   with the path, as __path_exclude__";
+        let why = "has a target without __path__, which matches nothing; to exclude files, set \
+             __path_exclude__ on the target that has the __path__";
         targets
             .any(|target| Pattern::path(target).is_none())
             .then_some(("path_targets", why))
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// A target for each file that was found.
+    /// One target for each matching file.
     #[attr]
     targets: Vec<Target>,
 }
 
-/// A pattern, and the labels of what it finds.
+/// A glob pattern with the labels for its matches.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     target: Target,
@@ -73,15 +73,15 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// The pattern that a target names.
+    /// Returns the target's `__path__`, unless it is empty.
     fn path(target: &Target) -> Option<&str> {
         target.get("__path__").filter(|path| !path.is_empty())
     }
 
-    /// The patterns of some targets. One without a path finds nothing.
+    /// Compiles the patterns of `targets`, skipping targets without a path.
     ///
     /// # Errors
-    /// If one of them is none.
+    /// Fails if a pattern is invalid.
     pub fn all(targets: &[Target]) -> Result<Arc<[Self]>, String> {
         let paths = targets
             .iter()
@@ -100,7 +100,7 @@ impl Pattern {
         patterns.collect()
     }
 
-    /// Targets of the files that patterns find. Blocks.
+    /// Returns a target for each matching file. This does blocking I/O.
     pub fn find(patterns: &[Self], ignore_older_than: Duration) -> Vec<Target> {
         let patterns = patterns.iter();
         patterns
@@ -124,7 +124,7 @@ impl Pattern {
             {
                 return None;
             }
-            // Asked only where it matters: there can be many files.
+            // Avoid a `stat` per file unless it is needed.
             if !ignore_older_than.is_zero() && age(&path)? > ignore_older_than {
                 return None;
             }
@@ -135,7 +135,7 @@ impl Pattern {
     }
 }
 
-/// How long ago a file was written to.
+/// Time since the file was last modified.
 fn age(path: &Path) -> Option<Duration> {
     let modified = std::fs::metadata(path).ok()?.modified().ok()?;
     Some(
@@ -145,7 +145,7 @@ fn age(path: &Path) -> Option<Duration> {
     )
 }
 
-/// Looks for files again and again.
+/// The `local.file_match` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_become_targets_with_the_labels_of_their_pattern() {
+    fn targets_inherit_pattern_labels() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().to_str().unwrap().to_owned();
         for file in ["a.log", "b.log", "skip.log"] {

@@ -1,4 +1,4 @@
-//! Patterns for paths, as the doublestar library has them: `/var/log/**/*.{log,txt}`.
+//! Glob patterns with the syntax of Go's doublestar library: `/var/log/**/*.{log,txt}`.
 
 use std::{
     collections::BTreeSet,
@@ -10,59 +10,58 @@ use std::{
 
 use regex::Regex;
 
-/// Files and folders that are looked at for one pattern: a mistyped pattern must not walk for ever.
+/// Maximum directory entries visited per pattern, so that a mistyped pattern still terminates.
 const ENTRIES_MAX: usize = 1_000_000;
 
-/// Folders within folders that are walked.
+/// Maximum directory depth for `**`.
 const DEPTH_MAX: usize = 64;
 
-/// Patterns that one with braces may stand for.
+/// Maximum number of patterns that braces may expand to.
 const ALTERNATIVES_MAX: usize = 1000;
 
-/// A pattern, compiled.
+/// A compiled glob pattern.
 #[derive(Clone, Debug)]
 pub struct Glob {
-    /// What a whole path has to match.
+    /// Matches a whole path.
     regex: Regex,
-    /// For each choice in braces where it begins, and what its folders and its name have to match, one after the other.
+    /// The root directory and path segments of each brace expansion.
     ways: Arc<[(&'static str, Vec<Step>)]>,
-    /// Whether there is nothing to look for: the pattern is a path.
+    /// Whether the pattern is a literal path.
     is_path: bool,
 }
 
-/// A part of a pattern between slashes.
+/// One path segment of a pattern.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A name as it is, which needs no look at what else is there.
+    /// A literal name, which needs no directory listing.
     Name(String),
     Match(Regex),
-    /// Any number of folders.
+    /// `**`: any number of directories.
     Folders,
 }
 
-/// A walk through folders.
+/// The state of a directory walk.
 #[derive(Default)]
 struct Walk {
     seen: usize,
     found: BTreeSet<PathBuf>,
-    /// The folders above that `**` has matched, by what they are and not by their names: links can lead in
-    /// circles.
+    /// Device and inode of the ancestors matched by `**`, to detect symlink cycles.
     above: Vec<(u64, u64)>,
 }
 
-/// What is in a folder.
+/// A directory entry.
 struct Entry {
     name: String,
     path: PathBuf,
     kind: Kind,
 }
 
-/// What an entry is, or what it is a link to.
+/// The type of an entry, after following symlinks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     File,
     Folder,
-    /// Or a link to nothing.
+    /// Includes dangling symlinks.
     Other,
 }
 
@@ -70,10 +69,11 @@ impl Glob {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// If brackets or braces are not closed.
+    /// Fails if the pattern is invalid, such as with an unclosed bracket or brace.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        let unclosed = || format!("{pattern:?} is no pattern: a bracket or brace is not closed");
-        let bad = || format!("{pattern:?} is no pattern for paths");
+        let unclosed =
+            || format!("invalid glob pattern {pattern:?}: a bracket or brace is not closed");
+        let bad = || format!("invalid glob pattern {pattern:?}");
         let compile = |pattern: &str| {
             let source = translate(pattern).ok_or_else(unclosed)?;
             Regex::new(&format!("^{source}$")).map_err(|_| bad())
@@ -100,13 +100,13 @@ impl Glob {
         })
     }
 
-    /// Whether a path is one of those that are meant.
+    /// Whether `path` matches the pattern.
     pub fn is_match(&self, path: &str) -> bool {
         self.regex.is_match(path)
     }
 
-    /// The files that match, sorted. Links are followed, to folders too. What cannot be read is passed by.
-    /// Blocks.
+    /// Returns the matching files, sorted. Follows symlinks and skips unreadable entries. This does
+    /// blocking I/O.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut walk = Walk::default();
         if !self.is_path {
@@ -122,7 +122,7 @@ fn is_special(letter: char) -> bool {
 }
 
 impl Walk {
-    /// Finds the files below a folder to which the steps lead.
+    /// Collects the files under a directory that match `steps`.
     fn go(&mut self, folder: &Path, steps: &[Step]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
@@ -130,7 +130,8 @@ impl Walk {
         match step {
             Step::Name(name) => {
                 let path = folder.join(name);
-                // Only the last step has to be a file: asking the disk for each folder costs as much as the walk.
+                // Only check the last segment: a `stat` per directory would double the cost of the
+                // walk.
                 let kind = if rest.is_empty() {
                     Kind::at(&path)
                 } else {
@@ -165,7 +166,7 @@ impl Walk {
         }
     }
 
-    /// Takes a file that is the last step, and goes on in a folder that is not.
+    /// Records a file at the last segment, or descends into a directory before it.
     fn enter(&mut self, path: PathBuf, kind: Kind, rest: &[Step]) {
         match kind {
             Kind::Folder if !rest.is_empty() => self.go(&path, rest),
@@ -211,7 +212,7 @@ impl Kind {
     }
 }
 
-/// The patterns without braces that one with braces stands for; nothing if there are too many.
+/// Expands braces. Returns `None` if there are too many alternatives.
 fn alternatives(pattern: &str) -> Option<Vec<String>> {
     let (mut open, mut depth, mut is_escaped) = (None, 0, false);
     let mut cuts = Vec::new();
@@ -251,7 +252,7 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     Some(vec![pattern.to_owned()])
 }
 
-/// A pattern as a regular expression.
+/// Translates a pattern to a regular expression.
 fn translate(pattern: &str) -> Option<String> {
     let mut out = String::new();
     let mut letters = pattern.chars().peekable();
@@ -307,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_match_as_doublestar_matches() {
+    fn matches_like_doublestar() {
         for (pattern, path, expected) in [
             ("/var/log/*.log", "/var/log/a.log", true),
             ("/var/log/*.log", "/var/log/x/a.log", false),
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_found_and_folders_are_not() {
+    fn finds_files_but_not_directories() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().to_str().unwrap();
         fs::create_dir_all(folder.path().join("a/b.log")).unwrap();
@@ -367,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn links_to_folders_are_walked_and_circles_are_not() {
+    fn follows_directory_symlinks_without_cycles() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
         fs::create_dir_all(root.join("shop/v1/log")).unwrap();

@@ -1,4 +1,4 @@
-//! Components that look at the machine they run on.
+//! The `local.*` components.
 
 pub mod file;
 pub mod file_match;

@@ -1,4 +1,4 @@
-//! `loki.LogsReceiver`: what components export that take Loki's streams.
+//! `loki.LogsReceiver`, exported by components that accept Loki log entries.
 
 use std::{
     any::Any,
@@ -9,11 +9,11 @@ use std::{
 use engine::graph::{Fanout, Port};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
-/// A component's input for streams of log lines, as a value of the language.
+/// A component's input for log entries, as a configuration value.
 #[derive(Clone, Debug)]
 pub struct LogsReceiver(pub Arc<Port>);
 
-/// The way out to these receivers.
+/// Returns a fanout to `receivers`.
 pub fn fanout(receivers: &[LogsReceiver]) -> Fanout {
     Fanout::new(receivers.iter().map(|receiver| receiver.0.clone()))
 }
@@ -54,27 +54,27 @@ impl FromValue for LogsReceiver {
     }
 }
 
-/// What every component exports that takes streams and nothing else.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct ReceiverExports {
-    /// Takes streams of log lines.
+    /// Accepts log entries.
     #[attr]
     pub receiver: LogsReceiver,
 }
 
-/// A time for people.
+/// Formats a Unix time in nanoseconds as RFC 3339.
 pub fn time(nanoseconds: i64) -> String {
     match u64::try_from(nanoseconds) {
         Ok(nanoseconds) => {
             let time = UNIX_EPOCH + Duration::from_nanos(nanoseconds);
             humantime::format_rfc3339_nanos(time).to_string()
         }
-        // Before 1970 there is no form for it.
+        // `humantime` cannot format times before 1970.
         Err(_) => format!("{nanoseconds} ns"),
     }
 }
 
-/// Structured metadata as JSON.
+/// Formats structured metadata as JSON.
 pub fn metadata(pairs: &[(String, String)]) -> String {
     let pairs = pairs
         .iter()

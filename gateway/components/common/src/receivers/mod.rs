@@ -1,4 +1,4 @@
-//! What components export that take telemetry of one family, as values of the language.
+//! The receiver values that components export.
 
 pub mod loki;
 pub mod prometheus;

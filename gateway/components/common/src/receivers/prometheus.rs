@@ -1,15 +1,15 @@
-//! `MetricsReceiver`: what components export that take Prometheus series.
+//! `MetricsReceiver`, exported by components that accept Prometheus metrics.
 
 use std::{any::Any, sync::Arc};
 
 use engine::graph::{Fanout, Port};
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
-/// A component's input for series, as a value of the language.
+/// A component's input for Prometheus metrics, as a configuration value.
 #[derive(Clone, Debug)]
 pub struct MetricsReceiver(pub Arc<Port>);
 
-/// The way out to these receivers.
+/// Returns a fanout to `receivers`.
 pub fn fanout(receivers: &[MetricsReceiver]) -> Fanout {
     Fanout::new(receivers.iter().map(|receiver| receiver.0.clone()))
 }
@@ -50,10 +50,10 @@ impl FromValue for MetricsReceiver {
     }
 }
 
-/// What every component exports that takes series and nothing else.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct ReceiverExports {
-    /// Takes series and their samples.
+    /// Accepts Prometheus metrics.
     #[attr]
     pub receiver: MetricsReceiver,
 }

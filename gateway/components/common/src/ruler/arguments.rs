@@ -1,60 +1,61 @@
-//! What all components are told that write rules.
+//! Arguments shared by the components that sync rules to a ruler.
 
 use std::collections::BTreeMap;
 
 use crate::{blocks::http_client::HttpClientArguments, kubernetes::SelectorBlock};
 
-/// Where rules are written, and which.
+/// The ruler to sync to, and the resources to sync.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// URL of the ruler.
     #[attr]
     address: String,
-    /// Labels that each rule gets; they win over its own.
+    /// Labels to add to every rule. They override the rule's own labels.
     #[attr(default)]
     pub(super) external_labels: BTreeMap<String, String>,
-    /// The tenant whose rules they are; none is named if it is empty.
+    /// The tenant that owns the rules. If empty, no tenant header is sent.
     #[attr(default)]
     pub(super) tenant_id: String,
-    /// Whether the ruler is asked at its old path, `/api/v1/rules`.
+    /// Whether to use the deprecated ruler API path, `/api/v1/rules`.
     #[attr(default = false)]
     use_legacy_routes: bool,
     #[squash]
     pub(super) client: HttpClientArguments,
-    /// Conditions that each selector in each query gets.
+    /// Label matchers to add to every selector in every query.
     #[block(default)]
     pub(super) extra_query_matchers: ExtraQueryMatchers,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces to discover `PrometheusRule` resources in.
     #[block(default)]
     pub(super) rule_namespace_selector: SelectorBlock,
-    /// The resources that count.
+    /// Selects the `PrometheusRule` resources to sync.
     #[block(default)]
     pub(super) rule_selector: SelectorBlock,
 }
 
-/// Conditions that each selector in each query gets.
+/// Label matchers to add to every selector in every query.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub(super) struct ExtraQueryMatchers {
-    /// A condition.
+    /// A label matcher.
     #[block(name = "matcher")]
     pub(super) matchers: Vec<MatcherBlock>,
 }
 
-/// A condition for a label. It takes the place of the query's own for that label.
+/// A label matcher. It replaces any matcher that the query has for the same label.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct MatcherBlock {
     /// `=`, `!=`, `=~` or `!~`.
     #[attr]
     pub(super) match_type: String,
-    /// The label.
+    /// The label name.
     #[attr]
     pub(super) name: String,
-    /// What it is compared with.
+    /// The value to match.
     #[attr(default)]
     pub(super) value: String,
-    /// A label of the resource whose value it is compared with, in place of `value`.
+    /// Takes the value to match from this label of the `PrometheusRule` resource, instead of
+    /// `value`.
     #[attr(default)]
     pub(super) value_from_label: String,
 }
@@ -67,7 +68,7 @@ impl MatcherBlock {
         match self.value.is_empty() == self.value_from_label.is_empty() {
             true => Err((
                 "value",
-                "or value_from_label must be set, and not both".to_owned(),
+                "or value_from_label must be set, but not both".to_owned(),
             )),
             false => Ok(()),
         }
@@ -80,11 +81,11 @@ impl Arguments {
         place.map(drop).map_err(|why| ("address", why))
     }
 
-    /// Where the groups of the ruler are, which has them at `path` unless the old one is wanted; and how it is
-    /// asked.
+    /// Returns the URL of the ruler's rule groups, at `path` or the legacy path, and the HTTP
+    /// client settings.
     ///
     /// # Errors
-    /// If the address is none.
+    /// Fails if the address is invalid.
     pub(super) fn at(&self, path: &str) -> Result<(String, HttpClientArguments), String> {
         let (url, client) = self.client.at(&self.address)?;
         let path = match self.use_legacy_routes {
@@ -96,13 +97,13 @@ impl Arguments {
     }
 }
 
-/// Checks what each component has under names of its own.
+/// Validates the arguments whose names differ between components.
 pub fn check(
     sync_interval: std::time::Duration,
     names: [(&'static str, &String); 2],
 ) -> Result<(), (&'static str, String)> {
     if sync_interval.is_zero() {
-        return Err(("sync_interval", "must be above zero".to_owned()));
+        return Err(("sync_interval", "must be greater than 0".to_owned()));
     }
     match names.into_iter().find(|(_, value)| value.is_empty()) {
         Some((argument, _)) => Err((argument, "must not be empty".to_owned())),

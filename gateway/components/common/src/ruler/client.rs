@@ -1,4 +1,4 @@
-//! Asks a ruler for its groups, and changes them.
+//! A client for the ruler API.
 
 use std::time::Duration;
 
@@ -10,80 +10,80 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::groups::{Group, Groups, read};
 use crate::blocks::http_client::HttpClient;
 
-/// How long a ruler may take to answer.
+/// Request timeout.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Bytes of an answer: a ruler with ten thousand groups has less.
+/// Maximum response size, enough for more than 10,000 rule groups.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Letters of what a ruler says of a refusal that are repeated.
+/// Maximum number of characters of an error response to quote.
 const WORDS_MAX: usize = 200;
 
-/// What stands in a path as it is. A slash in a name does not.
+/// Characters to percent-encode in a path segment, including `/`.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// A ruler.
+/// A client for one ruler.
 #[derive(Debug)]
 pub struct Client {
     pub client: HttpClient,
-    /// Where its groups are, or whatever else it has.
+    /// Base URL of the API.
     pub url: String,
     pub tenant: Option<HeaderValue>,
 }
 
 impl Client {
-    /// All groups that it has.
+    /// Lists all rule groups.
     ///
     /// # Errors
-    /// If it does not say so.
+    /// Fails if the request fails or the response is invalid.
     pub(super) async fn list(&self) -> Result<Groups, String> {
         let answer = self.ask(Method::GET, &[], Bytes::new()).await?;
         let text = String::from_utf8_lossy(answer.body());
-        // What some rulers say where there is none.
+        // Some rulers return 404 instead of an empty list.
         if answer.status() == StatusCode::NOT_FOUND && text.contains("no rule groups found") {
             return Ok(Groups::new());
         }
-        let answer = self.check("cannot list the rules", answer)?;
+        let answer = self.check("failed to list rules", answer)?;
         let text = String::from_utf8_lossy(answer.body());
-        read(&text).map_err(|why| format!("the answer of {}: {why}", self.url))
+        read(&text).map_err(|why| format!("invalid response from {}: {why}", self.url))
     }
 
-    /// Adds a group, or puts it in the place of the one of that name.
+    /// Creates or replaces a rule group.
     ///
     /// # Errors
-    /// If it is refused.
+    /// Fails if the request fails.
     pub(super) async fn set(&self, namespace: &str, group: &Group) -> Result<(), String> {
-        // JSON is YAML.
+        // JSON is valid YAML.
         let body = serde_json::to_vec(group).map_err(|error| error.to_string())?;
-        let what = format!("cannot write the group {namespace} {:?}", group.name);
+        let what = format!("failed to write rule group {namespace} {:?}", group.name);
         self.write(&what, &[namespace], body.into()).await
     }
 
-    /// Gives it a text in YAML for a path below its own.
+    /// Posts a YAML document to `path` under the base URL.
     ///
     /// # Errors
-    /// If it is refused: `what` and the ruler's words.
+    /// Fails with `what` followed by the server's message.
     #[boxed]
     pub async fn write(&self, what: &str, path: &[&str], body: Bytes) -> Result<(), String> {
         let answer = self.ask(Method::POST, path, body).await?;
         self.check(what, answer).map(drop)
     }
 
-    /// Removes a group.
+    /// Deletes a rule group.
     ///
     /// # Errors
-    /// If it stays.
+    /// Fails if the request fails. A missing group is not an error.
     pub(super) async fn remove(&self, namespace: &str, group: &str) -> Result<(), String> {
         let path = [namespace, group];
         let answer = self.ask(Method::DELETE, &path, Bytes::new()).await?;
         if answer.status() == StatusCode::NOT_FOUND {
             return Ok(());
         }
-        let what = format!("cannot remove the group {namespace} {group:?}");
+        let what = format!("failed to delete rule group {namespace} {group:?}");
         self.check(&what, answer).map(drop)
     }
 
@@ -98,7 +98,9 @@ impl Client {
             url.push('/');
             url.extend(utf8_percent_encode(segment, SEGMENT));
         }
-        let url: Uri = url.parse().map_err(|_| format!("{url} is no URL"))?;
+        let url: Uri = url
+            .parse()
+            .map_err(|_| format!("{url} is not a valid URL"))?;
         let mut request = Request::builder().method(method).uri(url);
         if let Some(tenant) = &self.tenant {
             request = request.header("x-scope-orgid", tenant);
@@ -121,6 +123,6 @@ impl Client {
         let words = words.trim().chars().take(WORDS_MAX);
         let words: String = words.filter(|letter| !letter.is_control()).collect();
         let (url, status) = (&self.url, answer.status());
-        Err(format!("{what}: {url} answered {status}: {words}"))
+        Err(format!("{what}: {url} returned {status}: {words}"))
     }
 }

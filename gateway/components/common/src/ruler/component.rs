@@ -1,4 +1,4 @@
-//! The component: one node of a cluster keeps a ruler up to date.
+//! The component that syncs rules to a ruler. Only one node of a cluster runs the sync.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -30,59 +30,59 @@ use crate::{
     share::Share,
 };
 
-/// The pause before resources are looked at: many are often changed at once.
+/// Debounce delay, since resources often change together.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What is done when a resource is refused, as Prometheus's operator calls it.
+/// The action in events about rejected resources, as in the Prometheus Operator.
 const ACTION: &str = "SelectingPrometheusRuleResources";
 
-/// The shortest and the longest pause after the ruler has failed.
+/// Minimum and maximum backoff after a failed sync.
 const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// A database that evaluates rules.
+/// A backend with a ruler, such as Mimir or Loki.
 pub trait Database: Send + Sync + 'static {
-    /// What stands in the component's block.
+    /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
-    /// The language of its queries.
+    /// The query language of its rules.
     const LANGUAGE: Language;
 
-    /// The counters of updates, and of those that failed, without their `_total`.
+    /// Names of the counters of all and of failed updates, without the `_total` suffix.
     const COUNTERS: [&'static str; 2];
 
-    /// The arguments that all of them have.
+    /// The shared arguments.
     fn common(arguments: &Self::Arguments) -> &Arguments;
 
-    /// How its namespaces are called.
+    /// The naming scheme of ruler namespaces.
     fn naming(arguments: &Self::Arguments) -> Naming<'_>;
 
-    /// Where its groups are.
+    /// The API path of rule groups.
     fn path(arguments: &Self::Arguments) -> String;
 
-    /// How often it is asked for its groups, in case that somebody else has changed them.
+    /// How often to resync, to revert changes that others made in the ruler.
     fn sync_interval(arguments: &Self::Arguments) -> Duration;
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Writes the rules of a cluster to a database.
+/// Syncs a cluster's `PrometheusRule` resources to a ruler.
 pub struct Ruler<D: Database> {
     arguments: D::Arguments,
     client: Client,
     written: tokio::sync::Mutex<Written>,
-    /// What was wanted last, for people.
+    /// The most recent desired state, for debug info.
     last: Mutex<Wanted>,
     updates: Counter,
     failures: Counter,
     ctx: ComponentContext,
 }
 
-/// The objects that are watched.
+/// The watched objects.
 struct Watched {
     resources: Seen<PrometheusRule>,
-    /// Not looked at, which needs a permission of its own, where all of them count.
+    /// `None` without a namespace selector, because watching namespaces needs an extra permission.
     namespaces: Option<Seen<Namespace>>,
 }
 
@@ -100,13 +100,18 @@ impl<D: Database> graph::Component for Ruler<D> {
             client: Client {
                 client: HttpClient::new(&client)?,
                 url,
-                tenant: tenant.map_err(|_| "tenant_id cannot stand in a header".to_owned())?,
+                tenant: tenant
+                    .map_err(|_| "tenant_id is not a valid HTTP header value".to_owned())?,
             },
             arguments,
             written: tokio::sync::Mutex::default(),
             last: Mutex::default(),
-            updates: counter(&ctx, D::COUNTERS[0], "Updates of the ruler"),
-            failures: counter(&ctx, D::COUNTERS[1], "Updates of the ruler that failed"),
+            updates: counter(&ctx, D::COUNTERS[0], "Total number of ruler syncs"),
+            failures: counter(
+                &ctx,
+                D::COUNTERS[1],
+                "Total number of ruler syncs that failed",
+            ),
             ctx,
         })
     }
@@ -122,14 +127,14 @@ impl<D: Database> graph::Component for Ruler<D> {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let access = Access::usual();
-        // Two that write would undo each other's changes.
-        let elsewhere = "another node of the cluster writes the rules";
+        // Two writers would revert each other's changes.
+        let elsewhere = "another cluster node is syncing the rules";
         Share::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
 impl<D: Database> Ruler<D> {
-    /// Follows the cluster, until a watch fails.
+    /// Syncs on every change until a watch fails.
     async fn follow(&self, access: &Access) -> Result<(), String> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
@@ -157,7 +162,7 @@ impl<D: Database> Ruler<D> {
         loop {
             let (resources, namespaces) = tokio::select! {
                 biased;
-                // Before all is listed nothing may be removed.
+                // Nothing may be deleted before the initial lists are complete.
                 all = watched.all() => all,
                 () = board.changed() => {
                     if let Some(problem) = board.problem() {
@@ -165,7 +170,7 @@ impl<D: Database> Ruler<D> {
                     }
                     continue;
                 }
-                _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+                _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
             };
             let wanted = Wanted::new(
                 &resources,
@@ -185,8 +190,8 @@ impl<D: Database> Ruler<D> {
             let problem = match &synced {
                 Ok(is_undone) => is_undone.then(|| {
                     format!(
-                        "somebody else removes what is written here: each component and each cluster needs a \
-                         prefix of its own, and this is not the only one with {:?}",
+                        "another writer keeps deleting these rule groups; give each component \
+                         and cluster a unique namespace prefix instead of {:?}",
                         D::naming(&self.arguments).prefix
                     )
                 }),
@@ -200,7 +205,7 @@ impl<D: Database> Ruler<D> {
                     D::sync_interval(&self.arguments)
                 }
                 Err(why) => {
-                    tracing::warn!(component = %self.ctx.id(), "{why}; it is tried again in {retry:?}");
+                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {retry:?}");
                     let pause = retry;
                     retry = (retry * 2).min(RETRIES.1);
                     pause
@@ -213,8 +218,8 @@ impl<D: Database> Ruler<D> {
         }
     }
 
-    /// Makes the ruler have what is wanted. One change that is refused does not keep others from being made. Whether
-    /// somebody else undoes it again and again.
+    /// Applies the desired state, continuing past failed changes. Returns whether another writer
+    /// keeps deleting this component's groups.
     async fn sync(&self, wanted: &Wanted) -> Result<bool, String> {
         let known = self.client.list().await?;
         let naming = D::naming(&self.arguments);
@@ -253,14 +258,14 @@ impl<D: Database> Ruler<D> {
         let broken = broken.map(|(resource, why)| format!("PrometheusRule {resource}: {why}"));
         self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
-            None => Health::healthy(format!("{} resources are written", wanted.groups.len())),
+            None => Health::healthy(format!("synced {} resources", wanted.groups.len())),
         });
         *last = wanted;
     }
 }
 
 impl Watched {
-    /// All objects, once they have been listed.
+    /// Waits for the initial lists and returns all objects.
     async fn all(&self) -> (Objects<PrometheusRule>, Option<Objects<Namespace>>) {
         let resources = self.resources.objects().await;
         let namespaces = match &self.namespaces {
@@ -271,7 +276,7 @@ impl Watched {
     }
 }
 
-/// A block for each of the ruler's namespaces, and for each resource that is broken.
+/// Returns a debug block for each ruler namespace and each invalid resource.
 fn show(wanted: &Wanted) -> Vec<(&'static str, Object)> {
     let block = |name: &str, member: &str, value: Value| {
         let mut block = Object::default();

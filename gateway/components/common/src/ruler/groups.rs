@@ -1,4 +1,4 @@
-//! Groups of rules, as `PrometheusRule` resources and rulers have them.
+//! Rule groups, as they appear in `PrometheusRule` resources and in the ruler API.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -9,10 +9,11 @@ use syntax::{Number, Value, stdlib::parse_yaml_texts};
 
 use crate::duration;
 
-/// Groups by the names of the ruler's namespaces.
+/// Rule groups by ruler namespace.
 pub(super) type Groups = BTreeMap<String, Vec<Group>>;
 
-/// A resource with rules. They are read later: so one that cannot be read does not cost the others.
+/// A `PrometheusRule` resource. The spec is parsed later, so that one invalid resource does not
+/// fail the whole list.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct PrometheusRule {
     pub(super) metadata: ObjectMeta,
@@ -49,7 +50,7 @@ impl Resource for PrometheusRule {
     }
 }
 
-/// Rules that are evaluated one after the other.
+/// A group of rules that are evaluated in order.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(super) struct Group {
@@ -62,13 +63,13 @@ pub(super) struct Group {
     limit: i64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     labels: BTreeMap<String, String>,
-    /// Whose series the rules see, where that is not the tenant alone.
+    /// The tenants that a federated rule group queries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) source_tenants: Vec<String>,
     pub(super) rules: Vec<Rule>,
 }
 
-/// A rule: an alert, or a series that is recorded.
+/// An alerting or recording rule.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(super) struct Rule {
@@ -93,10 +94,10 @@ pub(super) struct Rule {
 }
 
 impl PrometheusRule {
-    /// Its groups.
+    /// Parses and validates the rule groups.
     ///
     /// # Errors
-    /// What is wrong with the first that a ruler would refuse.
+    /// Fails on the first group that a ruler would reject.
     pub(super) fn groups(&self) -> Result<Vec<Group>, String> {
         #[derive(Deserialize)]
         struct Spec {
@@ -113,11 +114,11 @@ impl PrometheusRule {
                 .iter()
                 .any(|other| other.name == group.name)
             {
-                return wrong(format!("has the name {:?}, as another one has", group.name));
+                return wrong(format!("has the duplicate name {:?}", group.name));
             }
             for (at, rule) in group.rules.iter().enumerate() {
                 if rule.record.is_empty() == rule.alert.is_empty() {
-                    return wrong(format!("rules[{at}] needs one of record and alert"));
+                    return wrong(format!("rules[{at}] needs exactly one of record and alert"));
                 }
                 if rule.expr.is_empty() {
                     return wrong(format!("rules[{at}] has no expr"));
@@ -128,10 +129,10 @@ impl PrometheusRule {
     }
 }
 
-/// What a ruler says that it has, in YAML.
+/// Parses a ruler's YAML list of rule groups.
 ///
 /// # Errors
-/// If it is something else.
+/// Fails if the response has another format.
 pub(super) fn read(answer: &str) -> Result<Groups, String> {
     let value = json(&parse_yaml_texts(answer)?);
     match value.is_null() || value == "" {
@@ -140,7 +141,7 @@ pub(super) fn read(answer: &str) -> Result<Groups, String> {
     }
 }
 
-/// What YAML can say as JSON.
+/// Converts a parsed YAML value to JSON.
 pub fn json(value: &Value) -> serde_json::Value {
     match value {
         Value::Bool(value) => (*value).into(),
@@ -159,7 +160,7 @@ pub fn json(value: &Value) -> serde_json::Value {
     }
 }
 
-/// A text that may be written as a number.
+/// Deserializes a string that may be written as a number.
 fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(match serde_json::Value::deserialize(from)? {
         serde_json::Value::String(text) => text,
@@ -168,7 +169,7 @@ fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     })
 }
 
-/// A number that may be written as a text.
+/// Deserializes a number that may be written as a string.
 fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let text = text(from)?;
     match text.is_empty() {
@@ -177,7 +178,7 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     }
 }
 
-/// A duration, always written alike: 60s is 1m, and none is nothing.
+/// Deserializes and normalizes a duration: `60s` becomes `1m`, and zero becomes empty.
 fn time<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let text = text(from)?;
     if text.is_empty() {
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_the_same_in_a_resource_and_at_the_ruler() {
+    fn resource_and_ruler_groups_compare_equal() {
         let resource = groups(json!({ "groups": [{
             "name": "g", "interval": "60s", "limit": 5, "partial_response_strategy": "warn",
             "rules": [
@@ -234,13 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_ruler_would_refuse_is_named() {
+    fn rejects_invalid_groups() {
         let rule = json!({ "record": "a", "expr": "b" });
         for (group, words) in [
             (json!({ "rules": [rule] }), "groups[0] has no name"),
             (
                 json!({ "name": "g", "rules": [{ "expr": "b" }] }),
-                "rules[0] needs one of",
+                "rules[0] needs exactly one of",
             ),
             (
                 json!({ "name": "g", "rules": [{ "alert": "b" }] }),
@@ -248,13 +249,13 @@ mod tests {
             ),
             (
                 json!({ "name": "g", "interval": "often" }),
-                "\"often\" is no duration",
+                "\"often\" is not a valid duration",
             ),
         ] {
             let error = groups(json!({ "groups": [group] })).unwrap_err();
             assert!(error.contains(words), "{error}");
         }
         let twice = json!({ "groups": [{ "name": "g" }, { "name": "g" }] });
-        assert!(groups(twice).unwrap_err().contains("as another one has"));
+        assert!(groups(twice).unwrap_err().contains("duplicate name"));
     }
 }

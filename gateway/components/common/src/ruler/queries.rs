@@ -1,7 +1,7 @@
-//! Adds matchers to the selectors of queries, as `promtool promql label-matchers set` does. All else stays as it
-//! is written.
+//! Adds label matchers to the selectors of a query, like `promtool promql label-matchers set`. The
+//! rest of the query is unchanged.
 
-/// A condition for a label.
+/// A label matcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Matcher {
     pub(super) name: String,
@@ -10,16 +10,16 @@ pub(super) struct Matcher {
     pub(super) value: String,
 }
 
-/// How queries are written.
+/// A query language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
-    /// Selectors have braces, and nothing else has.
+    /// Braces always delimit a selector.
     LogQl,
-    /// A selector may be the name of a metric alone.
+    /// A bare metric name is also a selector.
     PromQl,
 }
 
-/// Words that are no metrics wherever they stand.
+/// Keywords that are never metric names.
 const KEYWORDS: [&str; 13] = [
     "and",
     "atan2",
@@ -36,7 +36,7 @@ const KEYWORDS: [&str; 13] = [
     "unless",
 ];
 
-/// Words with a list of labels behind them.
+/// Keywords that are followed by a list of label names.
 const GROUPINGS: [&str; 6] = [
     "by",
     "group_left",
@@ -46,10 +46,10 @@ const GROUPINGS: [&str; 6] = [
     "without",
 ];
 
-/// The query with these conditions in each selector; those that it has for the same labels give way.
+/// Adds `matchers` to every selector, replacing existing matchers for the same labels.
 ///
 /// # Errors
-/// If a text or a brace in it has no end.
+/// Fails on an unclosed quote, brace, bracket or parenthesis.
 pub(super) fn narrow(
     query: &str,
     matchers: &[Matcher],
@@ -57,7 +57,7 @@ pub(super) fn narrow(
 ) -> Result<String, String> {
     let mut made = String::with_capacity(query.len());
     let mut rest = query;
-    // Whether the next list in parentheses has names of labels.
+    // Whether the next parenthesized list contains label names.
     let mut groups = false;
     while let Some(first) = rest.chars().next() {
         let end = match first {
@@ -69,8 +69,8 @@ pub(super) fn narrow(
                 rest = &rest[end..];
                 continue;
             }
-            '[' => rest.find(']').ok_or("a bracket has no end")? + 1,
-            '(' if groups => rest.find(')').ok_or("a parenthesis has no end")? + 1,
+            '[' => rest.find(']').ok_or("unclosed bracket")? + 1,
+            '(' if groups => rest.find(')').ok_or("unclosed parenthesis")? + 1,
             digit if digit.is_ascii_digit() => word_end(rest, |it| it == '.'),
             letter if letter.is_ascii_alphabetic() || matches!(letter, '_' | ':') => {
                 let end = word_end(rest, |_| false);
@@ -93,7 +93,7 @@ pub(super) fn narrow(
     Ok(made)
 }
 
-/// Whether a word is a selector by itself, with this behind it.
+/// Whether `word` is a bare metric name, given the text that follows it.
 fn is_metric(word: &str, behind: &str) -> bool {
     let behind = behind.trim_start();
     let next = &behind[..word_end(behind, |_| false)];
@@ -110,7 +110,7 @@ fn word_end(text: &str, belongs: impl Fn(char) -> bool) -> usize {
     text.find(|it| !is_part(it)).unwrap_or(text.len())
 }
 
-/// Where a text in quotes ends that begins here.
+/// Returns the end of the quoted string at the start of `text`.
 fn text_end(text: &str) -> Result<usize, String> {
     let mut letters = text.char_indices();
     let quote = letters.next().map(|(_, quote)| quote);
@@ -122,10 +122,10 @@ fn text_end(text: &str) -> Result<usize, String> {
             letters.next();
         }
     }
-    Err("a text has no closing quote".to_owned())
+    Err("unterminated string".to_owned())
 }
 
-/// Where braces end that begin here.
+/// Returns the end of the braces at the start of `text`.
 fn braces_end(text: &str) -> Result<usize, String> {
     let mut at = 1;
     while let Some(letter) = text[at..].chars().next() {
@@ -135,10 +135,10 @@ fn braces_end(text: &str) -> Result<usize, String> {
             other => at += other.len_utf8(),
         }
     }
-    Err("a brace has no end".to_owned())
+    Err("unclosed brace".to_owned())
 }
 
-/// A selector of these conditions and of more.
+/// Builds a selector from the existing matchers in `inside` and the added ones.
 fn selector(inside: &str, matchers: &[Matcher]) -> Result<String, String> {
     let mut conditions = Vec::new();
     let mut rest = inside;
@@ -167,7 +167,7 @@ fn selector(inside: &str, matchers: &[Matcher]) -> Result<String, String> {
     Ok(format!("{{{}}}", conditions.join(", ")))
 }
 
-/// Where the comma behind a condition is, or the end.
+/// Returns the position of the comma after the first matcher, or the end of `text`.
 fn condition_end(text: &str) -> Result<usize, String> {
     let mut at = 0;
     while let Some(letter) = text[at..].chars().next() {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_selector_of_promql_is_found() {
+    fn adds_matchers_to_promql_selectors() {
         for (query, expected) in [
             ("up", "up{+}"),
             ("up{}", "up{+}"),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn braces_are_the_selectors_of_logql() {
+    fn adds_matchers_to_logql_selectors() {
         for (query, expected) in [
             (
                 "sum(rate({app=\"x\"} |= \"{\" | json | line_format `{{.a}}` [1m])) by (job) > 1",

@@ -1,5 +1,5 @@
-//! From the resources of a cluster to the groups that a ruler should have, and to what is to be changed for
-//! that.
+//! Computes the desired rule groups from a cluster's resources, and the changes that bring a ruler
+//! to that state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,45 +15,46 @@ use crate::kubernetes::{
     watch::{Objects, join},
 };
 
-/// The annotation that names the tenants whose series the rules of a resource see.
+/// The annotation that lists the source tenants of a federated rule group.
 const SOURCE_TENANTS: &str = "monitoring.grafana.com/source_tenants";
 
-/// How long the unique id of an object is that the name of a ruler's namespace ends with.
+/// Length of the resource UID at the end of a ruler namespace name.
 const UID_LENGTH: usize = 36;
 
-/// How many times in a row groups that were written must be gone before it is somebody else's doing: a ruler may lose
-/// what it has.
+/// Consecutive syncs that must find written groups missing before another writer is blamed. A ruler
+/// can lose its state once.
 const LOSSES: u32 = 2;
 
-/// How the namespaces of a ruler are called that belong to this component.
+/// The naming scheme of the ruler namespaces that this component owns.
 #[derive(Clone, Copy, Debug)]
 pub struct Naming<'a> {
     pub prefix: &'a str,
     pub separator: &'a str,
 }
 
-/// What a ruler should have.
+/// The desired state of a ruler.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     pub(super) groups: Groups,
-    /// What is wrong with resources, by their names; and the ruler's namespaces, which stay as they are.
+    /// Errors by resource name. The ruler namespaces of these resources, in `kept`, are left
+    /// unchanged.
     pub(super) problems: BTreeMap<String, String>,
     kept: BTreeSet<String>,
 }
 
-/// Groups that were written, by their namespaces and names.
+/// The groups that were written, by namespace and name.
 #[derive(Debug, Default)]
 pub(super) struct Written {
-    /// What was written, and how the ruler gives it back: some have a form of their own for expressions.
+    /// Each group as written and as the ruler returns it. Some rulers reformat expressions.
     forms: BTreeMap<(String, String), (Group, Group)>,
-    /// Those that were there afterwards.
+    /// The groups that the ruler listed after they were written.
     there: BTreeSet<(String, String)>,
-    /// How many times in a row some of these were gone.
+    /// Consecutive syncs that found some of them missing.
     losses: u32,
 }
 
 impl Written {
-    /// Notes what a ruler has made of groups that were written to it just now.
+    /// Records how the ruler returns the groups that were just written.
     pub(super) fn note(&mut self, groups: Vec<(String, Group)>, known: &Groups) {
         for (namespace, group) in groups {
             let mut found = known.get(&namespace).into_iter().flatten();
@@ -69,7 +70,7 @@ impl Written {
         }
     }
 
-    /// Looks whether somebody else removes what is written here, again and again.
+    /// Detects another writer that repeatedly deletes this component's groups.
     pub(super) fn is_undone(&mut self, changes: &[Change<'_>], known: &Groups) -> bool {
         let is_lost = |change: &Change<'_>| match change {
             Change::Set(namespace, group) => {
@@ -86,14 +87,14 @@ impl Written {
         self.losses >= LOSSES
     }
 
-    /// Whether a group is there as it was written.
+    /// Whether the ruler still has the group as it was written.
     fn are(&self, namespace: &str, group: &Group, known: &[Group]) -> bool {
         let written = self.forms.get(&(namespace.to_owned(), group.name.clone()));
         written.is_some_and(|(written, found)| written == group && known.contains(found))
     }
 }
 
-/// What is to be done at a ruler.
+/// A change to apply to a ruler.
 #[derive(Debug, PartialEq)]
 pub(super) enum Change<'a> {
     Set(&'a str, &'a Group),
@@ -107,9 +108,9 @@ impl Naming<'_> {
         [self.prefix, namespace(metadata), name(metadata), uid].join(self.separator)
     }
 
-    /// Whether a namespace belongs to this component: between the prefix and the id of a resource stand its
-    /// namespace and its name, with whatever separator, since that can be changed. The prefix of another component
-    /// may begin with this one.
+    /// Whether this component owns a ruler namespace: the prefix, a namespace, a name and a UID.
+    /// Any separator is accepted, because it can be reconfigured. Another component's prefix may
+    /// start with this one.
     fn is_own(&self, namespace: &str) -> bool {
         let Some(rest) = namespace.strip_prefix(self.prefix) else {
             return false;
@@ -135,7 +136,7 @@ impl Naming<'_> {
     }
 }
 
-/// Whether an object can have this name.
+/// Whether `text` is a valid Kubernetes object name.
 fn is_name(text: &str) -> bool {
     let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = text.as_bytes();
@@ -148,7 +149,8 @@ fn is_name(text: &str) -> bool {
 }
 
 impl Wanted {
-    /// What resources in these namespaces say; in all, if it is not said in which.
+    /// Computes the desired state from the resources in `namespaces`, or in all namespaces for
+    /// `None`.
     pub(super) fn new(
         resources: &Objects<PrometheusRule>,
         namespaces: Option<&Objects<Namespace>>,
@@ -174,7 +176,7 @@ impl Wanted {
         wanted
     }
 
-    /// What is to be done where a ruler has these groups, and some were written before.
+    /// Returns the changes needed, given the ruler's `known` groups and those written earlier.
     pub(super) fn changes<'a>(
         &'a self,
         known: &'a Groups,
@@ -240,7 +242,9 @@ fn matchers(resource: &PrometheusRule, arguments: &Arguments) -> Result<Vec<Matc
             label => labels
                 .and_then(|labels| labels.get(label))
                 .filter(|value| !value.is_empty())
-                .ok_or_else(|| format!("it has no label {label:?}, which a matcher needs"))?,
+                .ok_or_else(|| {
+                    format!("missing label {label:?}, which a matcher's value_from_label refers to")
+                })?,
         };
         Ok(Matcher {
             name: block.name.clone(),
@@ -299,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_written_and_what_is_gone_is_removed() {
+    fn writes_missing_groups_and_deletes_stale_ones() {
         let one = "alloy/shop/a/00000000-0000-0000-0000-000000000001";
         let both = wanted(&[resource("a", &json!("up")), resource("bc", &json!("x{"))]);
         let group = &both.groups[one][0];
@@ -307,12 +311,12 @@ mod tests {
         assert_eq!(text["source_tenants"], json!(["x", "y"]));
         assert_eq!(text["rules"][0]["expr"], "up{team=\"a\"}");
         assert_eq!(text["rules"][0]["labels"], json!({ "from": "k8s" }));
-        assert_eq!(both.problems["shop/bc"], "a brace has no end: x{");
+        assert_eq!(both.problems["shop/bc"], "unclosed brace: x{");
 
         let (mut known, mut written) = (Groups::new(), Written::default());
         let set = [Change::Set(one, group)];
         assert_eq!(both.changes(&known, &written, NAMING), set);
-        // A ruler that writes expressions in another way has what was written, until it is changed there.
+        // A reformatted expression counts as up to date until it is changed in the ruler.
         let in_its_form = |expr: &str| {
             let mut group = group.clone();
             expr.clone_into(&mut group.rules[0].expr);
@@ -323,7 +327,7 @@ mod tests {
         assert_eq!(both.changes(&found, &written, NAMING), []);
         assert_eq!(both.changes(&in_its_form("down"), &written, NAMING), set);
         known.insert(one.to_owned(), vec![group.clone()]);
-        // One that is broken stays as it was, one of others too.
+        // The groups of an invalid resource and those of other owners are kept.
         let broken = "alloy/shop/bc/00000000-0000-0000-0000-000000000002";
         let gone = "alloy-old-gone-00000000-0000-0000-0000-000000000009";
         for name in [broken, gone, "alloy/by/hand", "mine"] {
@@ -336,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_of_other_prefixes_belong_to_others() {
+    fn ignores_namespaces_with_other_prefixes() {
         let uid = "00000000-0000-0000-0000-000000000009";
         for (prefix, separator, namespace, expected) in [
             ("alloy", "/", "alloy/shop/rules.a", true),
@@ -363,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_noticed_when_somebody_else_removes_what_is_written() {
+    fn detects_competing_writer() {
         let all = wanted(&[resource("a", &json!("up"))]);
         let (mut written, nothing) = (Written::default(), Groups::new());
         let mut undone = |known: &Groups| {
@@ -377,7 +381,7 @@ mod tests {
             written.note(set, &all.groups);
             is_undone
         };
-        // At first there is none, and once a ruler may lose it.
+        // The first sync starts from nothing, and a single loss is tolerated.
         assert_eq!([(); 3].map(|()| undone(&nothing)), [false, false, true]);
         assert!(!undone(&all.groups));
         assert!(!undone(&nothing));

@@ -1,4 +1,4 @@
-//! What components have in common that ask targets at intervals.
+//! Code shared by the components that scrape targets periodically.
 
 pub mod outlet;
 pub mod schedule;

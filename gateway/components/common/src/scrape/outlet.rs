@@ -1,4 +1,4 @@
-//! The way on for what targets say.
+//! Forwards scrape results downstream.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,10 +10,10 @@ use engine::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The longest pause before something is offered again that was not taken.
+/// Delay before retrying a rejected batch.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Hands on what a component fetched, which nobody else keeps.
+/// Forwards scraped data with retries, since no client can resend it.
 #[derive(Debug)]
 pub struct Outlet {
     intake: Intake,
@@ -22,7 +22,7 @@ pub struct Outlet {
 }
 
 impl Outlet {
-    /// The way on from the component that stands here.
+    /// Creates the outlet of a component.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         Self {
             intake: Intake::new(ctx),
@@ -31,11 +31,11 @@ impl Outlet {
         }
     }
 
-    /// Hands a batch of so many bytes on; offers it again for `patience` if it cannot be taken now,
-    /// unless told to stop.
+    /// Forwards a batch of size `bytes`, retrying for up to `patience` or until `stop` is
+    /// cancelled.
     ///
     /// # Errors
-    /// If nobody took it.
+    /// Returns the last rejection.
     pub async fn forward(
         &self,
         batch: &Batch,

@@ -1,5 +1,5 @@
-//! The loops of a component's targets: each is asked at its place in the interval, by the node that
-//! owns it.
+//! Scrape loops. Each target is scraped at its own offset in the interval, by the node that owns
+//! it.
 
 use std::{
     collections::HashMap,
@@ -28,32 +28,32 @@ use crate::{
     share::{Clustering, Left, Share},
 };
 
-/// How far the clock may be from the time at which a target should be asked for that time to be written
-/// instead: times at equal distances are stored in fewer bytes.
+/// A scrape within this distance of its scheduled time uses that time as its timestamp, because
+/// evenly spaced timestamps compress better.
 const TOLERANCE_MILLISECONDS: i64 = 2;
 
-/// What targets have said is handed on at the ends of such slices of time, all of it together: so one sync of
-/// the log and one request to a backend do for many targets. Nobody waits for it.
+/// Results are forwarded together at the end of each such time slice, so that many targets share
+/// one WAL sync and one backend request.
 const SLICE: Duration = Duration::from_secs(1);
 
-/// Slices that an interval has to have for that: what is asked more often is handed on at once.
+/// Results are forwarded immediately if the interval has fewer slices than this.
 const SLICES_MIN: u32 = 10;
 
-/// What a component does with its targets.
+/// The component-specific part of scraping.
 pub trait Work: Send + Sync + 'static {
-    /// What is kept of a target from one request to the next, also by the next instance of the
-    /// component.
+    /// Per-target state that is kept between scrapes and across reloads.
     type Memory: Send + 'static;
 
-    /// The memory of a target that is asked from now on. What an earlier loop left of it and is of no
-    /// use comes back beside it.
+    /// Creates the state of a new loop. The second value is the previous loop's state, if it cannot
+    /// be reused.
     fn begin(
         &self,
         target: &Resolved,
         left: Option<Self::Memory>,
     ) -> (Self::Memory, Option<Self::Memory>);
 
-    /// Asks a target, at a time in milliseconds since 1970. It is broken off when the component stops.
+    /// Scrapes a target. `time` is in Unix milliseconds. The future is dropped when the component
+    /// stops.
     fn ask(
         &self,
         target: &Resolved,
@@ -61,7 +61,7 @@ pub trait Work: Send + Sync + 'static {
         time: i64,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Hands on what came of it; returns how many bytes that was.
+    /// Forwards the scrape result and returns its size in bytes.
     fn forward(
         &self,
         target: &Resolved,
@@ -69,12 +69,12 @@ pub trait Work: Send + Sync + 'static {
         stop: &CancellationToken,
     ) -> impl Future<Output = u64> + Send;
 
-    /// Takes over what the node left that asked the target before, if anything has come.
+    /// Adopts any state that the target's previous owner has handed over.
     fn inherit(&self, _target: u64, _memory: &mut Self::Memory) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// What the node gets that asks the target from now on.
+    /// Builds the handover request for the target's next owner.
     fn hand_off(
         &self,
         _target: u64,
@@ -83,22 +83,22 @@ pub trait Work: Send + Sync + 'static {
         std::future::ready(None)
     }
 
-    /// Ends what there was of targets that are gone.
+    /// Finalizes the state of removed targets.
     fn end(
         &self,
         gone: Vec<Self::Memory>,
         stop: &CancellationToken,
     ) -> impl Future<Output = ()> + Send;
 
-    /// So many targets are asked from now on.
+    /// Reports the number of active targets.
     fn count(&self, targets: i64);
 }
 
-/// What instances of a component leave to the next, by the hashes of their targets.
+/// Target state that is kept across reloads, by target hash.
 #[derive(Debug)]
 pub struct Pool<M> {
     memories: Mutex<HashMap<u64, M>>,
-    /// Since when the component asks, in milliseconds since 1970.
+    /// When the component started scraping, in Unix milliseconds.
     pub since: i64,
 }
 
@@ -118,20 +118,20 @@ impl<M> Pool<M> {
     }
 }
 
-/// Says what is wrong with targets that are left out.
+/// Logs invalid targets and marks the component unhealthy.
 pub fn report(ctx: &ComponentContext, faults: &[String]) {
     for fault in faults {
-        tracing::error!(component = %ctx.id(), "a target is left out: {fault}");
+        tracing::error!(component = %ctx.id(), "skipping invalid target: {fault}");
     }
     if let Some(fault) = faults.first() {
         ctx.report(Health::unhealthy(fault.clone()));
     }
 }
 
-/// Targets, each with what asks it.
+/// Targets, each with its scraper.
 pub type Plan<W> = Vec<(Resolved, Arc<W>)>;
 
-/// Asks the targets until told to stop.
+/// Scrapes a fixed set of targets until `stop` is cancelled.
 pub async fn run<W: Work>(
     work: Arc<W>,
     ctx: &ComponentContext,
@@ -146,8 +146,8 @@ pub async fn run<W: Work>(
     follow(work, plans, ctx, statuses, pool, clustering, stop).await;
 }
 
-/// Asks the targets of a plan until told to stop. When it changes, the loops of targets that are as before go
-/// on. `common` ends and counts, which all works do alike.
+/// Scrapes the targets of a changing plan until `stop` is cancelled. Loops of unchanged targets
+/// keep running. `common` finalizes and counts targets, which is the same for all scrapers.
 pub async fn follow<W: Work>(
     common: Arc<W>,
     mut plans: watch::Receiver<Plan<W>>,
@@ -199,7 +199,7 @@ pub async fn follow<W: Work>(
     loops.share.give_back().await;
 }
 
-/// The loops of those targets that this node asks.
+/// The scrape loops of the targets that this node owns.
 struct Loops<W: Work> {
     ctx: ComponentContext,
     common: Arc<W>,
@@ -209,11 +209,11 @@ struct Loops<W: Work> {
     pool: Arc<Pool<W::Memory>>,
     stop: CancellationToken,
     seed: u64,
-    /// The targets that there are, by their hashes.
+    /// All configured targets, by hash.
     wanted: HashMap<u64, Wanted<W>>,
     running: HashMap<u64, Running<W>>,
     tasks: JoinSet<(u64, W::Memory)>,
-    /// What is on its way to the nodes that ask its targets now.
+    /// Handovers in progress.
     leaving: JoinSet<()>,
 }
 
@@ -221,7 +221,7 @@ struct Wanted<W> {
     target: Resolved,
     work: Arc<W>,
     key: RingKey,
-    /// Whether this node asks it.
+    /// Whether this node owns the target.
     is_owned: bool,
 }
 
@@ -232,14 +232,14 @@ struct Running<W> {
 }
 
 impl<W> Running<W> {
-    /// Whether a loop does what is wanted now.
+    /// Whether the running loop matches the desired target.
     fn is(&self, wanted: &Wanted<W>) -> bool {
         wanted.is_owned && Arc::ptr_eq(&self.work, &wanted.work) && self.target == wanted.target
     }
 }
 
 impl<W: Work> Loops<W> {
-    /// Asks the targets of a plan from now on. Returns what earlier loops left that is of no use.
+    /// Applies a new plan. Returns the state that is no longer needed.
     async fn take(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
         let targets = plan.iter().map(|(target, _)| target.clone());
         self.statuses.set(targets.collect());
@@ -256,8 +256,8 @@ impl<W: Work> Loops<W> {
         self.settle().await
     }
 
-    /// Starts the loops of targets that this node owns, and gives up those of others. Returns what
-    /// earlier loops left that is of no use.
+    /// Starts loops for owned targets and cancels the rest. Returns the state that is no longer
+    /// needed.
     async fn settle(&mut self) -> Vec<W::Memory> {
         let keys: Vec<RingKey> = self.wanted.values().map(|wanted| wanted.key).collect();
         let owned = self.share.take(&keys).await;
@@ -284,8 +284,8 @@ impl<W: Work> Loops<W> {
         gone
     }
 
-    /// A loop has ended. Its target may have been wanted back while the last request was under way, or is
-    /// asked in another way from now on.
+    /// Handles a finished loop. It is restarted if its target was re-added during the last scrape
+    /// or its settings changed.
     fn begin_again(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Vec<W::Memory> {
         let gone = match self.ended(ended) {
             Some((hash, memory)) if self.wanted.contains_key(&hash) => {
@@ -326,8 +326,8 @@ impl<W: Work> Loops<W> {
         gone
     }
 
-    /// What an earlier instance left of targets that there are no more. That of targets which another
-    /// node asks now is let go: they live on.
+    /// Returns the previous instance's state for removed targets. State for targets that moved to
+    /// another node is dropped, since their series continue there.
     fn left_over(&self) -> Vec<W::Memory> {
         let left = self.pool.with(std::mem::take).into_iter();
         left.filter(|(hash, _)| !self.wanted.contains_key(hash))
@@ -339,13 +339,13 @@ impl<W: Work> Loops<W> {
         self.pool.with(|memories| memories.insert(hash, memory));
     }
 
-    /// What an ended loop leaves, unless it goes to the node that asks the target now.
+    /// Returns a finished loop's state, unless it is handed over to the target's new owner.
     fn ended(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Option<(u64, W::Memory)> {
         let (hash, memory) = match ended {
             Ok(ended) => ended,
             Err(error) => {
                 let id = self.ctx.id();
-                tracing::error!(component = %id, "the loop of a target failed: {error}");
+                tracing::error!(component = %id, "scrape loop failed: {error}");
                 return None;
             }
         };
@@ -362,7 +362,8 @@ impl<W: Work> Loops<W> {
             if left.await == Left::Lost {
                 tracing::warn!(
                     component = %id,
-                    "a target was handed over without its series: those that end meanwhile end unsaid"
+                    "failed to hand over a target's series to its new owner; series that \
+                     disappear during the move get no staleness markers"
                 );
             }
         });
@@ -370,22 +371,22 @@ impl<W: Work> Loops<W> {
     }
 }
 
-/// A target in its loop.
+/// The scrape loop of one target.
 struct Watched<W> {
     ctx: ComponentContext,
     work: Arc<W>,
-    /// Counts what it costs.
+    /// Measures the target's load.
     toll: LoadMeter,
     statuses: Arc<Statuses>,
     target: Resolved,
     hash: u64,
-    /// From which its place in the interval follows.
+    /// The hash that determines the offset in the interval.
     place: u64,
 }
 
 impl<W: Work> Watched<W> {
-    /// Asks until told to stop, or until the target is given up: then a request that is under way
-    /// ends first, for nobody else makes it.
+    /// Scrapes until stopped or until the target is released. On release, a scrape in progress
+    /// completes first, because no other node repeats it.
     async fn follow(
         &self,
         mut memory: W::Memory,
@@ -403,7 +404,7 @@ impl<W: Work> Watched<W> {
                 biased;
                 () = stop.cancelled() => return memory,
                 () = given_up.cancelled() => {
-                    // It goes on to the next node.
+                    // Pass any pending handover state on to the next owner.
                     self.work.inherit(self.hash, &mut memory).await;
                     return memory;
                 }
@@ -421,10 +422,10 @@ impl<W: Work> Watched<W> {
             let id = self.ctx.id();
             match &result {
                 Ok(()) if !was_up => {
-                    tracing::info!(component = %id, "{} answers again", self.target.url);
+                    tracing::info!(component = %id, "{} is up again", self.target.url);
                 }
                 Err(message) if was_up => {
-                    tracing::warn!(component = %id, "cannot scrape {}: {message}", self.target.url);
+                    tracing::warn!(component = %id, "failed to scrape {}: {message}", self.target.url);
                 }
                 _ => {}
             }
@@ -442,8 +443,8 @@ impl<W: Work> Watched<W> {
         }
     }
 
-    /// How long to wait before the first request. Each target has its own place in the interval, the
-    /// same in each run of this node; another one on each node, unless these are a cluster.
+    /// Delay before the first scrape. A target's offset is stable across restarts, and differs
+    /// between nodes unless they form a cluster.
     fn offset(&self) -> Duration {
         let interval = self.target.interval.as_nanos().max(1);
         let now = SystemTime::now()
@@ -455,15 +456,14 @@ impl<W: Work> Watched<W> {
     }
 }
 
-/// How long it is until the present slice of time ends.
+/// Time until the end of the current slice.
 fn end_of_slice() -> Duration {
     let slice = SLICE.as_millis() as u64;
     let passed = clock::milliseconds().rem_euclid(slice as i64);
     Duration::from_millis(slice - passed as u64)
 }
 
-/// The time that is written for a scrape at `now`: the one at which it should have been, if that is
-/// close.
+/// Returns the timestamp for a scrape at `now`: the scheduled time if it is close enough.
 fn aligned(now: i64, base: i64, interval: Duration) -> i64 {
     let interval = (interval.as_millis() as i64).max(1);
     let steps = (now - base + interval / 2).div_euclid(interval);
@@ -479,7 +479,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_aligned_if_they_are_close() {
+    fn aligns_timestamps_within_tolerance() {
         let interval = Duration::from_secs(15);
         for (now, expected) in [
             (1000, 1000),

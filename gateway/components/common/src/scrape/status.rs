@@ -1,4 +1,4 @@
-//! How the last scrape of each target went, for people who look at the component.
+//! The last scrape result of each target, for debug info.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,10 +11,10 @@ use syntax::{Object, Value, format_duration};
 
 use super::target::Resolved;
 
-/// What Alloy shows as the time of what has not been yet.
+/// Go's zero time, which Alloy shows for a target that was never scraped.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// The targets of an instance, in their order, and what is known of them.
+/// A component's targets, in order, with their status.
 #[derive(Debug, Default)]
 pub struct Statuses(Mutex<Known>);
 
@@ -22,7 +22,7 @@ pub struct Statuses(Mutex<Known>);
 struct Known {
     targets: Arc<[Resolved]>,
     last: HashMap<u64, Last>,
-    /// Other nodes of the cluster, by the targets that they ask.
+    /// The owning node of each target that this node does not scrape.
     elsewhere: HashMap<u64, String>,
 }
 
@@ -31,12 +31,12 @@ struct Known {
 pub(super) struct Last {
     pub(super) at: SystemTime,
     pub(super) took: Duration,
-    /// Why it failed, if it did.
+    /// The error, if the scrape failed.
     pub(super) error: Option<String>,
 }
 
 impl Statuses {
-    /// Targets that have not been asked yet.
+    /// Creates statuses for targets that have not been scraped yet.
     pub fn new(targets: Vec<Resolved>) -> Self {
         let targets = targets.into();
         Self(Mutex::new(Known {
@@ -50,7 +50,7 @@ impl Statuses {
         self.lock().targets.clone()
     }
 
-    /// There are these targets from now on.
+    /// Replaces the targets.
     pub(super) fn set(&self, targets: Arc<[Resolved]>) {
         let hashes: HashSet<u64> = targets.iter().map(Resolved::hash).collect();
         let mut known = self.lock();
@@ -58,17 +58,17 @@ impl Statuses {
         known.last.retain(|hash, _| hashes.contains(hash));
     }
 
-    /// Other nodes ask these targets, by their hashes.
+    /// Sets the targets that other nodes own, by hash.
     pub(super) fn set_elsewhere(&self, elsewhere: HashMap<u64, String>) {
         self.lock().elsewhere = elsewhere;
     }
 
-    /// Notes how a scrape went.
+    /// Records a scrape result.
     pub(super) fn note(&self, hash: u64, last: Last) {
         self.lock().last.insert(hash, last);
     }
 
-    /// Those of this node whose last scrape failed, if there are any.
+    /// Summarizes this node's targets whose last scrape failed, if any.
     pub fn down(&self) -> Option<TargetsDown> {
         let known = self.lock();
         let is_here = |target: &&Resolved| !known.elsewhere.contains_key(&target.hash());
@@ -109,7 +109,7 @@ impl Statuses {
     }
 }
 
-/// When something was last, for people.
+/// Formats an optional time as RFC 3339.
 pub fn moment(at: Option<SystemTime>) -> String {
     let at = at.map(|at| humantime::format_rfc3339_nanos(at).to_string());
     at.unwrap_or_else(|| NEVER.to_owned())

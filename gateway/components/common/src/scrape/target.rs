@@ -1,4 +1,4 @@
-//! A target that can be asked: its URL, its times, and its labels.
+//! A resolved scrape target: its URL, timing and labels.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -11,35 +11,36 @@ use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use xxhash_rust::xxh64::xxh64;
 
-/// What stands in a query as it is.
+/// Characters to percent-encode in a query string.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// A target, ready to be asked.
+/// A target that is ready to scrape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolved {
-    /// Its scrape job, where a component has several: two of them may want different series of one place.
+    /// The scrape job, if the component has several. Two jobs may scrape the same URL for different
+    /// series.
     pub job: Option<Arc<str>>,
     pub url: Uri,
     pub interval: Duration,
     pub timeout: Duration,
-    /// Without those that begin with two underscores, sorted.
+    /// Sorted labels, excluding those that start with `__`.
     pub labels: Arc<[(String, String)]>,
-    /// All labels, with what the arguments give to those that are not there, sorted.
+    /// All labels, sorted, including defaults from the arguments.
     pub discovered: Arc<[(String, String)]>,
 }
 
 impl Resolved {
-    /// Whether it is a component of this process, which needs no connection.
+    /// Whether the target is a component in this process, which needs no connection.
     pub fn is_in_process(&self) -> bool {
         let authority = self.url.authority();
         authority.is_some_and(|authority| authority.as_str() == IN_PROCESS_ADDRESS)
     }
 
-    /// A number that is the same on every node as long as labels and URL are.
+    /// A hash of the labels, URL and job that is the same on every node.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         for (name, value) in self.labels.iter() {
@@ -56,14 +57,14 @@ impl Resolved {
         xxh64(&bytes, 0)
     }
 
-    /// Who asks it in a cluster: by where it is, which stays the same when labels change. A component
-    /// is shared out by itself.
+    /// The cluster ring key. It uses the component and URL, so that a label change does not move
+    /// the target.
     pub(super) fn key(&self, component: &str) -> RingKey {
         RingKey::of(format!("{component}\n{}", self.url).as_bytes())
     }
 }
 
-/// Targets, each once, and what is wrong with others.
+/// Splits results into deduplicated targets and errors.
 pub fn sort(
     resolved: impl Iterator<Item = Result<Resolved, String>>,
 ) -> (Vec<Resolved>, Vec<String>) {
@@ -79,18 +80,18 @@ pub fn sort(
     (targets, faults)
 }
 
-/// The value of a label that is there and not empty.
+/// Returns a label's value unless it is missing or empty.
 pub fn given<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
     target.get(name).filter(|value| !value.is_empty())
 }
 
-/// Where a target is.
+/// Returns the target's `__address__`.
 ///
 /// # Errors
-/// If it does not say so, or with more than a host and a port.
+/// Fails if it is missing or contains a scheme or path.
 pub fn address(target: &Target) -> Result<&str, String> {
-    let address =
-        given(target, "__address__").ok_or_else(|| format!("it has no __address__: {target:?}"))?;
+    let address = given(target, "__address__")
+        .ok_or_else(|| format!("target has no __address__: {target:?}"))?;
     match address.contains('/') {
         true => Err(format!(
             "{address}: __address__ must be host:port, without scheme and path"
@@ -99,10 +100,10 @@ pub fn address(target: &Target) -> Result<&str, String> {
     }
 }
 
-/// The URL of a path, which has its query.
+/// Builds a URL. `path` includes the query string.
 ///
 /// # Errors
-/// If that is none.
+/// Fails unless the result is a valid HTTP or HTTPS URL.
 pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, String> {
     let slash = if path.starts_with('/') { "" } else { "/" };
     let url = format!("{scheme}://{address}{slash}{path}");
@@ -111,12 +112,12 @@ pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, String> {
     match is_web && url.host().is_some_and(|host| !host.is_empty()) {
         true => Ok(url),
         false => Err(format!(
-            "{address}: invalid URL: the scheme is neither http nor https"
+            "{address}: invalid URL: the scheme must be http or https"
         )),
     }
 }
 
-/// Labels as a target keeps them.
+/// Converts labels to their owned form.
 pub fn owned(labels: BTreeMap<&str, &str>) -> Arc<[(String, String)]> {
     let labels = labels.into_iter();
     labels
@@ -124,8 +125,8 @@ pub fn owned(labels: BTreeMap<&str, &str>) -> Arc<[(String, String)]> {
         .collect()
 }
 
-/// Parameters as a query, with its question mark; a label `__param_...` takes the place of the first
-/// value.
+/// Builds a query string, including the `?`. A `__param_<name>` label replaces that parameter's
+/// first value.
 pub fn query(mut params: BTreeMap<String, Vec<String>>, target: &Target) -> String {
     for (name, value) in target.iter() {
         if let Some(name) = name.strip_prefix("__param_") {

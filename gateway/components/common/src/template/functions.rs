@@ -1,4 +1,4 @@
-//! The functions of templates: Go's own, Alloy's, and those of Sprig.
+//! Template functions: Go's built-ins, Alloy's additions and Sprig.
 
 mod dates;
 mod encodings;
@@ -14,7 +14,7 @@ use syntax::go;
 
 use super::value::Datum;
 
-/// A function.
+/// A template function.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Function(&'static Row);
 
@@ -27,16 +27,16 @@ impl PartialEq for Function {
 type Given<'d> = &'d [Datum];
 type Made = Result<Datum, String>;
 
-/// The name, the least and most arguments, and what is done.
+/// Name, minimum and maximum argument count, and implementation.
 type Row = (&'static str, usize, usize, fn(Given<'_>) -> Made);
 
-/// No bound on the number of arguments.
+/// An unlimited argument count.
 const ANY: usize = usize::MAX;
 
-/// Bytes that a function may make out of few: a template is run for every line.
+/// Maximum output size of functions that expand their input, since templates run for every line.
 const MADE_BYTES_MAX: usize = 1 << 20;
 
-/// Where a name is looked for: what comes first counts.
+/// The function tables in lookup order.
 const TABLES: [&[Row]; 8] = [
     text::ALLOY,
     BUILT_IN,
@@ -48,7 +48,7 @@ const TABLES: [&[Row]; 8] = [
     patterns::TABLE,
 ];
 
-/// Functions that Sprig has beside these, and why they are refused.
+/// Sprig functions that are unsupported because they are too slow to run per line.
 const REFUSED: [&str; 14] = [
     "bcrypt",
     "buildCustomCert",
@@ -66,10 +66,10 @@ const REFUSED: [&str; 14] = [
     "htpasswd",
 ];
 
-/// The function of a name.
+/// Looks up a function by name.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if it is unknown or unsupported.
 pub(super) fn function(name: &str) -> Result<Function, String> {
     let mut rows = TABLES.iter().flat_map(|table| table.iter());
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
@@ -77,16 +77,15 @@ pub(super) fn function(name: &str) -> Result<Function, String> {
     }
     Err(match REFUSED.contains(&name) {
         true => format!(
-            "function {name:?} is not supported: it makes keys or asks a server, which would hold up every \
-             line"
+            "function {name:?} is not supported: cryptographic and network functions are too \
+             slow to run for every line"
         ),
-        false => format!("function {name:?} is not known"),
+        false => format!("function {name:?} not defined"),
     })
 }
 
 impl Function {
-    /// Whether it looks at its arguments one by one, and at no more than it needs: then `is_true` is what
-    /// ends that.
+    /// For `and` and `or`, returns the truth value that short-circuits evaluation.
     pub(super) fn ends_at(self) -> Option<bool> {
         match self.0.0 {
             "and" => Some(false),
@@ -95,10 +94,10 @@ impl Function {
         }
     }
 
-    /// What it makes of its arguments.
+    /// Calls the function.
     ///
     /// # Errors
-    /// If it cannot take them.
+    /// Fails on invalid arguments.
     pub(super) fn call(self, given: Given<'_>) -> Made {
         let (name, least, most, call) = *self.0;
         if given.len() < least || given.len() > most {
@@ -113,20 +112,20 @@ fn text(text: impl Into<String>) -> Made {
     Ok(Datum::Text(text.into()))
 }
 
-/// A function from text to text.
+/// Applies a string transformation to the first argument.
 fn letters(given: Given<'_>, change: impl FnOnce(&str) -> String) -> Made {
     text(change(given[0].text()?))
 }
 
-/// As many bytes as may be made.
+/// Checks an output size against the limit.
 fn within(bytes: usize) -> Result<(), String> {
     match bytes > MADE_BYTES_MAX {
-        true => Err(format!("it would make more than {MADE_BYTES_MAX} bytes")),
+        true => Err(format!("the result would exceed {MADE_BYTES_MAX} bytes")),
         false => Ok(()),
     }
 }
 
-/// A count; what is below 0 is 0.
+/// Converts to a count, clamping negative values to 0.
 fn count(datum: &Datum) -> Result<usize, String> {
     datum.int().map(|count| usize::try_from(count).unwrap_or(0))
 }
@@ -182,7 +181,7 @@ fn length(given: Given<'_>) -> Made {
     Ok(Datum::Int(i64::try_from(length).unwrap_or(i64::MAX)))
 }
 
-/// Values one behind the other, with a blank between two that are no text.
+/// Concatenates values like `fmt.Sprint`, with a space between two non-strings.
 fn print(given: Given<'_>) -> String {
     let mut out = String::new();
     for (at, value) in given.iter().enumerate() {
@@ -225,7 +224,7 @@ const HTML: [(char, &str); 6] = [
     ('\0', "\u{fffd}"),
 ];
 
-/// What is written otherwise in a text of JavaScript; control characters are, too.
+/// Escapes for JavaScript strings. Control characters are escaped as well.
 const JAVASCRIPT: [(char, &str); 7] = [
     ('\\', "\\\\"),
     ('\'', "\\'"),
@@ -264,5 +263,5 @@ const BUILT_IN: &[Row] = &[
     ("html", 0, ANY, |given| text(escape(&print(given), &HTML))),
     ("js", 0, ANY, |given| text(javascript(&print(given)))),
     ("urlquery", 0, ANY, |given| text(encodings::query(&print(given)))),
-    ("call", 1, ANY, |_| Err("there are no values that are functions".to_owned())),
+    ("call", 1, ANY, |_| Err("function values are not supported".to_owned())),
 ];

@@ -1,4 +1,4 @@
-//! A template's text and the words inside of its braces.
+//! Splits a template into text and tokenized actions.
 
 use super::value::whole_number;
 
@@ -6,31 +6,31 @@ use super::value::whole_number;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Piece {
     Text(String),
-    /// What stands between `{{` and `}}`.
+    /// The tokens between `{{` and `}}`.
     Action(Vec<Token>),
 }
 
-/// A word inside of braces.
+/// A token in an action.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
-    /// A name: a function, or a word of the language.
+    /// A function name or keyword.
     Name(String),
-    /// `.name`, or `.` alone, which is empty.
+    /// `.name`. The name is empty for a lone `.`.
     Field(String),
-    /// `$name`, or `$` alone, which is empty.
+    /// `$name`. The name is empty for a lone `$`.
     Variable(String),
     Text(String),
     Int(i64),
     Float(f64),
     Sign(&'static str),
-    /// A blank, which tells `a .b` from `a.b`.
+    /// Whitespace, which distinguishes `a .b` from `a.b`.
     Space,
 }
 
-/// The pieces of a template.
+/// Tokenizes a template.
 ///
 /// # Errors
-/// If braces or quotes are not closed, or a letter means nothing.
+/// Fails on an unclosed action or quote, or an unexpected character.
 pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
     let blank = |letter: char| matches!(letter, ' ' | '\t' | '\r' | '\n');
     let mut pieces = Vec::new();
@@ -62,7 +62,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
                     None,
                     behind
                         .strip_prefix("}}")
-                        .ok_or("a comment has more behind it")?,
+                        .ok_or("unexpected text after a comment")?,
                 )
             }
             None => {
@@ -85,7 +85,7 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
     Ok(pieces)
 }
 
-/// The words of an action, what is behind it, and whether blanks behind it are left out.
+/// Returns an action's tokens, the remaining text, and whether to trim the whitespace that follows.
 fn action_tokens(text: &str) -> Result<(Vec<Token>, &str, bool), String> {
     let mut tokens = Vec::new();
     let mut rest = text;
@@ -143,7 +143,7 @@ fn token(text: &str) -> Result<(Token, &str), String> {
         _ => {
             let signs = [":=", "=", "|", "(", ")", ","];
             let sign = signs.into_iter().find(|sign| text.starts_with(sign));
-            let sign = sign.ok_or_else(|| format!("{first:?} means nothing here"))?;
+            let sign = sign.ok_or_else(|| format!("unexpected character {first:?}"))?;
             Ok((Token::Sign(sign), &text[sign.len()..]))
         }
     }
@@ -166,12 +166,12 @@ fn number(text: &str) -> Result<(Token, &str), String> {
     let token = match (whole_number(digits), digits.replace('_', "").parse()) {
         (Some(int), _) => Token::Int(int),
         (_, Ok(float)) => Token::Float(float),
-        _ => return Err(format!("{digits:?} is no number")),
+        _ => return Err(format!("{digits:?} is not a valid number")),
     };
     Ok((token, rest))
 }
 
-/// A text in double quotes, or a letter in single ones, which is a number.
+/// Reads a double-quoted string, or a single-quoted character, which is a number.
 fn quoted(text: &str, quote: char) -> Result<(Token, &str), String> {
     let mut escaped = false;
     let end = text.char_indices().skip(1).find_map(|(at, letter)| {

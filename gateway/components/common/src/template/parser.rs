@@ -1,4 +1,4 @@
-//! From words to a tree.
+//! Parses template tokens into a syntax tree.
 
 use std::collections::HashMap;
 
@@ -8,50 +8,50 @@ use super::{
     value::Datum,
 };
 
-/// Blocks within blocks that a template may have.
+/// Maximum nesting depth of blocks.
 const DEPTH_MAX: usize = 100;
 
-/// A part of a template.
+/// A syntax tree node.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Node {
     Text(String),
-    /// What is printed.
+    /// An action whose result is printed.
     Print(Pipeline),
-    /// A variable is set; whether it is a new one.
+    /// An assignment. The flag is true for a declaration.
     Set(String, Pipeline, bool),
     If(Pipeline, Vec<Self>, Vec<Self>),
     With(Pipeline, Vec<Self>, Vec<Self>),
-    /// A list or map, with the variables for index and item.
+    /// A loop over a list or map, with the index and item variables.
     Range(Vec<String>, Pipeline, Vec<Self>, Vec<Self>),
-    /// A template by its name, with what its point stands for.
+    /// A call of a named template, with its value of dot.
     Template(String, Option<Pipeline>),
     Break,
     Continue,
 }
 
-/// A template and those that it defines.
+/// A template and the named templates it defines.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tree {
     pub(super) nodes: Vec<Node>,
     pub(super) named: HashMap<String, Vec<Node>>,
 }
 
-/// Commands, each of which gets what the one before it gives as its last argument.
+/// A sequence of commands. Each receives the previous result as its last argument.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Pipeline {
-    /// The variable that keeps the result, where an `if` or `with` has one.
+    /// The variable that an `if` or `with` assigns the result to.
     pub(super) variable: Option<String>,
     pub(super) commands: Vec<Command>,
 }
 
-/// A function or a value, and its arguments: of a value, its last field is then a method.
+/// A function or method call, or a plain value.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Command {
     pub(super) first: Operand,
     pub(super) arguments: Vec<Operand>,
 }
 
-/// A value that stands in a template.
+/// A literal value.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Literal {
     Nil,
@@ -77,20 +77,20 @@ impl Literal {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Operand {
     Literal(Literal),
-    /// A variable, or the data for an empty name, and fields of it.
+    /// A variable and a field path. An empty name is `$`.
     Variable(String, Vec<String>),
-    /// What the point stands for, and fields of it.
+    /// Dot and a field path.
     Point(Vec<String>),
-    /// A pipeline in parentheses, and fields of what it gives.
+    /// A parenthesized pipeline and a field path.
     Group(Box<Pipeline>, Vec<String>),
-    /// A function, without arguments where it is one itself, and fields of what it gives.
+    /// A function and a field path. As an argument, it is called without arguments.
     Call(Function, Vec<String>),
 }
 
-/// The tree of a template.
+/// Parses a template.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails on a syntax error.
 pub(super) fn parse(text: &str) -> Result<Tree, String> {
     let mut parser = Parser {
         pieces: pieces(text)?.into_iter(),
@@ -102,15 +102,15 @@ pub(super) fn parse(text: &str) -> Result<Tree, String> {
     let named = parser.named;
     match end {
         End::Text => Ok(Tree { nodes, named }),
-        End::Block | End::Else(_) => Err("there is nothing to end here".to_owned()),
+        End::Block | End::Else(_) => Err("unexpected {{end}} or {{else}}".to_owned()),
     }
 }
 
-/// What ended a list of nodes.
+/// The terminator of a list of nodes.
 enum End {
     Text,
     Block,
-    /// `{{else}}`, with what is behind it.
+    /// `{{else}}`, with the tokens after the keyword.
     Else(Vec<Token>),
 }
 
@@ -121,7 +121,7 @@ struct Parser {
     named: HashMap<String, Vec<Node>>,
 }
 
-/// Words of an action, one by one.
+/// A cursor over the tokens of an action.
 struct Words {
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
 }
@@ -152,7 +152,7 @@ impl Words {
         self.tokens.next_if_eq(&Token::Sign(sign)).is_some()
     }
 
-    /// Fields that follow without a blank.
+    /// Consumes the field accesses that follow without whitespace.
     fn fields(&mut self) -> Vec<String> {
         let is_field = |token: &Token| matches!(token, Token::Field(name) if !name.is_empty());
         let mut fields = Vec::new();
@@ -193,7 +193,7 @@ impl Parser {
                 "break" => nodes.push(Node::Break),
                 "continue" => nodes.push(Node::Continue),
                 "define" if self.depth > 0 => {
-                    return Err("{{define}} cannot stand within another block".to_owned());
+                    return Err("{{define}} is not allowed within another block".to_owned());
                 }
                 "define" | "template" | "block" => {
                     words.next();
@@ -214,7 +214,7 @@ impl Parser {
         node
     }
 
-    /// `define`, which is nothing where it stands, `template`, or `block`, which is both.
+    /// Parses `define`, which yields no node, `template`, or `block`, which is both.
     fn nested(&mut self, keyword: &str, mut words: Words) -> Result<Option<Node>, String> {
         let Some(Token::Text(name)) = words.next() else {
             return Err(format!("{{{{{keyword}}}}} needs a name in quotes"));
@@ -224,13 +224,13 @@ impl Parser {
             _ => None,
         };
         if let Some(token) = words.next() {
-            return Err(format!("{token:?} cannot stand here"));
+            return Err(format!("unexpected {token:?}"));
         }
         if keyword == "block" && point.is_none() {
-            return Err("{{block}} needs a value behind its name".to_owned());
+            return Err("{{block}} needs a value after its name".to_owned());
         }
         if keyword != "template" {
-            // What is inside knows nothing of the variables around it.
+            // A named template cannot see the enclosing variables.
             let known = std::mem::replace(&mut self.variables, vec![String::new()]);
             self.deeper()?;
             let (nodes, end) = self.nodes()?;
@@ -247,7 +247,7 @@ impl Parser {
     fn deeper(&mut self) -> Result<(), String> {
         self.depth += 1;
         match self.depth > DEPTH_MAX {
-            true => Err(format!("it is nested deeper than {DEPTH_MAX}")),
+            true => Err(format!("nesting exceeds the maximum depth of {DEPTH_MAX}")),
             false => Ok(()),
         }
     }
@@ -268,7 +268,7 @@ impl Parser {
                     Some(Token::Name(next)) if matches!(next.as_str(), "if" | "with") => {
                         vec![self.block(&next, words)?]
                     }
-                    _ => return Err("{{else}} has something behind it".to_owned()),
+                    _ => return Err("unexpected text after {{else}}".to_owned()),
                 }
             }
         };
@@ -283,7 +283,7 @@ impl Parser {
         })
     }
 
-    /// A pipeline, with the variables in front of it that get what it gives.
+    /// Parses a pipeline with optional variable declarations.
     fn declared(
         &mut self,
         words: &mut Words,
@@ -300,20 +300,20 @@ impl Parser {
                 break;
             }
             if !several || !words.take(",") {
-                return Err("expected := behind a variable".to_owned());
+                return Err("expected := after the variable".to_owned());
             }
         }
         let pipeline = self.pipeline(words)?;
         self.variables.extend(variables.iter().cloned());
         match words.next() {
             None => Ok((variables, pipeline)),
-            Some(token) => Err(format!("{token:?} cannot stand here")),
+            Some(token) => Err(format!("unexpected {token:?}")),
         }
     }
 
     fn action(&mut self, mut words: Words) -> Result<Node, String> {
         if words.peek().is_none() {
-            return Err("an action is empty".to_owned());
+            return Err("empty action".to_owned());
         }
         let mut ahead = Words {
             tokens: words.tokens.clone(),
@@ -334,7 +334,7 @@ impl Parser {
         let pipeline = self.pipeline(&mut words)?;
         match words.next() {
             None => Ok(Node::Print(pipeline)),
-            Some(token) => Err(format!("{token:?} cannot stand here")),
+            Some(token) => Err(format!("unexpected {token:?}")),
         }
     }
 
@@ -343,7 +343,7 @@ impl Parser {
         while words.take("|") {
             let command = self.command(words)?;
             if matches!(command.first, Operand::Literal(_)) {
-                return Err("a value cannot take what is piped to it".to_owned());
+                return Err("cannot pipe into a literal".to_owned());
             }
             commands.push(command);
         }
@@ -355,16 +355,16 @@ impl Parser {
 
     fn command(&mut self, words: &mut Words) -> Result<Command, String> {
         let Some(first) = self.operand(words)? else {
-            return Err("a pipeline ends too early".to_owned());
+            return Err("missing command in pipeline".to_owned());
         };
         let mut arguments = Vec::new();
         while let Some(operand) = self.operand(words)? {
             arguments.push(operand);
         }
         match first {
-            Operand::Literal(literal) if !arguments.is_empty() => {
-                Err(format!("{literal:?} is no function and takes no arguments"))
-            }
+            Operand::Literal(literal) if !arguments.is_empty() => Err(format!(
+                "{literal:?} is not a function and takes no arguments"
+            )),
             first => Ok(Command { first, arguments }),
         }
     }
@@ -404,7 +404,7 @@ impl Parser {
                 }
                 Ok(Some(Operand::Group(Box::new(pipeline), words.fields())))
             }
-            Some(token) => Err(format!("{token:?} cannot stand here")),
+            Some(token) => Err(format!("unexpected {token:?}")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Running a template.
+//! Executes a template.
 
 use std::borrow::Cow;
 
@@ -7,32 +7,32 @@ use super::{
     value::Datum,
 };
 
-/// Bytes that a template may become: far above any line, below what hurts.
+/// Maximum output size, far above any real log line.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes that most templates become less than.
+/// Initial capacity of the output buffer.
 const OUTPUT_BYTES: usize = 256;
 
-/// Templates that may use each other: one that uses itself has no end of its own.
+/// Maximum depth of template calls, which bounds recursion.
 const TEMPLATES_MAX: usize = 50;
 
-/// Rounds of all ranges together: a template is run for every line.
+/// Maximum total of `range` iterations, since templates run for every line.
 const ROUNDS_MAX: usize = 1 << 20;
 
-/// What becomes of a template.
+/// Executes a template.
 ///
 /// # Errors
-/// If a function is given what it cannot take, or too much is made.
+/// Fails if a function rejects its arguments or a limit is exceeded.
 pub(super) fn run(tree: &Tree, data: Data<'_>) -> Result<String, String> {
     let mut run = Run::new(tree, data);
     run.nodes(&tree.nodes, None)?;
     Ok(run.out)
 }
 
-/// The same with a value of any kind as the data.
+/// Executes a template on an arbitrary value.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
     let mut run = Run::new(tree, &[]);
     run.root = Some(value.clone());
@@ -40,13 +40,13 @@ pub(super) fn run_on(tree: &Tree, value: &Datum) -> Result<String, String> {
     Ok(run.out)
 }
 
-/// Names and values. Most templates want few of them, so they become a map only where one is asked for.
+/// Name-value pairs. Most templates read only a few, so a map is built only on demand.
 type Data<'d> = &'d [(&'d str, Cow<'d, str>)];
 
 struct Run<'d> {
     tree: &'d Tree,
     data: Data<'d>,
-    /// What `$` stands for in a template that another one uses.
+    /// The value of `$` in a called template.
     root: Option<Datum>,
     out: String,
     variables: Vec<(String, Datum)>,
@@ -54,7 +54,7 @@ struct Run<'d> {
     rounds: usize,
 }
 
-/// What the point stands for, if it is not the data.
+/// The value of dot. `None` is the top-level data.
 type Point<'p> = Option<&'p Datum>;
 
 /// How a list of nodes ended.
@@ -192,16 +192,16 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Counts rounds of ranges.
+    /// Counts `range` iterations against the limit.
     fn spend(&mut self, rounds: usize) -> Result<(), String> {
         self.rounds = self.rounds.saturating_add(rounds);
         match self.rounds > ROUNDS_MAX {
-            true => Err(format!("its ranges take more than {ROUNDS_MAX} rounds")),
+            true => Err(format!("range exceeds {ROUNDS_MAX} iterations")),
             false => Ok(()),
         }
     }
 
-    /// Another template in this place, for which the value is all there is.
+    /// Calls a named template with `value` as both dot and `$`.
     fn template(&mut self, name: &str, value: Datum) -> Result<(), String> {
         let tree = self.tree;
         let nodes = tree
@@ -211,7 +211,7 @@ impl Run<'_> {
         self.templates += 1;
         if self.templates > TEMPLATES_MAX {
             return Err(format!(
-                "more than {TEMPLATES_MAX} templates use each other"
+                "exceeded the maximum template depth of {TEMPLATES_MAX}"
             ));
         }
         let variables = std::mem::take(&mut self.variables);
@@ -225,7 +225,7 @@ impl Run<'_> {
     fn print(&mut self, text: &str) -> Result<(), String> {
         self.out.push_str(text);
         match self.out.len() > OUTPUT_BYTES_MAX {
-            true => Err(format!("it becomes longer than {OUTPUT_BYTES_MAX} bytes")),
+            true => Err(format!("output exceeds {OUTPUT_BYTES_MAX} bytes")),
             false => Ok(()),
         }
     }
@@ -246,7 +246,7 @@ impl Run<'_> {
         Ok(last.unwrap_or(Datum::Missing))
     }
 
-    /// What a command gives; what is piped to it is its last argument.
+    /// Evaluates a command, with the piped value as its last argument.
     fn command(
         &mut self,
         Command { first, arguments }: &Command,
@@ -274,7 +274,7 @@ impl Run<'_> {
             values.push(self.operand(argument, point)?);
         }
         values.extend(piped);
-        let no_function = || "a value cannot take arguments".to_owned();
+        let no_function = || "cannot pass arguments to a non-function".to_owned();
         let (value, method) = match first {
             Operand::Call(function, fields) if fields.is_empty() => return function.call(&values),
             Operand::Call(function, fields) => {
@@ -330,7 +330,7 @@ impl Run<'_> {
         )
     }
 
-    /// The data, or a field of it.
+    /// Returns the top-level data, or a field of it.
     fn data(&self, names: &[String]) -> Result<Datum, String> {
         let text = |text: &Cow<'_, str>| Datum::Text(text.clone().into_owned());
         let Some((first, names)) = names.split_first() else {

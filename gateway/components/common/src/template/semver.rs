@@ -1,14 +1,14 @@
-//! Versions and what is demanded of them, as Sprig's `semver` and `semverCompare` have them.
+//! Semantic versions and constraints for Sprig's `semver` and `semverCompare`.
 
 use std::{cmp::Ordering, fmt};
 
 use super::value::Datum;
 
-/// A version. Numbers that are not written are 0.
+/// A semantic version. Missing numbers are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     numbers: [u64; 3],
-    /// What is behind a minus: such a version comes before the one without it.
+    /// The pre-release part, which sorts before the release.
     before: String,
     metadata: String,
     original: String,
@@ -28,14 +28,14 @@ impl fmt::Display for Version {
 }
 
 impl Version {
-    /// Reads `v1.2.3-rc.1+build`, of which only the first number has to be there.
+    /// Parses a version such as `v1.2.3-rc.1+build`. Only the major number is required.
     ///
     /// # Errors
-    /// If it is no version.
+    /// Fails if the version is invalid.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         match read(text) {
             Some((Written { is_exact: true, .. }, version)) => Ok(version),
-            _ => Err(format!("{text:?} is no semantic version")),
+            _ => Err(format!("{text:?} is not a valid semantic version")),
         }
     }
 
@@ -64,7 +64,7 @@ impl Version {
     }
 }
 
-/// Part by part: numbers by their size and before words, and fewer parts before more.
+/// Compares pre-release identifiers: numbers numerically and before words, and shorter lists first.
 fn order_parts(one: &str, two: &str) -> Ordering {
     let parts = |text: &str| -> Vec<(bool, u64, String)> {
         let part = |part: &str| match part.parse() {
@@ -76,11 +76,11 @@ fn order_parts(one: &str, two: &str) -> Ordering {
     parts(one).cmp(&parts(two))
 }
 
-/// How a version is written.
+/// The precision of a parsed version.
 struct Written {
-    /// Numbers up to the first that is missing, or any.
+    /// Count of numbers before the first missing or wildcard one.
     numbers: usize,
-    /// Whether no number is an `x` or a star, which stand for any.
+    /// Whether the version has no `x` or `*` wildcard.
     is_exact: bool,
 }
 
@@ -121,25 +121,25 @@ fn read(text: &str) -> Option<(Written, Version)> {
     Some((written, version))
 }
 
-/// What stands before versions; longer ones before their beginnings.
+/// Constraint operators, each listed before its prefixes.
 const OPERATORS: [&str; 11] = ["!=", ">=", "=>", "<=", "=<", "~>", "=", ">", "<", "~", "^"];
 
-/// One demand: an operator, a version, and how many of its numbers are written.
+/// A constraint: an operator, a version and its precision.
 struct Demand {
     operator: &'static str,
     version: Version,
     written: usize,
 }
 
-/// Whether a version is one that is demanded, as in `>=1.2, <2 || ^3.1`.
+/// Whether `version` satisfies constraints such as `>=1.2, <2 || ^3.1`.
 ///
 /// # Errors
-/// If the demand is none.
+/// Fails if a constraint is invalid.
 pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String> {
     let mut is_met = false;
     for all in demands.split("||") {
         let all = demands_of(all).ok_or_else(|| format!("improper constraint: {all:?}"))?;
-        // What is not released yet is only taken where it is spoken of.
+        // A pre-release only matches constraints that mention a pre-release.
         let is_released =
             version.before.is_empty() || all.iter().any(|demand| !demand.version.before.is_empty());
         is_met |= is_released && all.iter().all(|demand| demand.is_met(version));
@@ -147,7 +147,7 @@ pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String
     Ok(is_met)
 }
 
-/// Demands that all must be met, with commas or blanks between them; `1.2 - 2` is a range.
+/// Parses constraints that must all hold, separated by commas or spaces. `1.2 - 2` is a range.
 fn demands_of(text: &str) -> Option<Vec<Demand>> {
     let spaced = text.replace(',', " ");
     let mut words: Vec<&str> = spaced.split_whitespace().collect();
@@ -184,7 +184,7 @@ impl Demand {
 
     fn is_met(&self, version: &Version) -> bool {
         let (order, written) = (version.order(&self.version), self.written);
-        // Of `1.2` only the numbers that are written count.
+        // Only the numbers that the constraint specifies are compared.
         let prefix = version.numbers[..written].cmp(&self.version.numbers[..written]);
         let order_written = if written == 3 { order } else { prefix };
         let same = |numbers: usize| version.numbers[..numbers] == self.version.numbers[..numbers];
@@ -196,7 +196,7 @@ impl Demand {
             ">=" | "=>" => order.is_ge(),
             "<=" | "=<" => order_written.is_le(),
             "~" | "~>" => order.is_ge() && same(written.min(2)),
-            // The first number that is not 0 stays.
+            // `^` pins the first non-zero number.
             _ => {
                 let first = self.version.numbers.iter().position(|number| *number > 0);
                 order.is_ge() && same(first.map_or(3, |first| first + 1).min(written))
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_meet_demands() {
+    fn checks_version_constraints() {
         for (demands, version, expected) in [
             ("1.2.3", "1.2.3", true),
             ("1.2", "1.2.9", true),

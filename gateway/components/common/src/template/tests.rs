@@ -13,7 +13,7 @@ fn run(template: &str) -> Result<String, String> {
 }
 
 #[test]
-fn templates_become_what_go_makes_of_them() {
+fn output_matches_go() {
     for (template, expected) in [
         ("plain", "plain"),
         ("{{ .app }} doki", "loki doki"),
@@ -84,7 +84,7 @@ fn templates_become_what_go_makes_of_them() {
     ] {
         assert_eq!(run(template).as_deref(), Ok(expected), "{template}");
     }
-    // The hash of nothing is in the standard.
+    // The standard SHA3-256 test vector for empty input.
     assert_eq!(
         run("{{ Hash \"\" \"\" }}").unwrap(),
         "a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a"
@@ -92,19 +92,19 @@ fn templates_become_what_go_makes_of_them() {
 }
 
 #[test]
-fn what_is_no_template_is_refused_with_words() {
+fn rejects_invalid_templates() {
     for (template, words) in [
         ("{{ .app", "not closed"),
         (
             "{{ nofunction .app }}",
-            "function \"nofunction\" is not known",
+            "function \"nofunction\" not defined",
         ),
         ("{{ if .app }}x", "has no {{end}}"),
-        ("{{ end }}", "nothing to end"),
+        ("{{ end }}", "unexpected {{end}}"),
         ("{{ \"a }}", "quote"),
         ("{{ $x }}", "$x is not defined"),
         ("{{ (.app }}", "expected )"),
-        ("{{ .app | }}", "ends too early"),
+        ("{{ .app | }}", "missing command"),
         ("{{ template x }}", "needs a name in quotes"),
         (
             "{{ if .app }}{{ define \"x\" }}{{ end }}{{ end }}",
@@ -129,9 +129,9 @@ fn what_is_no_template_is_refused_with_words() {
     assert!(run("{{ index .app 9 }}").is_err());
 }
 
-/// Most of these are what the tests and pages of Sprig say.
+/// Most cases come from Sprig's tests and documentation.
 #[test]
-fn functions_make_what_those_of_sprig_make() {
+fn functions_match_sprig() {
     for (template, expected) in [
         // Dictionaries.
         (
@@ -328,7 +328,7 @@ fn functions_make_what_those_of_sprig_make() {
 }
 
 #[test]
-fn templates_use_each_other() {
+fn calls_named_templates() {
     for (template, expected) in [
         (
             "{{ define \"t\" }}<{{ . }}{{ $ }}>{{ end }}{{ template \"t\" .app }}{{ template \"t\" }}",

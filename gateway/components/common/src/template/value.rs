@@ -1,4 +1,4 @@
-//! What templates reckon with: Go's values, as far as templates can have them.
+//! The subset of Go values that templates can hold.
 
 use std::{
     cell::RefCell,
@@ -14,18 +14,18 @@ use syntax::go::{self, Argument};
 use super::semver::Version;
 use crate::time::Layout;
 
-/// Lists and maps within each other that a template may make: what goes through them goes down with them.
+/// Maximum nesting of lists and maps, which bounds recursion over values.
 const DEPTH_MAX: u8 = 200;
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Datum {
-    /// There is none: Go's `nil`.
+    /// Go's `nil`.
     Missing,
     Bool(bool),
-    /// Go's `int`, as numbers in a template are.
+    /// Go's `int`, the type of integer literals.
     Int(i64),
-    /// Go's `int64`, as Sprig calculates.
+    /// Go's `int64`, the result type of Sprig's arithmetic.
     Long(i64),
     Float(f64),
     Text(String),
@@ -35,17 +35,17 @@ pub enum Datum {
     Version(Rc<Version>),
 }
 
-/// A list, which never changes.
+/// An immutable list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct List {
     items: Rc<[Datum]>,
-    /// Go's name for its type.
+    /// The Go type name.
     kind: &'static str,
     depth: u8,
 }
 
-/// Values by name. Who holds a map sees what `set` makes of it; one that is put into another value is a
-/// copy, so that none can contain itself.
+/// A shared, mutable map. It is copied when stored inside another value, so that cycles are
+/// impossible.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Map(Rc<RefCell<Members>>);
 
@@ -58,10 +58,10 @@ struct Members {
 const ANY_LIST: &str = "[]interface {}";
 
 impl Datum {
-    /// A list of any values.
+    /// Creates a `[]interface {}`.
     ///
     /// # Errors
-    /// If there are too many lists and maps within each other.
+    /// Fails if the nesting is too deep.
     pub(super) fn list(items: impl IntoIterator<Item = Self>) -> Result<Self, String> {
         let items: Rc<[Self]> = items.into_iter().map(Self::into_inner).collect();
         let depth = items.iter().map(Self::depth).max().unwrap_or(0) + 1;
@@ -72,7 +72,7 @@ impl Datum {
         }
     }
 
-    /// A list of texts.
+    /// Creates a `[]string`.
     pub fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let items = texts.into_iter().map(|text| Self::Text(text.into()));
         Self::List(List {
@@ -82,7 +82,7 @@ impl Datum {
         })
     }
 
-    /// A list of whole numbers.
+    /// Creates an `[]int`.
     pub(super) fn ints(numbers: impl IntoIterator<Item = i64>) -> Self {
         Self::List(List {
             items: numbers.into_iter().map(Self::Int).collect(),
@@ -91,10 +91,10 @@ impl Datum {
         })
     }
 
-    /// A map.
+    /// Creates a map.
     ///
     /// # Errors
-    /// As `list`.
+    /// Fails if the nesting is too deep.
     pub fn map(members: impl IntoIterator<Item = (String, Self)>) -> Result<Self, String> {
         let map = Map(Rc::default());
         for (name, value) in members {
@@ -111,7 +111,7 @@ impl Datum {
         }
     }
 
-    /// The same as a part of another value.
+    /// Prepares the value for storage in another value by copying maps.
     fn into_inner(self) -> Self {
         match self {
             Self::Map(map) => Self::Map(map.copied()),
@@ -119,7 +119,7 @@ impl Datum {
         }
     }
 
-    /// Whether it counts as true.
+    /// Whether the value is truthy.
     pub(super) fn is_true(&self) -> bool {
         match self {
             Self::Missing => false,
@@ -133,7 +133,7 @@ impl Datum {
         }
     }
 
-    /// As `%v` shows it.
+    /// Formats like `%v`.
     pub(super) fn shown(&self) -> String {
         match self {
             Self::Text(text) => text.clone(),
@@ -143,7 +143,7 @@ impl Datum {
         }
     }
 
-    /// For Go's verbs.
+    /// Converts to an argument for Go-style formatting.
     pub(super) fn argument(&self) -> Argument {
         let named =
             |text: String| Argument::Named(self.type_name(), Box::new(Argument::Text(text)));
@@ -172,7 +172,7 @@ impl Datum {
         }
     }
 
-    /// The name of its type, as `%T` shows it.
+    /// The Go type name, as printed by `%T`.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Missing => "<nil>",
@@ -188,7 +188,7 @@ impl Datum {
         }
     }
 
-    /// What kind of type that is.
+    /// The name of the `reflect.Kind`.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Missing => "invalid",
@@ -204,10 +204,10 @@ impl Datum {
         Err(format!("expected {what}; got {}", self.type_name()))
     }
 
-    /// Where only a text is taken.
+    /// Returns the string.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails for other types.
     pub(super) fn text(&self) -> Result<&str, String> {
         match self {
             Self::Text(text) => Ok(text),
@@ -215,23 +215,23 @@ impl Datum {
         }
     }
 
-    /// Where only a whole number is taken.
+    /// Returns the integer.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails for other types.
     pub(super) fn int(&self) -> Result<i64, String> {
         match self {
             Self::Int(number) | Self::Long(number) => Ok(*number),
-            #[expect(clippy::cast_possible_truncation, reason = "it is a whole number")]
+            #[expect(clippy::cast_possible_truncation, reason = "the value is integral")]
             Self::Float(number) if number.fract() == 0.0 => Ok(*number as i64),
             other => other.expected("int"),
         }
     }
 
-    /// Where only a list is taken.
+    /// Returns the list's items.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails for other types.
     pub(super) fn items(&self) -> Result<&[Self], String> {
         match self {
             Self::List(list) => Ok(&list.items),
@@ -239,10 +239,10 @@ impl Datum {
         }
     }
 
-    /// Where only a map is taken.
+    /// Returns the map.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails for other types.
     pub(super) fn members(&self) -> Result<&Map, String> {
         match self {
             Self::Map(map) => Ok(map),
@@ -250,15 +250,15 @@ impl Datum {
         }
     }
 
-    /// A whole number, made of whatever it is; 0 of what is none.
+    /// Coerces to an integer, or 0 if that is impossible.
     pub(super) fn to_int(&self) -> i64 {
         match self {
             Self::Int(number) | Self::Long(number) => *number,
-            #[expect(clippy::cast_possible_truncation, reason = "as Go converts it")]
+            #[expect(clippy::cast_possible_truncation, reason = "matches Go's conversion")]
             Self::Float(number) => *number as i64,
             Self::Bool(is_true) => i64::from(*is_true),
             Self::Text(text) => {
-                // What is behind a point is left out, if it is digits.
+                // A fractional part is truncated.
                 let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
                 let is_number = rest.bytes().all(|byte| byte.is_ascii_digit());
                 let whole = if whole.is_empty() { "0" } else { whole };
@@ -271,20 +271,20 @@ impl Datum {
         }
     }
 
-    /// A number, made of whatever it is; 0 of what is none.
+    /// Coerces to a float, or 0 if that is impossible.
     pub(super) fn to_float(&self) -> f64 {
         match self {
             Self::Float(number) => *number,
             Self::Text(text) => text.parse().unwrap_or(0.0),
-            #[expect(clippy::cast_precision_loss, reason = "as Go converts it")]
+            #[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
             other => other.to_int() as f64,
         }
     }
 
-    /// Which of two basic values of the same kind comes first.
+    /// Compares two basic values of the same kind.
     ///
     /// # Errors
-    /// If they are of different kinds.
+    /// Fails if the kinds differ.
     pub(super) fn compare(&self, other: &Self) -> Result<Ordering, String> {
         match (self, other) {
             (Self::Int(one) | Self::Long(one), Self::Int(two) | Self::Long(two)) => {
@@ -303,10 +303,10 @@ impl Datum {
         }
     }
 
-    /// A field of it, or what a method of it gives.
+    /// Reads a field or calls a method.
     ///
     /// # Errors
-    /// If it has neither.
+    /// Fails if the type has neither.
     pub(super) fn field(&self, name: &str, given: &[Self]) -> Result<Self, String> {
         let found = match (self, given) {
             (Self::Missing, []) => Some(Self::Missing),
@@ -320,11 +320,11 @@ impl Datum {
 }
 
 fn too_deep() -> String {
-    format!("there are more than {DEPTH_MAX} lists and maps within each other")
+    format!("lists and maps are nested more than {DEPTH_MAX} levels deep")
 }
 
 impl Map {
-    /// The value of a name, if there is one.
+    /// Returns the value for `name`.
     pub(super) fn get(&self, name: &str) -> Option<Datum> {
         self.0
             .borrow()
@@ -334,10 +334,10 @@ impl Map {
             .map(Datum::into_inner)
     }
 
-    /// Sets a value, for all who hold this map.
+    /// Sets a value, visible through every handle to this map.
     ///
     /// # Errors
-    /// As `list`.
+    /// Fails if the nesting is too deep.
     pub(super) fn set(&self, name: String, value: Datum) -> Result<(), String> {
         let value = value.into_inner();
         let depth = value.depth() + 1;
@@ -350,7 +350,7 @@ impl Map {
         Ok(())
     }
 
-    /// Takes a value away, for all who hold this map.
+    /// Removes a value, visible through every handle to this map.
     pub(super) fn unset(&self, name: &str) {
         self.0.borrow_mut().all.remove(name);
     }
@@ -363,7 +363,7 @@ impl Map {
         self.0.borrow().all.len()
     }
 
-    /// All names and values, in the order of the names.
+    /// Returns all entries, sorted by name.
     pub(super) fn all(&self) -> Vec<(String, Datum)> {
         let members = self.0.borrow();
         let members = members.all.iter();
@@ -372,13 +372,13 @@ impl Map {
             .collect()
     }
 
-    /// A map of its own with the same members.
+    /// Returns an independent copy.
     pub(super) fn copied(&self) -> Self {
         Self(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 }
 
-/// A whole number as Go reads it in a source: `10`, `0x1f`, `0b1`, `0o7`, `017`, `1_000`.
+/// Parses a Go integer literal: `10`, `0x1f`, `0b1`, `0o7`, `017`, `1_000`.
 pub(super) fn whole_number(text: &str) -> Option<i64> {
     let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
@@ -400,12 +400,12 @@ pub(super) fn whole_number(text: &str) -> Option<i64> {
     i64::from_str_radix(&format!("{sign}{}", digits.replace('_', "")), base).ok()
 }
 
-/// A time as Go prints it.
+/// Formats a time like Go's `Time.String`.
 fn shown_time(time: &Zoned) -> String {
     Layout::new("2006-01-02 15:04:05.999999999 -0700 MST").format(time)
 }
 
-/// What a method of a time gives, if it has it.
+/// Calls a `time.Time` method. Returns `None` for an unknown method.
 fn of_time(time: &Zoned, name: &str, given: &[Datum]) -> Result<Option<Datum>, String> {
     let in_zone = |zone| Datum::Time(Box::new(time.with_time_zone(zone)));
     Ok(Some(match (name, given) {
@@ -432,14 +432,14 @@ fn of_time(time: &Zoned, name: &str, given: &[Datum]) -> Result<Option<Datum>, S
     }))
 }
 
-/// Values as they are named in errors.
+/// Formats values for error messages.
 impl fmt::Display for Datum {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.shown())
     }
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");

@@ -1,4 +1,4 @@
-//! Times into texts, by a layout.
+//! Formats times with a Go layout.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use jiff::Zoned;
 use super::{LONG_DAYS, LONG_MONTHS, Layout, Part};
 
 impl Layout {
-    /// A time as the layout has it.
+    /// Formats `time` with this layout.
     pub fn format(&self, time: &Zoned) -> String {
         let mut out = String::new();
         for part in &self.parts {
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_go_writes_them() {
+    fn formats_like_go() {
         let time: Zoned = "2009-02-04T21:00:57.0123456+01:00[+01:00]".parse().unwrap();
         for (layout, expected) in [
             ("Mon Jan _2 15:04:05 2006", "Wed Feb  4 21:00:57 2009"),

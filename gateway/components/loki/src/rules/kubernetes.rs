@@ -1,9 +1,10 @@
-//! Writes the rules of `PrometheusRule` resources of a Kubernetes cluster to Loki's ruler, and removes those that are
-//! gone.
+//! Syncs the `PrometheusRule` resources of a Kubernetes cluster to Loki's ruler, and deletes rules
+//! whose resource is gone.
 //!
-//! It asks the cluster that Corten runs in, or the one of the file that `KUBECONFIG` names. Of the nodes of a
-//! cluster one writes. A resource that cannot be used costs nothing but its own changes: its last rules stay.
-//! Resources with rules for logs need a label that `rule_selector` tells from others.
+//! It connects to the cluster that Corten runs in, or uses the file named by `KUBECONFIG`. In a
+//! Corten cluster, only one node syncs. If a resource is invalid, its last valid rules stay in
+//! place and other resources are unaffected. Use `rule_selector` to tell resources with LogQL rules
+//! from those with PromQL rules.
 //!
 //! ```alloy
 //! loki.rules.kubernetes "default" {
@@ -16,23 +17,23 @@ use std::time::Duration;
 
 use common::ruler::{self, Database, Language, Naming, Ruler};
 
-/// The component.
+/// The `loki.rules.kubernetes` component.
 pub type Component = Ruler<Loki>;
 
-/// Where rules are written, and which.
+/// Arguments of `loki.rules.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     #[squash]
     common: ruler::Arguments,
-    /// What the names of Loki's namespaces begin with. Deployments with different rules need different ones: each
-    /// removes what it does not know.
+    /// Prefix of the ruler namespaces that this component manages. Deployments with different rules
+    /// need different prefixes, because each deletes unknown rules under its prefix.
     #[attr(default = "alloy")]
     loki_namespace_prefix: String,
-    /// What stands between the parts of the names.
+    /// Separator between the parts of a ruler namespace name.
     #[attr(default = "-")]
     loki_namespace_separator: String,
-    /// How often Loki is asked for its rules, which others may have changed.
+    /// How often to resync with Loki, to revert changes made by others.
     #[attr(default = "30s")]
     sync_interval: Duration,
 }

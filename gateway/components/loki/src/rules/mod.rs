@@ -1,3 +1,3 @@
-//! Components that write rules.
+//! The `loki.rules.*` components.
 
 pub mod kubernetes;

@@ -1,22 +1,22 @@
-//! Finds secrets in lines.
+//! Detects secrets in log lines.
 
 use regex::{Regex, RegexSet, RegexSetBuilder};
 use tokio::time::Instant;
 
 use super::rules::{Exception, Rule, Rules, Target};
 
-/// What whoever wrote a line can say of it: there is none in it.
+/// A line that contains this marker is exempt from redaction.
 const ALLOWED: &str = "gitleaks:allow";
 
-/// Looks for what rules describe.
+/// Matches lines against rules.
 pub(super) struct Detector {
     rules: Rules,
-    /// All words that rules want, and the rule of each.
+    /// The keywords of all rules. `owners` maps each keyword to its rule.
     keywords: RegexSet,
     owners: Vec<usize>,
 }
 
-/// A secret.
+/// A detected secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) rule: String,
@@ -34,13 +34,13 @@ impl Detector {
         let mut keywords = RegexSetBuilder::new(words);
         let keywords = keywords.case_insensitive(true).unicode(!is_ascii).build();
         Ok(Self {
-            keywords: keywords.map_err(|error| format!("the keywords of rules: {error}"))?,
+            keywords: keywords.map_err(|error| format!("invalid rule keywords: {error}"))?,
             owners,
             rules,
         })
     }
 
-    /// The secrets in a line, the longest first, and whether there was no time for all rules.
+    /// Returns the secrets in a line, longest first, and whether the deadline cut the scan short.
     pub(super) fn find(&self, line: &str, deadline: Option<Instant>) -> (Vec<Finding>, bool) {
         let mut is_wanted: Vec<bool> = self.rules.rules.iter().map(Rule::wants_any).collect();
         for word in self.keywords.matches(line) {
@@ -86,7 +86,7 @@ impl Detector {
     }
 }
 
-/// All that a pattern matches in a line, each with the part that is the secret.
+/// Returns each match together with its secret part.
 fn matches<'l>(
     regex: &Regex,
     group: usize,
@@ -106,8 +106,8 @@ fn matches<'l>(
     })
 }
 
-/// The longest first, so that none is torn by another that is a part of it. What a general rule finds is another's, if
-/// one knows better.
+/// Sorts longest first, so that redacting a substring cannot break a longer secret. Drops generic
+/// findings that a specific rule also covers.
 fn sort(findings: Vec<Finding>) -> Vec<Finding> {
     let is_general = |finding: &Finding| finding.rule.to_lowercase().contains("generic");
     let is_better = |finding: &Finding| {
@@ -122,7 +122,7 @@ fn sort(findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 impl Rule {
-    /// Whether it looks at each line.
+    /// Whether the rule has no keywords and so applies to every line.
     fn wants_any(&self) -> bool {
         self.keywords.is_empty()
     }
@@ -145,7 +145,7 @@ impl Exception {
     }
 }
 
-/// Shannon's entropy of a text, in bits for each byte.
+/// Shannon entropy in bits per byte.
 fn entropy(text: &str) -> f64 {
     let mut counts = [0_u32; 256];
     for byte in text.bytes() {
@@ -161,7 +161,7 @@ fn entropy(text: &str) -> f64 {
 mod tests {
     use super::{super::rules::built_in, *};
 
-    /// Secrets are put together here, so that nobody takes this file for one that leaks some.
+    /// Test secrets are assembled at run time so that secret scanners ignore this file.
     fn found(line: &str) -> Vec<(String, String)> {
         let detector = Detector::new(built_in()).unwrap();
         let (findings, is_late) = detector.find(line, None);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn known_secrets_are_found_in_lines() {
+    fn detects_known_secrets() {
         let random = "k3Jd8fLq0Zx7Vb2Nm5Rt9Yw1Ps4Hg6Uc8Ea3T0";
         for (rule, before, secret, behind) in [
             (
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_secret_stays() {
+    fn ignores_false_positives() {
         let key = format!("AKIA{}", "Z7QWERTY2B3C4D5F");
         for line in [
             "user logs in with api_key=${API_KEY}",
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn disorder_is_measured_in_bits() {
+    fn entropy_is_in_bits_per_byte() {
         assert_eq!(entropy("aaaa"), 0.0);
         assert_eq!(entropy("abab"), 1.0);
         assert_eq!(entropy("abcdefgh"), 3.0);

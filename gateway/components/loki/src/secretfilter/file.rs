@@ -1,4 +1,4 @@
-//! Rules that somebody gives in a file, in the form of gitleaks.
+//! Loads Gitleaks configuration files.
 
 use std::{path::Path, sync::Arc};
 
@@ -7,10 +7,10 @@ use toml::{Table, Value};
 
 use super::rules::{Exception, Lazy, Rule, Rules, Target, built_in};
 
-/// Files that may stand on each other, as in gitleaks.
+/// Maximum depth of `extend.path`, as in Gitleaks.
 const DEPTH_MAX: usize = 2;
 
-// Names are written in any case, so they are read in small letters.
+// Keys are case-insensitive, so they are lowercased before deserializing.
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -62,10 +62,10 @@ struct Allowlist {
     stopwords: Vec<String>,
 }
 
-/// The rules in a file, with those that it builds on.
+/// Loads a file's rules, including those it extends.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if a file is unreadable or invalid.
 pub(super) fn read(path: &str) -> Result<Rules, String> {
     read_at(Path::new(path), 0)
 }
@@ -73,8 +73,8 @@ pub(super) fn read(path: &str) -> Result<Rules, String> {
 fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
     let name = path.display();
     let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("cannot read {name}: {error}"))?;
-    // Without the line itself: who reads what is wrong need not be allowed to read the file.
+    let text = text.map_err(|error| format!("failed to read {name}: {error}"))?;
+    // Do not quote the line: whoever sees the error may not be allowed to read the file.
     let failed = |error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map(|before| format!("line {}: ", before.matches('\n').count() + 1));
@@ -84,21 +84,21 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
     let file: File = small(Value::Table(table)).try_into().map_err(failed)?;
     if file.extend.usedefault && !file.extend.path.is_empty() {
         return Err(format!(
-            "{name}: extend has path and useDefault, keep one of them"
+            "{name}: extend.path and extend.useDefault are mutually exclusive; set only one"
         ));
     }
     let base = match file.extend.path.as_str() {
         _ if file.extend.usedefault => built_in(),
         "" => Rules::default(),
         _ if depth >= DEPTH_MAX => {
-            return Err(format!("{name}: too many files stand on each other"));
+            return Err(format!("{name}: extend.path is nested too deeply"));
         }
         other => read_at(Path::new(other), depth + 1)?,
     };
     file.on(base).map_err(|why| format!("{name}: {why}"))
 }
 
-/// A value whose names are in small letters.
+/// Lowercases all table keys.
 fn small(value: Value) -> Value {
     match value {
         Value::Table(table) => {
@@ -112,7 +112,7 @@ fn small(value: Value) -> Value {
 }
 
 impl File {
-    /// These rules on others. One that has the name of another changes that.
+    /// Applies this file on top of `rules`. A rule with an existing ID modifies that rule.
     fn on(self, mut rules: Rules) -> Result<Rules, String> {
         let disabled = self.extend.disabledrules;
         rules.rules.retain(|rule| !disabled.contains(&rule.name));
@@ -123,7 +123,9 @@ impl File {
             match rules.rules.iter_mut().find(|known| known.name == rule.name) {
                 Some(known) => known.change(rule),
                 None if rule.pattern.is_none() => {
-                    tracing::warn!("the rule {name:?} has no regex and finds nothing in log lines");
+                    tracing::warn!(
+                        "ignoring rule {name:?}: it has no regex that applies to log lines"
+                    );
                 }
                 None => rules.rules.push(rule),
             }
@@ -141,7 +143,7 @@ impl File {
             for target in targets {
                 let rule = rules.rules.iter_mut().find(|rule| rule.name == target);
                 let rule = rule
-                    .ok_or_else(|| format!("an allowlist is for {target:?}, which is no rule"))?;
+                    .ok_or_else(|| format!("an allowlist targets the unknown rule {target:?}"))?;
                 rule.exceptions.push(exception.clone());
             }
         }
@@ -152,11 +154,11 @@ impl File {
 impl RuleTable {
     fn rule(self) -> Result<Rule, String> {
         if self.id.trim().is_empty() {
-            return Err("it has no id".to_owned());
+            return Err("the rule has no id".to_owned());
         }
         let pattern = match self.regex.as_str() {
             "" => None,
-            // A line of a log is in no file, so it is never in the right one.
+            // Log lines have no path, so a rule with a path never matches.
             _ if !self.path.is_empty() => None,
             pattern => Some(Arc::new(Lazy::new(pattern)?)),
         };
@@ -183,7 +185,7 @@ impl RuleTable {
 }
 
 impl Rule {
-    /// Takes over what another says.
+    /// Merges `other` into this rule.
     fn change(&mut self, other: Self) {
         if other.pattern.is_some() {
             self.pattern = other.pattern;
@@ -201,14 +203,14 @@ impl Rule {
 }
 
 impl Allowlist {
-    /// What it makes no secret; nothing if it only speaks of files.
+    /// Converts the allowlist. Returns `None` if it only applies to paths or commits.
     fn exception(self) -> Result<Option<Exception>, String> {
         let needs_all = match self.condition.to_uppercase().as_str() {
             "" | "OR" | "||" => false,
             "AND" | "&&" => true,
             other => {
                 return Err(format!(
-                    "an allowlist has the condition {other:?}: use AND or OR"
+                    "invalid allowlist condition {other:?}: use AND or OR"
                 ));
             }
         };
@@ -218,9 +220,7 @@ impl Allowlist {
             "line" => Target::Line,
             other => {
                 let known = "use \"secret\", \"match\" or \"line\"";
-                return Err(format!(
-                    "an allowlist has the regexTarget {other:?}: {known}"
-                ));
+                return Err(format!("invalid allowlist regexTarget {other:?}: {known}"));
             }
         };
         let speaks_of_files = !self.commits.is_empty() || !self.paths.is_empty();
@@ -267,7 +267,7 @@ mod tests {
     ";
 
     #[test]
-    fn rules_of_a_file_stand_alone_or_on_those_that_are_built_in() {
+    fn file_replaces_or_extends_built_in_rules() {
         let line = format!("secret_tok_a1b2c3d4 AKIA{}", "Z7QWERTY2B3C4D5F");
         assert_eq!(names(OWN, &line), ["own"]);
         let more = format!("[extend]\nuseDefault = true\n{OWN}");
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_allowed_stays() {
+    fn allowlists_suppress_findings() {
         let line = "id=secret_tok_a1b2c3d4 x";
         for list in [
             "[[rules.allowlists]]\nregexTarget = 'match'\nregexes = ['d4$']",
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_said() {
+    fn rejects_invalid_files() {
         for (text, part) in [
             ("rules = 1", "rules"),
             ("[[rules]]\nregex = 'a'", "no id"),
@@ -305,7 +305,7 @@ mod tests {
             ),
             (
                 "[[allowlists]]\ntargetRules = ['a']\nregexes = ['a']",
-                "no rule",
+                "unknown rule",
             ),
             ("[allowlist]\ndescription = 'a'", "empty"),
             ("[extend]\npath = '/nonexistent'", "/nonexistent"),

@@ -1,4 +1,4 @@
-//! What is looked for: the rules that are built in, in the form that all have.
+//! The rule model and the built-in rules.
 
 use std::{
     fmt,
@@ -8,77 +8,77 @@ use std::{
 use engine::relabel::search;
 use regex::Regex;
 
-/// Rules, and what no rule takes for a secret.
+/// A set of rules with global allowlists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
     pub(super) rules: Vec<Rule>,
     pub(super) exceptions: Vec<Arc<Exception>>,
 }
 
-/// What a kind of secret looks like.
+/// Describes one kind of secret.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rule {
     pub(super) name: String,
-    /// Nothing where only the name of a file says it.
+    /// `None` for rules that only match by file path.
     pub(super) pattern: Option<Arc<Lazy>>,
-    /// The part of the pattern that is the secret; 0 is the first that has something.
+    /// The capture group of the secret. 0 selects the first non-empty group.
     pub(super) group: usize,
-    /// The disorder that it must have at least, in bits for each byte; 0 is any.
+    /// Minimum entropy in bits per byte. 0 disables the check.
     pub(super) entropy: f64,
-    /// Words of which a line must have one; none is any line.
+    /// A line must contain one of these. If empty, all lines are scanned.
     pub(super) keywords: Vec<String>,
     pub(super) exceptions: Vec<Arc<Exception>>,
-    /// Rules that must find something in the same line.
+    /// Rules that must also match the same line.
     pub(super) needs: Vec<String>,
-    /// Whether it only serves others.
+    /// Whether the rule only serves as a requirement of other rules.
     pub(super) is_silent: bool,
 }
 
-/// What is no secret.
+/// An allowlist.
 #[derive(Debug, Default)]
 pub(super) struct Exception {
     pub(super) target: Target,
     pub(super) patterns: Vec<Lazy>,
     pub(super) words: Option<Lazy>,
-    /// Whether both must be so.
+    /// Whether both a pattern and a stop word must match.
     pub(super) needs_all: bool,
 }
 
-/// What a pattern of an exception is for.
+/// The text that an allowlist's patterns are matched against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Target {
     /// The secret.
     #[default]
     Secret,
-    /// All that matched.
+    /// The whole match.
     Match,
     /// The whole line.
     Line,
 }
 
-/// A pattern that is compiled when it is first needed: of some two hundred a log has a handful.
+/// A lazily compiled regex. Most logs trigger only a few of the 200 or so rules.
 pub(super) struct Lazy {
     source: String,
     regex: OnceLock<Option<Regex>>,
 }
 
-/// The rules that are built in, in a table of their own.
+/// The built-in rules.
 const TABLE: &str = include_str!("rules.txt");
 
-/// Words of which one in a text says that it is no secret.
+/// Stop words. A match that contains one is not a secret.
 const WORDS: &str = include_str!("words.txt");
 
-/// What stands in the table for an assignment: a name with something in it, and a sign behind which the value begins.
+/// The regex around a key name for the table's assignment shorthand.
 const ASSIGNMENT: [&str; 2] = [
     r"(?i)[\w.-]{0,50}?(?:",
     r#")(?:[ \t\w.-]{0,20})[\s'"]{0,3}(?:=|>|:{1,3}=|\|\||:|=>|\?=|,)[\x60'"\s=]{0,5}"#,
 ];
 
-/// What stands behind a value.
+/// The regex for the delimiter after a value.
 const END: &str = r#"(?:[\x60'"\s;]|\\[nr]|$)"#;
 
 impl Lazy {
-    /// A pattern that is known to be one.
+    /// Wraps a pattern that is known to be valid.
     fn known(source: String) -> Self {
         Self {
             source,
@@ -86,7 +86,7 @@ impl Lazy {
         }
     }
 
-    /// A pattern that somebody wrote.
+    /// Compiles a user-supplied pattern immediately.
     pub(super) fn new(source: &str) -> Result<Self, String> {
         let regex = search(source).map_err(|why| format!("{source:?}: {why}"))?;
         Ok(Self {
@@ -95,7 +95,7 @@ impl Lazy {
         })
     }
 
-    /// One of these words, in small letters.
+    /// Matches any of `words`, lowercased.
     pub(super) fn words<'w>(words: impl IntoIterator<Item = &'w str>) -> Self {
         let words = words.into_iter();
         let words = words.map(|word| regex::escape(&word.to_lowercase()));
@@ -122,7 +122,7 @@ impl fmt::Debug for Lazy {
     }
 }
 
-/// The rules that are built in. Their patterns are compiled once for all.
+/// Returns the built-in rules. All components share their compiled patterns.
 pub(super) fn built_in() -> Rules {
     static RULES: LazyLock<Rules> = LazyLock::new(|| parse(TABLE));
     RULES.clone()
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_pattern_of_the_table_is_one() {
+    fn built_in_patterns_compile() {
         let Rules { rules, exceptions } = built_in();
         assert!(rules.len() > 200, "{}", rules.len());
         let own = rules.iter().flat_map(|rule| &rule.exceptions);

@@ -1,8 +1,7 @@
-//! Writes what arrives to the log or to a console, for a person to read.
+//! Writes incoming telemetry to Corten's log, the console or files, for debugging.
 //!
-//! It shows and forgets: what it was given counts as delivered once it is written, and it has no
-//! queue in which anything could wait. What cannot be written is dropped and counted; the client
-//! hears nothing of it, for a console is nobody's backend. At `basic` verbosity the telemetry is
+//! The exporter has no queue. Data counts as delivered once it is written. If it cannot be written,
+//! it is dropped and counted, and the client gets no error. At `basic` verbosity, telemetry is
 //! counted without being decoded.
 //!
 //! ```alloy
@@ -35,59 +34,60 @@ use protos::Signal;
 use self::{outputs::Outputs, sampler::Sampler};
 use super::super::DebugMetrics;
 
-/// Above this many bytes a request is not shown to people who watch, only counted: nobody reads that
-/// much, and its text is several times as long.
+/// Larger requests are only counted in live debugging, since their text would be several times this
+/// size.
 const DESCRIBED_BYTES_MAX: u64 = 1 << 20;
 
-/// A request in words, as at `detailed` verbosity.
+/// Formats a request for live debugging, as at `detailed` verbosity.
 pub fn describe(otlp: &Otlp) -> String {
     let (signal, items, length) = (otlp.signal(), otlp.items(), otlp.frame().plain_length);
     if length > DESCRIBED_BYTES_MAX {
-        return format!("{items} items of {signal} in {length} bytes: too large to be shown\n");
+        return format!("{items} items of {signal} in {length} bytes: too large to display\n");
     }
     let text = otlp
         .bytes()
         .map_err(|error| error.to_string())
         .and_then(|body| detailed::text(signal, &body).map_err(|error| error.to_string()));
     text.unwrap_or_else(|error| {
-        format!("{items} items of {signal} that cannot be shown: {error}\n")
+        format!("{items} items of {signal} that cannot be displayed: {error}\n")
     })
 }
 
-/// How much is shown, how often and where.
+/// Arguments of `otelcol.exporter.debug`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Where to write when `use_internal_logger` is `false`: `stdout`, `stderr` or paths of files,
-    /// which are appended to. Only `stdout` when empty.
+    /// Where to write if `use_internal_logger` is `false`: `stdout`, `stderr` or paths of files to
+    /// append to. Defaults to `stdout`.
     #[attr(default)]
     pub output_paths: Vec<String>,
-    /// Messages of each kind that are written in each second, before sampling begins.
+    /// Number of messages of each kind to write per second before sampling starts.
     #[attr(default = 2)]
     pub sampling_initial: u64,
-    /// After those, every how-many-eth message of the same second is written; 0 is none.
+    /// After `sampling_initial` messages, every Nth message in the same second is written. 0 writes
+    /// no more.
     #[attr(default = 1)]
     pub sampling_thereafter: u64,
-    /// Whether to write to Corten's own log, which names the component.
+    /// Whether to write to Corten's own log, with the component ID.
     #[attr(default = true)]
     pub use_internal_logger: bool,
-    /// `basic` counts, `normal` adds a line for each item, `detailed` adds all that is in them.
+    /// `basic` writes counts, `normal` adds one line per item, and `detailed` writes every field.
     #[attr(default = "basic")]
     pub verbosity: String,
-    /// Metrics of the exporter about itself.
+    /// Configures the component's own metrics.
     #[block(default)]
     pub debug_metrics: DebugMetrics,
 }
 
-/// What others can refer to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs, metrics and traces.
+    /// Accepts logs, metrics and traces.
     #[attr]
     pub input: ConsumerHandle,
 }
 
-/// A writer of what arrives.
+/// The `otelcol.exporter.debug` component.
 pub struct Component {
     printer: Arc<Printer>,
     ctx: ComponentContext,
@@ -118,8 +118,8 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Shows a batch, and counts what became of it. One that cannot be shown is not tried again:
-    /// what is sent elsewhere at the same time must not wait for a console.
+    /// Writes a batch and records the outcome. Failures are not retried, so that a console cannot
+    /// hold up other destinations.
     async fn show(&self, batch: Batch) -> Result<Staged, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, items) = (otlp.signal(), otlp.items());
@@ -127,7 +127,7 @@ impl Component {
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let printer = self.printer.clone();
-        // Decoding takes its time, and a console may be slow to take what is written.
+        // Decoding is CPU-bound, and writing to a console can block.
         let shown = tokio::task::spawn_blocking(move || printer.print(signal, items, &body)).await;
         let shown = shown.unwrap_or_else(|error| Err(error.to_string()));
         let has_failed = self.is_failing.swap(shown.is_err(), Ordering::Relaxed);
@@ -157,7 +157,7 @@ impl Consumer for Component {
     }
 }
 
-/// How much is shown.
+/// The level of detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verbosity {
     Basic,
@@ -166,14 +166,14 @@ enum Verbosity {
 }
 
 impl Arguments {
-    /// In any case of letters, as in Alloy.
+    /// Parses `verbosity`, ignoring case as Alloy does.
     fn level(&self) -> Result<Verbosity, String> {
         match self.verbosity.to_ascii_lowercase().as_str() {
             "basic" => Ok(Verbosity::Basic),
             "normal" => Ok(Verbosity::Normal),
             "detailed" => Ok(Verbosity::Detailed),
             _ => Err(format!(
-                "must be \"basic\", \"normal\" or \"detailed\", and is {:?}",
+                "must be \"basic\", \"normal\" or \"detailed\", not {:?}",
                 self.verbosity
             )),
         }
@@ -190,12 +190,12 @@ impl Arguments {
     }
 }
 
-/// What turns telemetry into text.
+/// Formats and writes telemetry.
 struct Printer {
     component: Arc<str>,
     verbosity: Verbosity,
     sampler: Sampler,
-    /// None for Corten's own log.
+    /// `None` writes to Corten's own log.
     outputs: Option<Outputs>,
 }
 
@@ -224,7 +224,7 @@ impl Printer {
             Verbosity::Detailed => detailed::text(signal, body),
             _ => normal::text(signal, body),
         };
-        let text = text.map_err(|error| format!("cannot decode what arrived: {error}"))?;
+        let text = text.map_err(|error| format!("failed to decode the request: {error}"))?;
         let text = text.trim_end_matches('\n');
         match &self.outputs {
             Some(outputs) => outputs.write(text),
@@ -265,7 +265,7 @@ impl Printer {
     }
 }
 
-/// What is counted of a request.
+/// The counts of a request.
 struct Summary {
     signal: Signal,
     resources: u64,

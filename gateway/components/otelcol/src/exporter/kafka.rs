@@ -1,4 +1,8 @@
-//! Writes telemetry to topics of Kafka.
+//! Writes telemetry to Kafka topics.
+//!
+//! Each request becomes one Kafka record. By default, logs go to `otlp_logs`, metrics to
+//! `otlp_metrics` and traces to `otlp_spans`. Requests stay in a disk queue until a broker
+//! acknowledges them. Small requests are merged, up to `max_message_bytes`.
 //!
 //! ```alloy
 //! otelcol.exporter.kafka "default" {
@@ -40,182 +44,185 @@ use super::{
     blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue, ready},
 };
 
-/// Where and how to write.
+/// Arguments of `otelcol.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Needs no setting, but must be there: what is spoken is agreed on with each broker.
+    /// Required for compatibility with Alloy, but ignored: the protocol version is negotiated with
+    /// each broker.
     #[attr]
     protocol_version: String,
-    /// Brokers that are asked first, `host:port`; the others are found by them.
+    /// Bootstrap brokers, as `host:port`.
     #[attr(default = vec!["localhost:9092".to_owned()])]
     brokers: Vec<String>,
-    /// What we call ourselves, for the brokers' logs and quotas.
+    /// The client ID, which brokers use in logs and quotas.
     #[attr(default = "otel-collector")]
     client_id: String,
-    /// After which silence a connection is not used again.
+    /// How long a connection may be idle and still be reused.
     #[attr(default = "9m")]
     conn_idle_timeout: Duration,
-    /// How messages are written, where the signal's own block is missing.
+    /// Message encoding for signals that have no block of their own.
     #[attr(default)]
     encoding: String,
-    /// Headers of clients that become headers of records.
+    /// Client request headers to copy to record headers.
     #[attr(default)]
     include_metadata_keys: Vec<String>,
-    /// Whether logs of a resource stay together in one partition.
+    /// Whether to partition logs by their resource attributes.
     #[attr(default = false)]
     partition_logs_by_resource_attributes: bool,
-    /// Whether logs of a trace stay together in one partition.
+    /// Whether to partition logs by trace ID.
     #[attr(default = false)]
     partition_logs_by_trace_id: bool,
-    /// Whether metrics of a resource stay together in one partition.
+    /// Whether to partition metrics by their resource attributes.
     #[attr(default = false)]
     partition_metrics_by_resource_attributes: bool,
-    /// Whether spans of a trace stay together in one partition.
+    /// Whether to partition spans by trace ID.
     #[attr(default = false)]
     partition_traces_by_id: bool,
     /// Has no effect.
     #[attr(
         default = false,
-        unused = "names of brokers are looked up when they are connected to"
+        unused = "broker names are resolved on each connection"
     )]
     resolve_canonical_bootstrap_servers_only: bool,
-    /// How long one attempt may take.
+    /// Timeout of one attempt.
     #[attr(default = "5s")]
     timeout: Duration,
-    /// The topic of all signals, where the signal's own block is missing.
+    /// The topic for signals that have no block of their own.
     #[attr(default)]
     topic: String,
-    /// An attribute of resources that names their topic.
+    /// A resource attribute whose value selects the topic.
     #[attr(default)]
     topic_from_attribute: String,
-    /// How brokers know who we are.
+    /// Authentication with the brokers.
     #[block(default)]
     authentication: Authentication,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// Where logs go.
+    /// Topic and encoding for logs.
     #[block]
     logs: Option<SignalBlock>,
-    /// How it is found out which topics there are.
+    /// How cluster metadata is fetched.
     #[block]
     metadata: Option<Metadata>,
-    /// Where metrics go.
+    /// Topic and encoding for metrics.
     #[block]
     metrics: Option<SignalBlock>,
-    /// How records are written.
+    /// Producer settings.
     #[block(default)]
     producer: Producer,
-    /// Which partition a record goes to.
+    /// How records are assigned to partitions.
     #[block(default)]
     record_partitioner: RecordPartitioner,
-    /// What happens to requests that failed.
+    /// Configures retries of failed requests.
     #[block(default)]
     retry_on_failure: RetryOnFailure,
-    /// How requests wait.
+    /// Configures the exporter's queue.
     #[block(default)]
     sending_queue: SendingQueue,
-    /// Encryption. Without it there is none.
+    /// TLS settings. Without this block, connections are unencrypted.
     #[block]
     tls: Option<ClientTlsBlock>,
-    /// Where traces go.
+    /// Topic and encoding for traces.
     #[block]
     traces: Option<SignalBlock>,
 }
 
-/// Where telemetry of a signal goes.
+/// The topic and encoding for one signal.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct SignalBlock {
-    /// How messages are written: `otlp_proto` or `otlp_json`, and for logs also `raw`, which is nothing but the body of
-    /// each record.
+    /// Message encoding: `otlp_proto` or `otlp_json`. Logs also support `raw`, which writes only
+    /// the body of each log record.
     #[attr(default)]
     encoding: String,
-    /// A header of clients whose value is the key of records.
+    /// A client request header whose value becomes the record key.
     #[attr(default)]
     message_key_from_metadata_key: String,
-    /// The topic.
+    /// The topic to write to.
     #[attr(default)]
     topic: String,
-    /// A header of clients that names the topic.
+    /// A client request header whose value selects the topic.
     #[attr(default)]
     topic_from_metadata_key: String,
 }
 
-/// How records are written.
+/// Producer settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Producer {
-    /// Whether topics that are not there are made, if the cluster allows that.
+    /// Whether to create missing topics, if the cluster allows it.
     #[attr(default = true)]
     allow_auto_topic_creation: bool,
     /// `none`, `gzip`, `snappy`, `lz4` or `zstd`.
     #[attr(default = "none")]
     compression: String,
-    /// Records that go in one request.
+    /// Maximum number of records per produce request.
     #[attr(default = 10000)]
     flush_max_messages: u64,
     /// How long to wait for more records.
     #[attr(
         default = "10ms",
-        unused = "what waits for a broker is merged, and what does not is sent at once"
+        unused = "queued requests are merged, and others are sent immediately"
     )]
     linger: Duration,
-    /// The most bytes that are written at once.
+    /// Maximum size of one write to a broker.
     #[attr(
         default = 104857600,
-        unused = "a request has one record, or as many as flush_max_messages says"
+        unused = "produce requests are limited by flush_max_messages instead"
     )]
     max_broker_write_bytes: u64,
-    /// The most bytes of a record, before compression. Larger requests are cut.
+    /// Maximum record size before compression. Larger requests are split.
     #[attr(default = 1000000)]
     max_message_bytes: u64,
-    /// Who must have a record before it counts as written: `1` is the broker that leads the partition, `-1` all that
-    /// have it, and `0` nobody, so that records can be lost.
+    /// The acknowledgements required for a record to count as delivered: `-1` for all in-sync
+    /// replicas, `1` for the partition leader only, or `0` for none. With `1` or `0`, a broker
+    /// failure can lose records. Alloy's default is `1`.
     #[attr(default = 1)]
     required_acks: i64,
-    /// The level of compression.
+    /// Compression settings.
     #[block]
     compression_params: Option<CompressionParams>,
 }
 
-/// The level of compression.
+/// Compression settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct CompressionParams {
-    /// On the scale of `gzip` or `zstd`; 0 and -1 are the usual level.
+    /// The `gzip` or `zstd` compression level. 0 and -1 select the default level.
     #[attr(default = 0)]
     level: i64,
 }
 
-/// Which partition a record goes to.
+/// How records are assigned to partitions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RecordPartitioner {
-    /// Whether it is the one with the least under way.
+    /// Chooses the partition with the fewest records in flight.
     #[attr(default = false)]
     least_backup: bool,
-    /// Whether it is one after the other.
+    /// Cycles through the partitions.
     #[attr(default = false)]
     round_robin: bool,
-    /// Whether it is the one that the record's key says, which it is if nothing else is set.
+    /// Chooses the partition by hashing the record key. This is the default.
     #[block]
     sticky_key: Option<StickyKey>,
 }
 
-/// How a key says it.
+/// Partitioning by record key.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct StickyKey {
-    /// `sarama_compat`, as clients in Go do it, or `murmur2`, as those in Java do.
+    /// The hash function: `sarama_compat`, as in Go's Sarama client, or `murmur2`, as in the Java
+    /// client.
     #[attr(default = "sarama_compat")]
     hasher: HasherName,
 }
 
-/// The name of a digest.
+/// A partitioning hash function.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HasherName {
     /// FNV-1a.
     #[keyword("sarama_compat")]
     Sarama,
-    /// Murmur 2.
+    /// MurmurHash2.
     #[keyword("murmur2")]
     Murmur2,
 }
@@ -232,7 +239,7 @@ impl RecordPartitioner {
         match given.into_iter().filter(|is_given| *is_given).count() {
             0 | 1 => Ok(()),
             _ => {
-                let why = "is one of several that are set, keep one of them";
+                let why = "is mutually exclusive with least_backup and sticky_key; set only one";
                 Err(("round_robin", why.to_owned()))
             }
         }
@@ -259,7 +266,8 @@ impl Producer {
             "zstd" => Packing::Zstd,
             other => {
                 let why = format!(
-                    "{other:?} is none: use \"none\", \"gzip\", \"snappy\", \"lz4\" or \"zstd\""
+                    "{other:?} is not supported; use \"none\", \"gzip\", \"snappy\", \"lz4\" \
+                     or \"zstd\""
                 );
                 return Err(("compression", why));
             }
@@ -273,7 +281,7 @@ impl Producer {
         };
         let level = match level {
             Some(level) if !levels.contains(&level) => {
-                let why = format!("has no level {level}");
+                let why = format!("does not support level {level}");
                 return Err(("compression", why));
             }
             level => level.and_then(|level| i32::try_from(level).ok()),
@@ -302,7 +310,7 @@ impl Arguments {
             self.partition_logs_by_resource_attributes,
             self.partition_logs_by_trace_id,
             "partition_logs_by_trace_id",
-            "and partition_logs_by_resource_attributes are both set, keep one of them",
+            "and partition_logs_by_resource_attributes are mutually exclusive; set only one",
         )?;
         for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
             let route = self.route(signal).map_err(|why| (name(signal), why))?;
@@ -310,7 +318,8 @@ impl Arguments {
                 !route.key_from_metadata.is_empty(),
                 route.partition.is_some(),
                 name(signal),
-                "has message_key_from_metadata_key, and an argument partition_... says another key",
+                "sets message_key_from_metadata_key, which conflicts with the signal's \
+                 partition_* argument",
             )?;
         }
         let producer = |(argument, why): Wrong| ("producer", format!("{argument} {why}"));
@@ -321,20 +330,21 @@ impl Arguments {
     fn warnings(&self) -> Vec<Wrong> {
         let mut found = Vec::new();
         if self.producer.required_acks == 0 {
-            let why = "has required_acks = 0: what a broker does not take is lost, and nobody hears of it";
+            let why =
+                "has required_acks = 0: records that a broker fails to store are lost silently";
             found.push(("producer", why.to_owned()));
         }
         found
     }
 
-    /// Where telemetry of a signal goes.
+    /// Returns the routing settings for a signal.
     fn route(&self, signal: Signal) -> Result<Route, String> {
         let (block, usual) = match signal {
             Signal::Logs => (&self.logs, "otlp_logs"),
             Signal::Metrics => (&self.metrics, "otlp_metrics"),
             Signal::Traces => (&self.traces, "otlp_spans"),
         };
-        // As in Alloy, the old arguments count where the new block is missing.
+        // As in Alloy, the deprecated top-level arguments apply if the signal has no block.
         let old = SignalBlock {
             encoding: self.encoding.clone(),
             topic: self.topic.clone(),
@@ -366,7 +376,7 @@ impl Arguments {
         })
     }
 
-    /// What writes, and with what it is encrypted.
+    /// Creates the producer and returns it with its TLS configuration.
     fn writer(&self) -> Result<(Writer, Option<Arc<ClientTls>>), String> {
         let wrong = |(argument, why): Wrong| format!("producer.{argument} {why}");
         let access = access(
@@ -407,19 +417,19 @@ fn name(signal: Signal) -> &'static str {
     }
 }
 
-/// What others can refer to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs, metrics and traces.
+    /// Accepts logs, metrics and traces.
     #[attr]
     pub input: ConsumerHandle,
 }
 
-/// A sender to a cluster.
+/// The `otelcol.exporter.kafka` component.
 pub struct Component {
     ctx: ComponentContext,
     sender: Arc<Sender>,
-    /// Where a Collector may have left what it has not sent.
+    /// The directory that may hold a Collector's unsent queue.
     left_in: Option<PathBuf>,
 }
 
@@ -485,7 +495,7 @@ impl graph::Component for Component {
     }
 }
 
-/// One attempt at a cluster.
+/// The Kafka cluster as a delivery destination.
 struct Cluster {
     writer: Writer,
     tls: Option<Arc<ClientTls>>,
@@ -500,7 +510,7 @@ impl Cluster {
         let records = match records {
             Ok(Ok(records)) => records,
             Ok(Err(verdict)) => return verdict,
-            // The process ends, and the request is for its next run.
+            // The process is shutting down. The request stays queued for the next run.
             Err(error) => {
                 return Verdict::Retry {
                     after: None,
@@ -514,7 +524,7 @@ impl Cluster {
             Ok(Err(error)) => verdict(&error),
             Err(_) => Verdict::Unanswered {
                 after: None,
-                message: format!("no answer within {:?}", self.timeout),
+                message: format!("request timed out after {:?}", self.timeout),
             },
         }
     }
@@ -537,7 +547,7 @@ impl Destination for Cluster {
     }
 }
 
-/// What an error means for the data.
+/// Maps a Kafka error to a delivery result.
 fn verdict(error: &Error) -> Verdict {
     let (after, message) = (None, error.to_string());
     match error {
@@ -556,7 +566,7 @@ fn verdict(error: &Error) -> Verdict {
             ResponseError::InvalidRecord | ResponseError::InvalidTimestamp => {
                 Verdict::refused("invalid", message)
             }
-            // Where the topic is one of many, the others go on.
+            // One missing topic must not block the others.
             ResponseError::UnknownTopicOrPartition => Verdict::Failed { after, message },
             answer if answer.is_retriable() => Verdict::Retry { after, message },
             _ => Verdict::Failed { after, message },
@@ -571,7 +581,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn accepts_alloy_arguments() {
         let arguments = decode::<Arguments>("protocol_version = \"2.1.0\"").unwrap();
         let route = arguments.route(Signal::Traces).unwrap();
         assert_eq!(
@@ -599,11 +609,11 @@ mod tests {
             ("producer {\nrequired_acks = 2\n}", "must be 0, 1 or -1"),
             (
                 "partition_logs_by_trace_id = true\npartition_logs_by_resource_attributes = true",
-                "keep one",
+                "only one",
             ),
             (
                 "record_partitioner {\nround_robin = true\nleast_backup = true\n}",
-                "keep one",
+                "only one",
             ),
             (
                 "authentication {\nkerberos {\nusername = \"a\"\n}\n}",
@@ -621,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_decide_what_becomes_of_the_data() {
+    fn classifies_broker_errors() {
         let of = |answer| verdict(&Error::Answer(answer));
         let large = of(ResponseError::MessageTooLarge);
         assert!(matches!(large, Verdict::TooLarge { .. }));
@@ -631,7 +641,7 @@ mod tests {
         assert!(matches!(denied, Verdict::Pause { .. }));
         let invalid = of(ResponseError::InvalidRecord);
         assert!(matches!(invalid, Verdict::Refused(_)));
-        let broken = verdict(&Error::Broken("it ended".to_owned()));
+        let broken = verdict(&Error::Broken("connection closed".to_owned()));
         assert!(matches!(broken, Verdict::Unanswered { .. }));
     }
 }

@@ -1,8 +1,9 @@
-//! Sends each trace, service or metric always to the same of several backends.
+//! Distributes telemetry over several backends, so that each trace, service or metric always goes
+//! to the same one.
 //!
-//! Each backend has a queue of its own in the log. What waits for one that is gone is sent to those who
-//! have its keys now. Nodes of one cluster do not need this: see `clustering` of `otelcol.receiver.otlp`
-//! and of `otelcol.processor.tail_sampling`.
+//! Each backend has its own queue in the write-ahead log. When a backend is removed, its queued
+//! data is rerouted to the remaining ones. Nodes of a Corten cluster do not need this exporter: see
+//! the `clustering` blocks of `otelcol.receiver.otlp` and `otelcol.processor.tail_sampling`.
 //!
 //! ```alloy
 //! otelcol.exporter.loadbalancing "samplers" {
@@ -65,78 +66,76 @@ use super::{
     otlp,
 };
 
-/// How often it is looked whether there is something for backends that are gone: a batch may have been on
-/// its way to one when it went.
+/// How often to check for queues of removed backends. A batch may have been in flight to one when
+/// it was removed.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
-/// Held while a queue is removed, which goes on when nobody waits for it any more.
+/// Held while a queue is being removed. The removal continues even if its caller is cancelled.
 type Removal = Arc<tokio::sync::Mutex<()>>;
 
-/// Records for a backend that is gone that are sent elsewhere at once: their commits share a sync.
+/// Number of records rerouted concurrently, so that their commits share a sync.
 const MOVED_AT_ONCE: usize = 32;
 
-/// How long to wait before a sender that failed runs again: the log is in trouble.
+/// Delay before restarting a sender after a WAL error.
 const RUN_AGAIN: Duration = Duration::from_secs(5);
 
-/// How long to wait for a record that is to come: it may be damaged.
+/// Timeout for reading the next record, which may be corrupt.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// What is sent where.
+/// Arguments of `otelcol.exporter.loadbalancing`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// What always goes to the same backend: `traceID` (logs and traces), `service` (logs, metrics and
-    /// traces), `resource`, `metric` or `streamID` (metrics).
+    /// What to route by: `traceID` (logs and traces), `service` (all signals), or `resource`,
+    /// `metric` or `streamID` (metrics).
     #[attr(default = "traceID")]
     routing_key: RoutingKey,
-    /// Without a meaning: what waits for a backend that is gone is sent to the others in any case.
-    /// Accepted, because nothing then differs.
+    /// Ignored. Data queued for a removed backend is always rerouted.
     #[attr(default = "0s")]
     timeout: Duration,
-    /// Where the backends are found.
+    /// How to discover the backends.
     #[block]
     resolver: Resolver,
-    /// How they are spoken to.
+    /// How to send to the backends.
     #[block(default)]
     protocol: Protocol,
-    /// Without a meaning but for `storage`: the queues of the backends, in `protocol`, are enough for what it is there
-    /// for.
+    /// Ignored except for `storage`. Each backend has its own queue, configured in `protocol`.
     #[block]
     sending_queue: Option<SendingQueue>,
-    /// Without a meaning, as `sending_queue`.
+    /// Ignored. Retries are configured in `protocol`.
     #[block]
     retry_on_failure: Option<RetryOnFailure>,
-    /// Metrics of the exporter about itself.
+    /// Configures the component's own metrics.
     #[block(default)]
     debug_metrics: DebugMetrics,
 }
 
-/// How backends are spoken to: only OTLP over gRPC is there.
+/// The protocol for the backends. Only OTLP over gRPC is available.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Protocol {
-    /// As `otelcol.exporter.otlp` does it.
+    /// Settings as in `otelcol.exporter.otlp`.
     #[block(default)]
     otlp: OverGrpc,
 }
 
-/// What holds for each of the backends.
+/// Exporter settings that apply to each backend.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct OverGrpc {
-    /// How long one attempt may take; `"0s"` is for ever.
+    /// Timeout of one attempt. `"0s"` means no timeout.
     #[attr(default = "5s")]
     timeout: Duration,
-    /// The connection.
+    /// gRPC client settings.
     #[block(default)]
     client: otlp::Connection,
-    /// How requests wait for a backend.
+    /// Configures each backend's queue.
     #[block(default)]
     queue: SendingQueue,
-    /// What happens to requests that failed.
+    /// Configures retries of failed requests.
     #[block(default)]
     retry: RetryOnFailure,
 }
 
 impl OverGrpc {
-    /// The exporter for one backend.
+    /// Returns the OTLP exporter arguments for one backend.
     fn to(&self, backend: &str, debug_metrics: &DebugMetrics) -> otlp::Arguments {
         otlp::Arguments {
             timeout: self.timeout,
@@ -151,31 +150,31 @@ impl OverGrpc {
     }
 }
 
-/// What others can refer to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes what has a `routing_key`.
+    /// Accepts the signals that `routing_key` supports.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// The backends of a moment, by name.
+/// A snapshot of the backends and their senders.
 #[derive(Default)]
 struct Pool {
     placement: Placement,
     senders: Vec<(String, Arc<Sender>)>,
 }
 
-/// The backends that were found last: what comes while the configuration is loaded goes there.
+/// The last resolved backends, which are used until the resolver responds after a reload.
 type Known = Mutex<BTreeSet<String>>;
 
-/// A sender that works.
+/// A running sender.
 struct Running {
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
 }
 
-/// Senders, and who gets what.
+/// The `otelcol.exporter.loadbalancing` component.
 pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
@@ -200,7 +199,7 @@ impl graph::Component for Component {
             pool: ArcSwap::default(),
             pauses: Arc::default(),
         };
-        // So that an argument that is wrong for all backends is found now.
+        // Build a trial sender, so that invalid client arguments fail at load time.
         component.sender("localhost")?;
         let listed = component.arguments.resolver.listed();
         let present = listed.unwrap_or_else(|| component.known());
@@ -224,7 +223,7 @@ impl graph::Component for Component {
         let found = |found: Result<BTreeSet<String>, String>| match found {
             Ok(found) => {
                 if std::mem::take(&mut has_failed) {
-                    self.ctx.report(Health::healthy("knows its backends again"));
+                    self.ctx.report(Health::healthy("resolved backends"));
                 }
                 self.remember(&found);
                 sender.send_if_modified(|present| {
@@ -234,7 +233,7 @@ impl graph::Component for Component {
                 });
             }
             Err(why) => {
-                tracing::warn!(component = %self.ctx.id(), "{why}; the last backends stay");
+                tracing::warn!(component = %self.ctx.id(), "{why}; keeping the previous backends");
                 self.ctx.report(Health::unhealthy(why));
                 has_failed = true;
             }
@@ -258,7 +257,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// A sender to a backend.
+    /// Creates the sender for a backend.
     fn sender(&self, backend: &str) -> Result<Sender, String> {
         let over_grpc = &self.arguments.protocol.otlp;
         let exporter = over_grpc.to(backend, &self.arguments.debug_metrics);
@@ -281,12 +280,13 @@ impl Component {
         known.clone_from(backends);
     }
 
-    /// By what the queues of a backend are known. An id has no #, and a slash has a meaning in such names.
+    /// The owner name of a backend's queues. Component IDs never contain `#`, and `/` is a
+    /// separator in queue names.
     fn queue_name(&self, backend: &str) -> Arc<str> {
         format!("{}#{}", self.ctx.id(), backend.replace('/', "|")).into()
     }
 
-    /// Keeps a sender for each backend that there is, until told to stop.
+    /// Keeps one sender running per backend until `stop` is cancelled.
     async fn follow(
         &self,
         mut backends: watch::Receiver<BTreeSet<String>>,
@@ -303,7 +303,7 @@ impl Component {
                 },
                 ended = self.move_on(names.collect(), &removal) => return ended,
             }
-            // A backend that is back must not get the queue that is being removed.
+            // A backend that returns must not get the queue that is being removed.
             drop(removal.lock().await);
             let present = backends.borrow_and_update().clone();
             self.change(&present, &mut running).await;
@@ -313,21 +313,21 @@ impl Component {
         Ok(())
     }
 
-    /// Starts senders to new backends, and ends those to the ones that are gone.
+    /// Starts senders for new backends and stops those of removed ones.
     async fn change(&self, present: &BTreeSet<String>, running: &mut BTreeMap<String, Running>) {
         let pool = self.pool_of(present);
         for (backend, sender) in &pool.senders {
             let start = || Running::start(sender.clone());
             running.entry(backend.clone()).or_insert_with(start);
         }
-        tracing::info!(component = %self.ctx.id(), backends = ?present, "sends to these");
+        tracing::info!(component = %self.ctx.id(), backends = ?present, "backends changed");
         self.pool.store(pool.into());
         let gone = running.extract_if(.., |backend, _| !present.contains(backend));
         let gone: Vec<Running> = gone.map(|(_, running)| running).collect();
         end(gone).await;
     }
 
-    /// These backends, with the senders that there are, and new ones.
+    /// Builds a pool for `backends`, reusing existing senders.
     fn pool_of(&self, backends: &BTreeSet<String>) -> Pool {
         let before = self.pool.load();
         let sender = |backend: &String| {
@@ -338,7 +338,7 @@ impl Component {
             match self.sender(backend) {
                 Ok(sender) => Some((backend.clone(), Arc::new(sender))),
                 Err(why) => {
-                    tracing::error!(component = %self.ctx.id(), backend, "left out: {why}");
+                    tracing::error!(component = %self.ctx.id(), backend, "skipping backend: {why}");
                     None
                 }
             }
@@ -350,7 +350,7 @@ impl Component {
         }
     }
 
-    /// Sends what waits for backends that are gone to the others, for ever.
+    /// Keeps rerouting the queues of removed backends. Returns only on error.
     async fn move_on(&self, present: Vec<Arc<str>>, removal: &Removal) -> Result<(), String> {
         loop {
             let queues = match present.is_empty() {
@@ -372,7 +372,7 @@ impl Component {
         }
     }
 
-    /// Sends what is in a queue to who has it now, and removes the queue unless more has come.
+    /// Reroutes a queue's records, then removes the queue if it is still empty.
     async fn empty(&self, name: &str, key: &QueueKey, removal: &Removal) -> Result<(), String> {
         let log = self.ctx.services().log().clone();
         let Some(queue) = log.find_queue(name) else {
@@ -404,7 +404,7 @@ impl Component {
             let Some(account) = log.remove_unused_queue(&name)? else {
                 return Ok(());
             };
-            // What the queue had counted goes on under the component's own name.
+            // Carry the queue's counts over to the component's own ID.
             let ledger = ctx.services().ledger();
             let dropped = account.dropped.values().sum();
             for (outcome, items) in [
@@ -420,7 +420,7 @@ impl Component {
         removed.map_err(|error| error.to_string())?.map_err(failed)
     }
 
-    /// Sends a record that waits for a backend that is gone to who has it now.
+    /// Reroutes one record of a removed backend.
     async fn send_elsewhere(
         &self,
         key: &QueueKey,
@@ -447,12 +447,12 @@ impl Component {
         let (signal, key) = (otlp.signal(), self.arguments.routing_key);
         if !key.is_of(signal) {
             let (id, key) = (self.ctx.id(), key.as_str());
-            let message = format!("{id} takes no {signal}: they have no {key}, its routing_key");
+            let message = format!("{id} does not accept {signal} with routing_key {key}");
             return Err(Refusal::invalid("unsupported", message));
         }
         let pool = self.pool.load_full();
         if pool.senders.is_empty() {
-            let message = format!("{} knows no backend yet", self.ctx.id());
+            let message = format!("{} has no backends yet", self.ctx.id());
             return Err(Refusal::unavailable("no_backend", message));
         }
         let body = otlp
@@ -461,7 +461,7 @@ impl Component {
         let parts = key.split(signal, &body, &pool.placement);
         let role = QueueRole::Share(self.ctx.id().clone());
         if let [part] = &parts[..] {
-            // In the very frame in which it came.
+            // Forward the original frame without re-encoding.
             let sender = &pool.senders[part.bucket as usize].1;
             return Ok(sender.consume(batch).await?.with_role(&role));
         }
@@ -493,7 +493,7 @@ impl Running {
             let stop = stop.clone();
             async move {
                 while let Err(error) = sender.run(stop.clone()).await {
-                    tracing::error!("cannot deliver to a backend: {error}");
+                    tracing::error!("failed to deliver to a backend: {error}");
                     sleep(RUN_AGAIN).await;
                 }
             }
@@ -505,7 +505,7 @@ impl Running {
     }
 }
 
-/// Tells senders to stop, and waits until they have.
+/// Stops senders and waits for them.
 async fn end(running: impl IntoIterator<Item = Running>) {
     let ending = running.into_iter().map(|running| {
         running.stop.cancel();

@@ -1,7 +1,8 @@
-//! Turns OpenTelemetry logs into Loki's streams.
+//! Converts OpenTelemetry logs to Loki log entries.
 //!
-//! Attributes become labels where a hint says so (`loki.attribute.labels`, `loki.resource.labels`); all
-//! else is in the line, as JSON, logfmt or the body alone (`loki.format`).
+//! The hint attributes `loki.attribute.labels` and `loki.resource.labels` select the attributes
+//! that become labels. Everything else goes into the log line as JSON or logfmt, or only the body
+//! is kept, depending on `loki.format`.
 //!
 //! ```alloy
 //! otelcol.exporter.loki "default" {
@@ -41,29 +42,29 @@ use serde_json::Value as Json;
 use super::debug::text::{json_value, plain};
 use crate::{logfmt, severity::SEVERITIES};
 
-/// Attributes that say how a record becomes a line; they are not in it.
+/// Hint attributes, which control the conversion and are omitted from the line.
 const HINTS: [&str; 4] = [ATTRIBUTES, RESOURCES, "loki.tenant", FORMAT];
 const ATTRIBUTES: &str = "loki.attribute.labels";
 const RESOURCES: &str = "loki.resource.labels";
 const FORMAT: &str = "loki.format";
 
-/// Where streams go.
+/// Arguments of `otelcol.exporter.loki`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the streams.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
 }
 
-/// What others can refer to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs. Metrics and traces are passed by, as in Alloy.
+    /// Accepts logs. Metrics and traces are ignored, as in Alloy.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// A translator.
+/// The `otelcol.exporter.loki` component.
 pub struct Component {
     ctx: ComponentContext,
     outputs: Fanout,
@@ -80,14 +81,17 @@ impl graph::Component for Component {
         let metric = |name, help| counter(&ctx, name, help);
         Ok(Self {
             outputs: fanout(&arguments.forward_to).of(&ctx),
-            total: metric("loki_exporter_entries", "Log records that came in"),
+            total: metric(
+                "loki_exporter_entries",
+                "Total number of log records received",
+            ),
             failed: metric(
                 "loki_exporter_entries_failed",
-                "Log records that became no line",
+                "Total number of log records that could not be converted",
             ),
             processed: metric(
                 "loki_exporter_entries_processed",
-                "Log records that became lines",
+                "Total number of log records converted",
             ),
             ctx,
         })
@@ -139,14 +143,14 @@ impl Consumer for Component {
     }
 }
 
-/// Records that became no line, and why the first did not.
+/// The number of records that failed to convert, and the first error.
 #[derive(Debug, Default)]
 struct Failed {
     count: u64,
     reason: Option<String>,
 }
 
-/// The records of a request as streams.
+/// Converts a request to Loki streams.
 fn translate(request: &ExportLogsServiceRequest, now: i64) -> (Loki, Failed) {
     let mut lines = Vec::new();
     let mut failed = Failed::default();
@@ -168,7 +172,7 @@ fn translate(request: &ExportLogsServiceRequest, now: i64) -> (Loki, Failed) {
     (Loki::gather(lines), failed)
 }
 
-/// A record as an entry of a stream.
+/// Converts a record to its labels and entry.
 fn line(
     record: &LogRecord,
     resource: &[KeyValue],
@@ -221,7 +225,7 @@ fn text(text: impl Into<String>) -> Option<AnyValue> {
     })
 }
 
-/// A severity becomes the label `level`.
+/// Adds the severity as the `level` attribute and hints it as a label.
 fn add_level(record: &LogRecord, attributes: &mut Vec<KeyValue>) {
     let number = usize::try_from(record.severity_number).unwrap_or_default();
     let Some(level) = number.checked_sub(1).and_then(|at| SEVERITIES.get(at)) else {
@@ -245,7 +249,7 @@ fn add_level(record: &LogRecord, attributes: &mut Vec<KeyValue>) {
     }
 }
 
-/// The labels of a record, under the names of their attributes.
+/// Returns a record's labels, keyed by their unsanitized attribute names.
 fn labels(attributes: &[KeyValue], resource: &[KeyValue]) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::from([("exporter".to_owned(), "OTLP".to_owned())]);
     if let Some(service) = find(resource, "service.name") {
@@ -273,7 +277,7 @@ fn labels(attributes: &[KeyValue], resource: &[KeyValue]) -> BTreeMap<String, St
     labels
 }
 
-/// The names in a hint: a text with commas, or a list.
+/// Parses a hint, which is a comma-separated string or a list.
 fn names(hint: &AnyValue) -> Vec<String> {
     match &hint.value {
         Some(Value::ArrayValue(list)) => {
@@ -290,7 +294,7 @@ fn names(hint: &AnyValue) -> Vec<String> {
     }
 }
 
-/// An attribute; or a member of one that is a map, by its path with points.
+/// Finds an attribute by name, or by a dotted path into nested maps.
 fn nested<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
     if let Some(value) = find(attributes, name) {
         return Some(value);
@@ -307,7 +311,7 @@ fn nested<'a>(attributes: &'a [KeyValue], name: &str) -> Option<&'a AnyValue> {
     })
 }
 
-/// A name that Prometheus takes for that of a label.
+/// Sanitizes a name into a valid Prometheus label name.
 fn label_name(name: &str) -> String {
     let good = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let name: String = name
@@ -321,7 +325,7 @@ fn label_name(name: &str) -> String {
     }
 }
 
-/// What of a record is not a label.
+/// The attributes that did not become labels.
 struct Left<'a> {
     attributes: Vec<&'a KeyValue>,
     resource: Vec<&'a KeyValue>,
@@ -371,7 +375,7 @@ impl Left<'_> {
             }
         }
         if let Some(scope) = self.scope {
-            // Of a scope the names are in this order and not by the alphabet.
+            // The scope's fields keep this order and are not sorted.
             let mut text = format!("{{\"name\":{}", go_json::text(&scope.name));
             if !scope.version.is_empty() {
                 text.push_str(",\"version\":");
@@ -431,7 +435,7 @@ impl Left<'_> {
     }
 }
 
-/// An object of JSON with its members in this order.
+/// Encodes a JSON object, preserving member order.
 fn written(members: &[(&str, Json)], last: Option<(&str, &str)>) -> String {
     let members = members
         .iter()
@@ -444,7 +448,8 @@ fn written(members: &[(&str, Json)], last: Option<(&str, &str)>) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-/// A body as pairs: a text that is logfmt, a map, a list; or all of it as `msg`.
+/// Converts a body to logfmt pairs. Maps and lists are flattened, and a value that is not logfmt
+/// becomes `msg`.
 fn body_pairs(body: Option<&AnyValue>) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     match body.and_then(|body| body.value.as_ref()) {
@@ -460,7 +465,7 @@ fn body_pairs(body: Option<&AnyValue>) -> Vec<(String, String)> {
     pairs
 }
 
-/// A value as pairs: members of maps and items of lists by their path with underscores.
+/// Flattens maps and lists into pairs, joining path segments with underscores.
 fn flatten(name: &str, value: Option<&AnyValue>, pairs: &mut Vec<(String, String)>) {
     let below = |part: &str| match name {
         "" => part.to_owned(),
@@ -522,7 +527,7 @@ mod tests {
         }
     }
 
-    /// Labels and line of a record.
+    /// Returns the labels and line of one record.
     fn one(record: LogRecord, resource: &[(&str, &str)]) -> (String, String) {
         let (loki, failed) = translate(&request(record, resource), 7);
         assert_eq!(failed.count, 0);
@@ -539,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn records_become_lines_as_the_collector_makes_them() {
+    fn lines_match_the_collector() {
         let hinted = LogRecord {
             severity_number: 9,
             severity_text: "Info".to_owned(),
@@ -580,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_attributes_become_labels_by_their_path() {
+    fn nested_attributes_become_labels() {
         let inner = KeyValueList {
             values: vec![pair("b.c", "deep")],
         };
@@ -609,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_times_and_bad_formats() {
+    fn handles_label_names_timestamps_and_invalid_formats() {
         for (name, expected) in [
             ("host.name", "host_name"),
             ("name (of the host)", "name__of_the_host_"),

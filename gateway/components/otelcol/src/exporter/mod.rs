@@ -1,4 +1,4 @@
-//! `otelcol.exporter.*`: where telemetry leaves.
+//! The `otelcol.exporter.*` components.
 
 pub mod blocks;
 pub mod debug;

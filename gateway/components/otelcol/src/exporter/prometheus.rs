@@ -1,7 +1,8 @@
-//! Turns OpenTelemetry metrics into Prometheus series, and hands them on to `prometheus` components.
+//! Converts OpenTelemetry metrics to Prometheus series and forwards them to `prometheus.*`
+//! components.
 //!
-//! Of samples nothing is remembered from one request to the next. So those that come late are handed on too;
-//! whether they are taken is the backend's to say.
+//! Samples are not tracked between requests, so out-of-order samples are forwarded too. The backend
+//! decides whether to accept them.
 //!
 //! ```alloy
 //! otelcol.exporter.prometheus "default" {
@@ -40,47 +41,48 @@ use tokio_util::sync::CancellationToken;
 use self::cache::{SeriesCache, Transaction};
 use super::super::{ConsumerHandle, DebugMetrics};
 
-/// How metrics become series.
+/// Arguments of `otelcol.exporter.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series.
+    /// Receivers to send metrics to.
     #[attr]
     forward_to: Vec<MetricsReceiver>,
-    /// Whether units and types are put behind names.
+    /// Whether to add unit and type suffixes to metric names.
     #[attr(default = true)]
     add_metric_suffixes: bool,
-    /// Whether histograms with stated bounds become native ones with custom buckets, which only remote
-    /// write 2.0 can send.
+    /// Whether to convert explicit-bucket histograms to native histograms with custom buckets.
+    /// Sending them requires Remote Write 2.0.
     #[attr(default = false)]
     convert_classic_histograms_to_nhcb: bool,
-    /// How often series are forgotten that did not come for five minutes.
+    /// How often to remove series that have not been seen for five minutes from the cache.
     #[attr(default = "5m")]
     gc_frequency: Duration,
-    /// Whether descriptions of families are handed on, with each request.
+    /// Whether to forward metric metadata with each request.
     #[attr(default = false)]
     honor_metadata: bool,
-    /// Whether there is a series `otel_scope_info` for each scope.
+    /// Whether to generate an `otel_scope_info` series for each scope.
     #[attr(default = false)]
     include_scope_info: bool,
-    /// Whether series have the labels `otel_scope_name` and `otel_scope_version`. Alloy says that they do by
-    /// default, and never writes them.
+    /// Whether to add the labels `otel_scope_name` and `otel_scope_version`. Alloy documents this
+    /// as enabled by default, but never adds them.
     #[attr(default = false)]
     include_scope_labels: bool,
-    /// Whether there is a series `target_info` for each resource. It has a sample every 30 seconds at most.
+    /// Whether to generate a `target_info` series for each resource, with at most one sample every
+    /// 30 seconds.
     #[attr(default = true)]
     include_target_info: bool,
-    /// Whether `target_info` has `service.name`, `service.namespace` and `service.instance.id` as
-    /// labels, besides `job` and `instance`.
+    /// Whether `target_info` keeps `service.name`, `service.namespace` and `service.instance.id` as
+    /// labels, in addition to `job` and `instance`.
     #[attr(default = false)]
     keep_identifying_resource_attributes: bool,
-    /// Whether all attributes of a resource become labels of its series.
+    /// Whether to add all resource attributes as labels to every series.
     #[attr(default = false)]
     resource_to_telemetry_conversion: bool,
-    /// Whether a zero is written at the time at which a series began to count, if that was seen.
+    /// Whether to write a zero sample at the start time of a new or reset series.
     #[attr(default = false)]
     start_timestamp_zero_ingestion: bool,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -88,7 +90,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.gc_frequency.is_zero() {
-            true => Err(("gc_frequency", "must be above zero".to_owned())),
+            true => Err(("gc_frequency", "must be greater than 0".to_owned())),
             false => Ok(()),
         }
     }
@@ -107,20 +109,20 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics. Other signals are dropped.
+    /// Accepts metrics. Other signals are dropped.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// A translator.
+/// The `otelcol.exporter.prometheus` component.
 #[derive(Debug)]
 pub struct Component {
     options: Options,
     outputs: Fanout,
-    /// Converters that nobody uses at the moment: their memory has grown to what requests need.
+    /// Idle converters, pooled to reuse their buffers.
     converters: Mutex<Vec<Converter>>,
     cache: SeriesCache,
     gc_frequency: Duration,
@@ -195,7 +197,7 @@ impl Component {
         let mut staged = match body.is_empty() {
             true => Staged::nothing(),
             false => {
-                // The source holds what it has reserved for the request as it came.
+                // The source's reservation only covers the original request.
                 let memory = self.ctx.services().memory();
                 let reservation = memory
                     .reserve(body.len() as u64)
@@ -216,14 +218,14 @@ impl Component {
             (
                 "delta_temporality",
                 delta,
-                "Prometheus has no form for delta temporality: export cumulative temporality",
+                "Prometheus does not support delta temporality; export cumulative temporality",
             ),
             (
                 "histogram",
                 histogram,
-                "a histogram is coarser than scale -4, or its buckets contradict its count",
+                "a histogram has a scale below -4, or buckets that contradict its count",
             ),
-            ("unnamed", unnamed, "a metric has no data, or no name"),
+            ("unnamed", unnamed, "a metric has no data or no name"),
         ] {
             staged
                 .effects
@@ -233,7 +235,7 @@ impl Component {
         Ok(staged)
     }
 
-    /// The series of a request.
+    /// Converts a request to series.
     fn convert(
         &self,
         otlp: &Otlp,
@@ -254,6 +256,6 @@ impl Component {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing that is locked here can be left half changed.
+    // A panic cannot leave the locked data inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

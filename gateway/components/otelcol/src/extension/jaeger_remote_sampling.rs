@@ -1,8 +1,9 @@
-//! Tells clients of Jaeger's protocol which traces to keep.
+//! Serves sampling strategies to clients that use Jaeger's remote sampling protocol.
 //!
-//! A document says it for each service: the one that Jaeger's collector takes as `--sampling.strategies-file`. Over
-//! HTTP the answer is at `/sampling?service=NAME`, in JSON; over gRPC `jaeger.api_v2.SamplingManager` gives it. While
-//! there is no good document nothing listens, and clients keep to what they were told last.
+//! Strategies come from a document in the format of the Jaeger collector's
+//! `--sampling.strategies-file`. They are served as JSON over HTTP at `/sampling?service=NAME`, and
+//! over gRPC by `jaeger.api_v2.SamplingManager`. The servers do not start until a valid document is
+//! loaded, so clients keep their last strategy until then.
 //!
 //! ```alloy
 //! otelcol.extension.jaeger_remote_sampling "default" {
@@ -53,20 +54,20 @@ use super::super::{
     receiver::{GrpcSettings, HttpSettings, Identification, encoding, is_grpc},
 };
 
-/// The document, and who tells it.
+/// Arguments of `otelcol.extension.jaeger_remote_sampling`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The HTTP server. Without it and `grpc` there is nobody to ask.
+    /// The HTTP server. At least one of `http` and `grpc` is required.
     #[block]
     http: Option<Http>,
     /// The gRPC server.
     #[block]
     grpc: Option<Grpc>,
-    /// Where the document is.
+    /// Where to get the sampling strategies.
     #[block]
     source: Source,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -93,8 +94,8 @@ pub struct Grpc {
     settings: GrpcSettings,
 }
 
-/// Said of `include_metadata`.
-const NOTHING_KEPT: &str = "has no effect: nothing goes downstream from here";
+/// The warning for `include_metadata`.
+const NOTHING_KEPT: &str = "has no effect: this component forwards no data";
 
 type Wrong = (&'static str, String);
 
@@ -131,11 +132,11 @@ impl Grpc {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Up to two servers.
+/// The `otelcol.extension.jaeger_remote_sampling` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -147,7 +148,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates and handlers are tried here, so that a bad one changes nothing.
+        // Validate certificates and auth handlers now, so that a bad reload is rejected.
         arguments.source.remote()?;
         if let Some(http) = &arguments.http {
             let tried = http.settings.server().and_then(|_| http.door());
@@ -190,7 +191,7 @@ impl graph::Component for Component {
     }
 }
 
-/// Who knows the strategies.
+/// A source of sampling strategies.
 enum Teller {
     Document(ArcSwap<Document>),
     Remote(Box<Remote>),
@@ -256,7 +257,7 @@ impl Grpc {
     }
 }
 
-/// The entrance of the HTTP server.
+/// Handles HTTP requests.
 struct PeerHandler {
     identification: Identification,
     cors: Cors,
@@ -282,7 +283,7 @@ impl PeerHandler {
 
 async fn tell(head: &Parts, teller: &Teller) -> Answer {
     if head.uri.path() != "/sampling" {
-        let text = "no such path, strategies are at /sampling?service=NAME\n";
+        let text = "not found; strategies are served at /sampling?service=NAME\n";
         return plain(StatusCode::NOT_FOUND, text);
     }
     if head.method != Method::GET {
@@ -313,7 +314,7 @@ async fn tell(head: &Parts, teller: &Teller) -> Answer {
     }
 }
 
-/// The one method of the gRPC server.
+/// The `SamplingManager` gRPC service.
 struct GrpcService {
     identification: Identification,
     message_max: u64,

@@ -1,3 +1,3 @@
-//! Servers beside the pipelines.
+//! The `otelcol.extension.*` components.
 
 pub mod jaeger_remote_sampling;

@@ -1,30 +1,30 @@
-//! Reads the files in which bbolt keeps keys and values, as programs in Go write them.
+//! A read-only reader for bbolt key-value files.
 //!
-//! A file is pages. Two of them say where the tree begins: the newer one that is whole counts, so that there is always
-//! the last state that was committed.
+//! A file consists of pages. Of its two meta pages, the newest valid one points to the root of the
+//! last committed tree.
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 
-/// Bytes before what a page holds, and of each entry in its list.
+/// Sizes of a page header and of an entry in its index.
 const HEADER_BYTES: usize = 16;
 const ENTRY_BYTES: usize = 16;
 
 const IS_BRANCH: u16 = 1;
 const IS_LEAF: u16 = 2;
 
-/// An entry of a leaf that is a bucket.
+/// The leaf entry flag for a nested bucket.
 const IS_BUCKET: u32 = 1;
 
-/// The sizes of pages: the first page may be the one that is damaged.
+/// Page sizes to try, since the first meta page may be corrupt.
 const PAGE_BYTES: [u64; 7] = [4096, 1024, 2048, 8192, 16_384, 32_768, 65_536];
 
-/// Pages on the way to a key: a tree that is deeper leads in a circle.
+/// Maximum tree depth. A deeper tree must contain a cycle.
 const DEPTH_MAX: usize = 64;
 
-/// A bucket of a file.
+/// A top-level bucket.
 #[derive(Debug)]
 pub(super) struct Bucket {
     pages: Pages,
@@ -37,11 +37,11 @@ struct Pages {
     page_bytes: u64,
 }
 
-/// A page with its list of entries.
+/// A branch or leaf page.
 #[derive(Clone, Debug)]
 struct Page(Vec<u8>);
 
-/// Where the tree of a file begins.
+/// The contents of a meta page.
 struct Meta {
     page_bytes: u64,
     root: u64,
@@ -49,15 +49,15 @@ struct Meta {
 }
 
 impl Bucket {
-    /// Opens a bucket by its name; nothing if the file has none of that name.
+    /// Opens the bucket `name`, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// If the file cannot be read, or is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub(super) fn open(file: File, name: &str) -> io::Result<Option<Self>> {
         let metas = PAGE_BYTES.into_iter().flat_map(|bytes| [0, bytes]);
         let metas = metas.filter_map(|at| Meta::read(&file, at));
         let Some(meta) = metas.max_by_key(|meta| meta.transaction) else {
-            return Err(damaged("it has no page that says where its keys are"));
+            return Err(damaged("no valid meta page"));
         };
         let pages = Pages {
             file,
@@ -71,17 +71,17 @@ impl Bucket {
             return Ok(None);
         }
         let root = match (long(&bucket, 0)?, bucket.get(HEADER_BYTES..)) {
-            // A small one stands where the number of its page would lead to.
+            // Small buckets are stored inline, with root page 0.
             (0, Some(page)) => Page(page.to_vec()),
             (root, _) => pages.read(root)?,
         };
         Ok(Some(Self { pages, root }))
     }
 
-    /// What stands under a key.
+    /// Returns the value for `key`.
     ///
     /// # Errors
-    /// If the file cannot be read, or is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub(super) fn get(&self, key: &str) -> io::Result<Option<Vec<u8>>> {
         let found = self.pages.find(self.root.clone(), key.as_bytes())?;
         Ok(found.map(|(_, value)| value))
@@ -96,25 +96,25 @@ impl Pages {
         let more = u64::from(short(&header, 12)?);
         let bytes = (more + 1).saturating_mul(self.page_bytes);
         if bytes > self.file.metadata()?.len().saturating_sub(at) {
-            return Err(damaged("a page ends behind its end"));
+            return Err(damaged("a page extends past the end of the file"));
         }
         let mut page = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut page, at)?;
         Ok(Page(page))
     }
 
-    /// What stands under a key below a page, and what kind of thing it is.
+    /// Searches the subtree at `page` and returns the entry's flags and value.
     fn find(&self, mut page: Page, key: &[u8]) -> io::Result<Option<(u32, Vec<u8>)>> {
         for _ in 0..DEPTH_MAX {
             let kind = page.kind()?;
             let place = page.place(key, kind)?;
             match kind {
                 IS_LEAF => return page.value(place, key),
-                // The first one has what is before its key, too.
+                // The first child also covers keys before its own.
                 _ => page = self.read(long(&page.0, entry(place.saturating_sub(1)) + 8)?)?,
             }
         }
-        Err(damaged("its keys are deeper than they can be"))
+        Err(damaged("the tree is too deep"))
     }
 }
 
@@ -123,7 +123,7 @@ impl Page {
         let bytes = self.0.get(8..10).and_then(|bytes| bytes.try_into().ok());
         match bytes.map(u16::from_le_bytes) {
             Some(kind @ (IS_BRANCH | IS_LEAF)) => Ok(kind),
-            _ => Err(damaged("a page is of a kind that holds no keys")),
+            _ => Err(damaged("unexpected page type")),
         }
     }
 
@@ -132,18 +132,18 @@ impl Page {
         usize::from(bytes.map_or(0, u16::from_le_bytes))
     }
 
-    /// The key of an entry, and what stands behind it.
+    /// Returns an entry's key and the bytes that follow it.
     fn key(&self, place: usize, kind: u16) -> io::Result<(&[u8], &[u8])> {
         let at = entry(place);
-        // Those of leaves begin with flags.
+        // Leaf entries start with flags.
         let numbers = if kind == IS_LEAF { at + 4 } else { at };
         let (begins, length) = (short(&self.0, numbers)?, short(&self.0, numbers + 4)?);
         let rest = self.0.get(at + begins as usize..);
         let found = rest.and_then(|rest| rest.split_at_checked(length as usize));
-        found.ok_or_else(|| damaged("a key ends behind its page"))
+        found.ok_or_else(|| damaged("a key extends past the end of its page"))
     }
 
-    /// How many entries have this key or one before it.
+    /// Returns the number of entries with a key less than or equal to `key`.
     fn place(&self, key: &[u8], kind: u16) -> io::Result<usize> {
         let (mut from, mut to) = (0, self.entries());
         while from < to {
@@ -166,19 +166,19 @@ impl Page {
         }
         let at = entry(place);
         let value = rest.get(..short(&self.0, at + 12)? as usize);
-        let value = value.ok_or_else(|| damaged("a value ends behind its page"))?;
+        let value = value.ok_or_else(|| damaged("a value extends past the end of its page"))?;
         Ok(Some((short(&self.0, at)?, value.to_vec())))
     }
 }
 
 impl Meta {
-    /// A page that says where the tree begins, if it is whole.
+    /// Reads the meta page at offset `at`, if it is valid.
     fn read(file: &File, at: u64) -> Option<Self> {
         let mut page = [0; HEADER_BYTES + 64];
         file.read_exact_at(&mut page, at).ok()?;
         let page = &page[HEADER_BYTES..];
         let is_one = (short(page, 0).ok()?, short(page, 4).ok()?) == (MAGIC, VERSION);
-        // FNV-1a, in 64 bits.
+        // 64-bit FNV-1a.
         let sum = page[..56]
             .iter()
             .fold(0xCBF2_9CE4_8422_2325_u64, |sum, byte| {
@@ -192,7 +192,7 @@ impl Meta {
     }
 }
 
-/// Where an entry of a page's list begins.
+/// The offset of an entry in a page.
 fn entry(place: usize) -> usize {
     HEADER_BYTES + place * ENTRY_BYTES
 }
@@ -214,5 +214,8 @@ fn long(bytes: &[u8], at: usize) -> io::Result<u64> {
 }
 
 fn damaged(how: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("it is damaged: {how}"))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("the file is corrupt: {how}"),
+    )
 }

@@ -1,8 +1,8 @@
-//! Makes the queues of exporters durable, which in Corten they are with and without it.
+//! Provides a storage handler for compatibility with Alloy. Corten's queues are durable without it.
 //!
-//! The Collector keeps a queue in a file of its own for each storage. Corten has one log for all, at the path of
-//! `--storage.path`, so that most of what is said about files has no effect. What a Collector or Alloy has not sent is
-//! taken from its files once, by the exporters that name this component.
+//! The Collector keeps each queue in its own file. Corten keeps all queues in one write-ahead log
+//! (WAL) under `--storage.path`, so most of these arguments have no effect. Exporters that refer to
+//! this component import, once, any data that a Collector or Alloy left unsent in its directory.
 //!
 //! ```alloy
 //! otelcol.storage.file "default" { }
@@ -27,63 +27,63 @@ use super::super::{
     handler::{Handler, HandlerExports},
 };
 
-/// How the Collector would keep its files.
+/// Arguments of `otelcol.storage.file`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether a missing directory is made.
-    #[attr(default = true, unused = "the WAL makes its own folder")]
+    /// Whether to create the directory if it is missing.
+    #[attr(default = true, unused = "the WAL creates its own directory")]
     create_directory: bool,
-    /// The directory in which a Collector may have left what it has not sent; if it is not set, the one that Alloy would
-    /// have below `--storage.path`. Corten keeps nothing there.
+    /// The directory to import a Collector's unsent data from. Defaults to the directory that Alloy
+    /// uses under `--storage.path`. Corten writes nothing there.
     #[attr]
     directory: Option<String>,
-    /// Permissions of a directory that is made.
+    /// Permissions of a newly created directory.
     #[attr(
         default = "0750",
-        unused = "the WAL's folder is open to its owner only"
+        unused = "the WAL's directory is only accessible to its owner"
     )]
     directory_permissions: String,
-    /// Whether each write is synced before it counts.
+    /// Whether to call `fsync` after each write.
     #[attr(default = false, unused = "the WAL always syncs what it acknowledges")]
     fsync: bool,
-    /// How long to wait for the file's lock.
-    #[attr(default = "1s", unused = "queues have no files that could be locked")]
+    /// How long to wait for the file lock.
+    #[attr(default = "1s", unused = "queues do not have their own files to lock")]
     timeout: Duration,
-    /// How space is given back.
-    #[block(unused = "the WAL gives space back by itself")]
+    /// File compaction settings.
+    #[block(unused = "the WAL reclaims space automatically")]
     compaction: Option<Compaction>,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// How space of sent data is given back, which the log does by itself.
+/// File compaction settings. The WAL reclaims space automatically.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Compaction {
-    /// How often to look whether there is something to give back.
+    /// How often to check whether online compaction is needed.
     #[attr(default = "5s")]
     check_interval: Duration,
-    /// Whether leftovers of a compaction are removed at the start.
+    /// Whether to delete leftover compaction files at startup.
     #[attr(default = false)]
     cleanup_on_start: bool,
-    /// The directory of temporary files.
+    /// The directory for temporary compaction files.
     #[attr]
     directory: Option<String>,
-    /// Items that are moved in one step.
+    /// Maximum number of items per compaction transaction.
     #[attr(default = 65536)]
     max_transaction_size: i64,
-    /// Whether space is given back while running.
+    /// Whether to compact while running.
     #[attr(default = false)]
     on_rebound: bool,
-    /// Whether space is given back at the start.
+    /// Whether to compact at startup.
     #[attr(default = false)]
     on_start: bool,
-    /// Size from which on it is worth the trouble, in MiB.
+    /// File size above which compaction is needed, in MiB.
     #[attr(default = 100)]
     rebound_needed_threshold_mib: i64,
-    /// Size below which it begins, in MiB.
+    /// Used size below which a needed compaction starts, in MiB.
     #[attr(default = 10)]
     rebound_trigger_threshold_mib: i64,
 }
@@ -95,7 +95,7 @@ impl Arguments {
             true => Ok(()),
             false => Err((
                 "directory_permissions",
-                "is not an octal number such as \"0750\"".to_owned(),
+                "must be an octal number such as \"0750\"".to_owned(),
             )),
         }
     }
@@ -104,19 +104,19 @@ impl Arguments {
 impl Compaction {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.max_transaction_size < 0 {
-            return Err(("max_transaction_size", "must not be below 0".to_owned()));
+            return Err(("max_transaction_size", "must not be negative".to_owned()));
         }
         if self.on_rebound && self.check_interval.is_zero() {
             return Err((
                 "check_interval",
-                "must be above zero with on_rebound".to_owned(),
+                "must be greater than 0 if on_rebound is set".to_owned(),
             ));
         }
         Ok(())
     }
 }
 
-/// Holds the handler.
+/// The `otelcol.storage.file` component.
 #[derive(Debug)]
 pub struct Component {
     handler: Handler,
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_about_files_has_no_effect() {
+    fn warns_about_ignored_arguments() {
         let text = "directory = \"/queue\"\ncreate_directory = true\nfsync = true\ncompaction { }";
         let found = warnings::<Arguments>(text);
         assert_eq!(found.len(), 2, "{found:?}");

@@ -1,4 +1,5 @@
-//! How far a Collector, or Alloy, has read the files of `filelog`: it knows them by their first bytes.
+//! Imports the read offsets of a Collector's or Alloy's `filelog` receiver, which identifies files
+//! by their first bytes.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -10,13 +11,13 @@ use super::{BUCKET, bolt::Bucket, left_by};
 
 const KEY: &str = "file_input.knownFiles";
 
-/// The first bytes of a file, and how far it was read.
+/// A file's fingerprint and read offset.
 struct KnownFile {
     first: Vec<u8>,
     offset: u64,
 }
 
-/// How newer Collectors write them.
+/// The protobuf format of newer Collectors.
 #[derive(Clone, PartialEq, Message)]
 struct List {
     #[prost(message, repeated, tag = "1")]
@@ -46,12 +47,12 @@ impl From<Entry> for KnownFile {
     }
 }
 
-/// The files that were read.
+/// The imported offsets.
 #[derive(Default)]
 pub(crate) struct KnownFiles(Vec<KnownFile>);
 
 impl KnownFiles {
-    /// Those of the component with this id, if a storage has its files in a folder.
+    /// Loads the offsets stored for the component `id` in a storage directory.
     pub(crate) fn left_in(folder: Option<&Path>, id: &str) -> Self {
         let kinds = ["filelog", "file_log"];
         let mut known = Vec::new();
@@ -61,7 +62,7 @@ impl KnownFiles {
                 let path = path.display();
                 tracing::error!(
                     component = id,
-                    "cannot take over positions from {path}: {error}"
+                    "failed to import positions from {path}: {error}"
                 );
             }
         };
@@ -88,7 +89,7 @@ impl KnownFiles {
         }
     }
 
-    /// How far the file at a path was read; nothing if it is none of them.
+    /// Returns the offset for the file at `path`, if its fingerprint is known.
     pub(crate) fn offset(&self, path: &str) -> Option<u64> {
         let longest = self.0.iter().map(|known| known.first.len()).max()?;
         let mut first = vec![0; longest];
@@ -96,13 +97,13 @@ impl KnownFiles {
         first.truncate(read.ok()?);
         let same = |known: &&KnownFile| !known.first.is_empty() && first.starts_with(&known.first);
         let found = self.0.iter().filter(same);
-        // Of a file that has grown there may be several, and the last is the farthest.
+        // A file that grew can have several fingerprints. The longest is the most recent.
         let found = found.max_by_key(|known| (known.first.len(), known.offset));
         found.map(|known| known.offset)
     }
 }
 
-/// How older ones write them: in JSON, with how many they are before them.
+/// Parses the format of older Collectors: a count followed by JSON objects.
 fn of_json(list: &[u8]) -> io::Result<Vec<KnownFile>> {
     let files = Deserializer::from_slice(list).into_iter::<Value>().skip(1);
     let files = files.map(|file| {
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_known_by_their_first_bytes_whatever_they_are_called() {
+    fn matches_files_by_fingerprint() {
         let folder = tempfile::tempdir().unwrap();
         let packed = include_bytes!("known_files/collector-0.158.gz");
         let mut left = Vec::new();

@@ -1,4 +1,4 @@
-//! Components with which others keep what they must not forget.
+//! The `otelcol.storage.*` components, and importing of a Collector's stored state.
 
 mod bolt;
 pub mod file;
@@ -10,13 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The bucket of a storage's file.
+/// The bbolt bucket that the Collector uses.
 const BUCKET: &str = "default";
 
-/// What a Collector, or Alloy, has left in a folder of the storage of a component; nothing if there is no such folder.
+/// Lists the storage files that a Collector or Alloy left for a component. A missing directory has
+/// none.
 ///
 /// # Errors
-/// If the folder cannot be read.
+/// Fails if the directory is unreadable.
 fn left_by(
     folder: &Path,
     what: &str,
@@ -46,8 +47,9 @@ fn left_by(
     Ok(found)
 }
 
-/// Whether the storage of this name is that of a component. Alloy has its whole name in that, and the Collector what
-/// stands behind the slash, or nothing. Of that `corten convert` makes a label that begins with `default`.
+/// Whether a storage name belongs to the component `id`. Alloy uses the full ID. The Collector uses
+/// the optional name after the slash, which `corten convert` turns into a label that starts with
+/// `default`.
 fn belongs(name: &str, id: &str) -> bool {
     let label = id.rsplit('.').next().unwrap_or_default();
     if name == file_name(id) || name == file_name(label) {
@@ -60,12 +62,12 @@ fn belongs(name: &str, id: &str) -> bool {
     }
 }
 
-/// The name in a file's name as a part of a label.
+/// Converts the name in a storage file name to its form in a label.
 fn in_label(name: &str) -> String {
     let mut parts = name.split('~');
     let mut label = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        // Four digits stand for a letter.
+        // `~` and four hex digits encode one character.
         label.push('_');
         label.push_str(part.get(4..).unwrap_or_default());
     }
@@ -76,7 +78,7 @@ fn in_label(name: &str) -> String {
     label.chars().map(plain).collect()
 }
 
-/// A name as the Collector writes it for a file.
+/// Escapes a name as the Collector does for file names.
 fn file_name(name: &str) -> String {
     let is_safe = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
     let mut safe = String::new();
@@ -94,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_have_the_names_that_a_collector_gives_them() {
+    fn escapes_file_names_like_the_collector() {
         assert_eq!(
             file_name("exporter_otlp_a/b~_logs"),
             "exporter_otlp_a~002Fb~007E_logs"
@@ -102,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_component_has_the_storage_of_the_part_that_it_was_made_of() {
+    fn matches_storage_names_to_components() {
         for (name, id, expected) in [
             ("", "otelcol.receiver.filelog.default", true),
             ("default", "otelcol.receiver.filelog.default", true),

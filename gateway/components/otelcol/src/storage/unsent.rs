@@ -1,6 +1,7 @@
-//! Takes over what a Collector, or Alloy, has not sent of a queue that it kept on disk: once, and leaves it as it was.
+//! Imports the unsent requests in a Collector's or Alloy's persistent queue, once and without
+//! modifying the file.
 //!
-//! How much of it was taken is noted in the commit with which that is durable.
+//! Progress is recorded in the same commit as the imported data.
 
 use std::{
     convert::Infallible,
@@ -26,31 +27,31 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{BUCKET, bolt::Bucket, left_by};
 
-/// How long to wait before it is looked again whether the other program has ended.
+/// How often to check whether the other process has released the file.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
-/// The first byte of a request that was kept with its context, where others begin with their data.
+/// The first byte of a request that was stored with its context.
 const WITH_CONTEXT: u8 = 0x0D;
 
-/// Queues of an exporter that may have been left.
+/// Imports the queues left for one exporter.
 pub(crate) struct Unsent<'a> {
     pub(crate) ctx: &'a ComponentContext,
-    /// Who delivers.
+    /// The exporter to submit requests to.
     pub(crate) to: &'a dyn Consumer,
-    /// The folder of the storage's files, if there is a storage.
+    /// The storage directory, if one is configured.
     pub(crate) folder: Option<&'a Path>,
-    /// What the Collector has called this kind of exporter.
+    /// The Collector's type names for this exporter.
     pub(crate) kinds: &'a [&'a str],
 }
 
-/// A queue on disk.
+/// A Collector's persistent queue.
 struct Queue {
     bucket: Bucket,
-    /// The numbers of its requests, in the order in which they are to be sent.
+    /// Request indexes in delivery order.
     requests: Vec<u64>,
 }
 
-/// What stands under one key since the Collector 0.130.
+/// Queue metadata, stored under a single key since Collector 0.130.
 #[derive(Clone, PartialEq, Message)]
 struct Metadata {
     #[prost(fixed64, tag = "3")]
@@ -61,7 +62,7 @@ struct Metadata {
     under_way: Vec<u64>,
 }
 
-/// A request with the context in which it was made.
+/// A request stored with its context.
 #[derive(Clone, PartialEq, Message)]
 struct WithContext {
     #[prost(bytes = "bytes", tag = "3")]
@@ -69,7 +70,7 @@ struct WithContext {
 }
 
 impl Unsent<'_> {
-    /// Takes over while telemetry is delivered, until that ends.
+    /// Runs the import alongside `delivery`, until that finishes.
     pub(crate) async fn beside<T>(&self, delivery: impl Future<Output = T>) -> T {
         tokio::select! {
             ended = delivery => ended,
@@ -77,7 +78,7 @@ impl Unsent<'_> {
         }
     }
 
-    /// Hands on all there is, and rests.
+    /// Imports all queues, then waits forever.
     async fn take_over(&self) -> Infallible {
         if let Some(folder) = self.folder {
             for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
@@ -101,7 +102,7 @@ impl Unsent<'_> {
 
     fn fails(&self, path: &Path, why: &str) {
         let (component, path) = (self.ctx.id(), path.display());
-        tracing::error!(%component, "cannot take over what waits in {path}: {why}");
+        tracing::error!(%component, "failed to import the queue in {path}: {why}");
     }
 
     async fn queue(&self, signal: Signal, path: &Path) -> Result<(), String> {
@@ -126,21 +127,21 @@ impl Unsent<'_> {
                     self.submit(batch, notes).await;
                 }
                 Some(Err(why)) => {
-                    tracing::error!(path = %path.display(), number, "a request is left out: {why}");
+                    tracing::error!(path = %path.display(), number, "skipping a queued request: {why}");
                     position.set([place]);
                 }
-                // It was sent, and only that is not noted.
+                // The request was sent, but the queue's metadata was not updated.
                 None => position.set([place]),
             }
         }
         if items > 0 {
             let (component, path) = (self.ctx.id(), path.display());
-            tracing::info!(%component, %signal, items, "took over what was not sent, from {path}");
+            tracing::info!(%component, %signal, items, "imported unsent data from {path}");
         }
         Ok(())
     }
 
-    /// Opens a queue, if there is one, when no other program has it open.
+    /// Opens a queue, if it exists, waiting until no other process has it locked.
     async fn open(&self, path: &Path) -> io::Result<Option<Queue>> {
         let mut has_complained = false;
         loop {
@@ -151,7 +152,8 @@ impl Unsent<'_> {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if !has_complained {
                         let (component, path) = (self.ctx.id(), path.display());
-                        tracing::warn!(%component, "{path} is taken over when the program has ended that uses it");
+                        tracing::warn!(%component, "{path} is in use by another process; it will be imported when \
+                             that process exits");
                     }
                     has_complained = true;
                     sleep(LOOK_AGAIN).await;
@@ -161,7 +163,7 @@ impl Unsent<'_> {
         }
     }
 
-    /// Hands a request on, again and again until it is in the log.
+    /// Submits a request, retrying until it is in the WAL or is rejected permanently.
     async fn submit(&self, batch: Batch, notes: Vec<(wal::Tally, u64)>) {
         let intake = Intake::behind_backlog(self.ctx);
         loop {
@@ -177,7 +179,7 @@ impl Unsent<'_> {
                 }
                 _ => {
                     let (component, items) = (self.ctx.id(), batch.items());
-                    tracing::error!(%component, items, "a request that was not sent is dropped: {refusal}");
+                    tracing::error!(%component, items, "dropping an imported request: {refusal}");
                     notes.iter().for_each(|(tally, change)| tally.add(*change));
                     return;
                 }
@@ -192,7 +194,7 @@ impl Queue {
         flock(&file, FlockOperation::NonBlockingLockShared)?;
         let bytes = file.metadata()?.len();
         let Some(bucket) = Bucket::open(file, BUCKET)? else {
-            return Err(io::Error::other("it is no storage of a Collector"));
+            return Err(io::Error::other("not a Collector storage file"));
         };
         let metadata = match bucket.get("qmv0")? {
             Some(bytes) => Metadata::decode(&*bytes).map_err(io::Error::other)?,
@@ -200,7 +202,7 @@ impl Queue {
         };
         if metadata.written.saturating_sub(metadata.read) > bytes {
             return Err(io::Error::other(
-                "it is damaged: it has more requests than bytes",
+                "the file is corrupt: it lists more requests than it has bytes",
             ));
         }
         let mut requests = metadata.under_way;
@@ -209,7 +211,7 @@ impl Queue {
         Ok(Self { bucket, requests })
     }
 
-    /// The request with a number, if it is there.
+    /// Returns the request at an index, if it exists.
     fn request(&self, number: u64) -> io::Result<Option<Bytes>> {
         let found = self.bucket.get(&number.to_string())?;
         found
@@ -227,7 +229,7 @@ impl Queue {
 }
 
 impl Metadata {
-    /// It had a key for each number.
+    /// Reads the old format, which has one key per value.
     fn before_0_130(bucket: &Bucket) -> io::Result<Self> {
         let numbers = |key, skipped| -> io::Result<Vec<u64>> {
             let bytes = bucket.get(key)?.unwrap_or_default();
@@ -242,7 +244,7 @@ impl Metadata {
         Ok(Self {
             read: number("ri")?,
             written: number("wi")?,
-            // How many they are stands before them.
+            // The list starts with a 4-byte count.
             under_way: numbers("di", 4)?,
         })
     }

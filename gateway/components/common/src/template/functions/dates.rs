@@ -1,4 +1,4 @@
-//! Functions about times.
+//! Date and time functions.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use syntax::{format_duration, parse_duration};
 use super::{Given, Made, Row, text};
 use crate::{clock, template::value::Datum, time::Layout};
 
-/// The time that a value is; of what is none, the present one.
+/// Converts a value to a time, falling back to the current time.
 fn time(value: &Datum) -> Zoned {
     let found = match value {
         Datum::Time(time) => return (**time).clone(),
@@ -30,7 +30,7 @@ fn shown(layout: &str, value: &Datum, zone: &str) -> Made {
 
 const HTML_DATE: &str = "2006-01-02";
 
-/// A duration, which may be below zero.
+/// Parses a possibly negative duration.
 fn signed(duration: &str) -> Result<SignedDuration, String> {
     let (is_negative, size) = match duration.strip_prefix('-') {
         Some(size) => (true, size),
@@ -41,7 +41,8 @@ fn signed(duration: &str) -> Result<SignedDuration, String> {
     Ok(if is_negative { -size } else { size })
 }
 
-/// A time that is so much later. A duration that is none changes nothing, or is an error.
+/// Adds a duration to a time. An invalid duration is an error if `is_strict`, and is ignored
+/// otherwise.
 fn later(given: Given<'_>, is_strict: bool) -> Made {
     let Datum::Time(time) = &given[1] else {
         return Err(format!("expected time.Time; got {}", given[1].type_name()));
@@ -63,25 +64,25 @@ fn parsed(given: Given<'_>) -> Result<Zoned, String> {
     Ok(time.to_zoned(zone))
 }
 
-/// What Go's time is where none could be read.
+/// Go's zero time, returned when parsing fails.
 fn zero() -> Zoned {
     let first = jiff::civil::date(1, 1, 1).to_zoned(TimeZone::UTC);
     first.unwrap_or_default()
 }
 
-/// A duration as Go prints it, in whole seconds.
+/// Formats a duration like Go, truncated to seconds.
 fn seconds(size: SignedDuration) -> String {
     let sign = if size.is_negative() { "-" } else { "" };
     let size = Duration::from_secs(size.as_secs().unsigned_abs());
     format!("{sign}{}", format_duration(size))
 }
 
-/// The time since a moment.
+/// The time elapsed since `time`.
 fn since(time: &Zoned) -> SignedDuration {
     clock::timestamp().duration_since(time.timestamp())
 }
 
-/// Seconds of the units in which a duration is given roughly.
+/// The units of `durationRound`, in seconds.
 const UNITS: [(u64, &str); 6] = [
     (365 * 24 * 3600, "y"),
     (30 * 24 * 3600, "mo"),

@@ -1,4 +1,4 @@
-//! Functions that write values in other forms, and read them.
+//! Encoding and decoding functions.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use data_encoding::BASE32;
@@ -14,7 +14,7 @@ use crate::{
     template::value::{Datum, Map, hex},
 };
 
-/// A text in quotes, as `%q` writes it.
+/// Quotes a string like Go's `%q`.
 pub(super) fn quoted(from: &str) -> String {
     let quoted = syntax::go::sprintf(
         "%q",
@@ -24,7 +24,7 @@ pub(super) fn quoted(from: &str) -> String {
     quoted.unwrap_or_default()
 }
 
-/// What is written as it is in a URL's query; blanks become plus signs.
+/// Characters to percent-encode in a query string. Spaces become `+` afterwards.
 const IN_QUERIES: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -32,14 +32,14 @@ const IN_QUERIES: AsciiSet = NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b' ');
 
-/// A text as a part of a URL's query.
+/// Escapes a string for a URL query.
 pub(super) fn query(from: &str) -> String {
     utf8_percent_encode(from, &IN_QUERIES)
         .to_string()
         .replace(' ', "+")
 }
 
-/// A text of bytes, or why they cannot be read, which Sprig gives as the text.
+/// Converts decoded bytes to a string. As in Sprig, an error message becomes the result.
 fn decoded(bytes: Result<Vec<u8>, String>) -> Made {
     text(bytes.map_or_else(
         |error| error,
@@ -110,7 +110,7 @@ fn read_json(given: Given<'_>) -> Made {
     from_json(json)
 }
 
-/// JSON as Go writes it, without the signs that it writes otherwise for web pages.
+/// Encodes JSON like Go, without HTML escaping.
 fn raw_json(value: &Datum) -> String {
     let written = go_json::write(&to_json(value));
     let signs = [("\\u003c", "<"), ("\\u003e", ">"), ("\\u0026", "&")];
@@ -119,7 +119,7 @@ fn raw_json(value: &Datum) -> String {
         .fold(written, |text, (escaped, sign)| text.replace(escaped, sign))
 }
 
-/// JSON with a line for each member, from one that has none.
+/// Indents compact JSON.
 fn pretty(compact: &str) -> String {
     let mut out = String::with_capacity(compact.len() * 2);
     let (mut depth, mut in_text, mut is_escaped) = (0_usize, false, false);
@@ -208,7 +208,7 @@ fn url_parse(given: Given<'_>) -> Made {
     Datum::map(members.map(|(name, text)| (name.to_owned(), Datum::Text(text))))
 }
 
-/// What is written otherwise in a path.
+/// Characters to percent-encode in a URL path.
 const IN_PATHS: AsciiSet = NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -267,12 +267,12 @@ fn url_join(given: Given<'_>) -> Made {
     text(url)
 }
 
-// === chance ===
+// === Random values ===
 
 const DIGITS: &str = "0123456789";
 const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Letters by chance, out of these.
+/// Generates a random string from the characters of `from`.
 fn random(given: Given<'_>, from: &str) -> Made {
     let count = count(&given[0])?;
     within(count)?;

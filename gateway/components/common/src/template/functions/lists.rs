@@ -1,10 +1,10 @@
-//! Functions about lists, maps, and whether there is anything.
+//! List, map and default-value functions.
 
 use super::{ANY, Given, MADE_BYTES_MAX, Made, Row, count, text, within};
 use crate::template::value::{Datum, Map};
 
 fn is_empty(value: &Datum) -> bool {
-    // Only a truth and an emptiness of dates and versions differ, and these are never empty.
+    // Emptiness and falsiness only differ for dates and versions, which are never empty.
     !value.is_true()
 }
 
@@ -17,7 +17,7 @@ fn boolean(is_true: bool) -> Made {
     Ok(Datum::Bool(is_true))
 }
 
-/// Texts of a list without what is nothing; of another value itself.
+/// Converts a list, or a single value, to strings, skipping nil.
 pub(super) fn texts(value: &Datum) -> Vec<String> {
     let is_there = |value: &&Datum| !matches!(value, Datum::Missing);
     match value.items() {
@@ -40,7 +40,7 @@ fn sorted(given: Given<'_>) -> Made {
     Ok(Datum::texts(texts))
 }
 
-/// A list made of the items of another.
+/// Builds a list from the items of the first argument.
 fn made(given: Given<'_>, of: impl FnOnce(&[Datum]) -> Vec<Datum>) -> Made {
     Datum::list(of(given[0].items()?))
 }
@@ -72,7 +72,7 @@ fn slice(given: Given<'_>) -> Made {
 fn chunk(given: Given<'_>) -> Made {
     let size = count(&given[0])?;
     if size == 0 {
-        return Err("the size must be above 0".to_owned());
+        return Err("the size must be greater than 0".to_owned());
     }
     let parts = given[1].items()?.chunks(size);
     let parts: Result<Vec<_>, _> = parts.map(|part| Datum::list(part.to_vec())).collect();
@@ -129,7 +129,7 @@ fn keys(given: Given<'_>) -> Made {
     Ok(Datum::texts(names))
 }
 
-/// The members of a map that are named, or all others.
+/// Implements `pick` (`named`) and `omit`.
 fn chosen(given: Given<'_>, named: bool) -> Made {
     let names: Result<Vec<&str>, String> = given[1..].iter().map(Datum::text).collect();
     let names = names?;
@@ -138,8 +138,8 @@ fn chosen(given: Given<'_>, named: bool) -> Made {
     Datum::map(members)
 }
 
-/// Puts the members of other maps into the first. What is in both stays, unless it is empty or the others'
-/// shall count; maps in both are merged, too.
+/// Recursively merges maps into the first. Existing non-empty values are kept unless `overwrites`
+/// is set.
 fn merge(given: Given<'_>, overwrites: bool) -> Made {
     fn into(map: &Map, other: &Map, overwrites: bool) -> Result<(), String> {
         for (name, value) in other.all() {
@@ -164,7 +164,7 @@ fn merge(given: Given<'_>, overwrites: bool) -> Made {
 
 fn dig(given: Given<'_>) -> Made {
     let [names @ .., missing, map] = given else {
-        return Err("it needs at least three arguments".to_owned());
+        return Err("needs at least three arguments".to_owned());
     };
     let mut value = map.clone();
     for name in names {
@@ -176,7 +176,7 @@ fn dig(given: Given<'_>) -> Made {
     Ok(value)
 }
 
-/// Whole numbers from one on, up to another.
+/// Returns the integers from `from` up to, but excluding, `to`.
 fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
     if step == 0 || (to < from) != (step < 0) {
         return Ok(Vec::new());
@@ -212,7 +212,7 @@ fn seq(given: Given<'_>) -> Made {
     text(numbers.join(" "))
 }
 
-/// Each of these has a twin with `must` before its name, which differs in how it fails in Go alone.
+/// The `must*` variants differ only in how they fail in Go, so they share an implementation.
 #[rustfmt::skip]
 pub(super) const TABLE: &[Row] = &[
     ("list", 0, ANY, |given| Datum::list(given.to_vec())),
@@ -304,7 +304,7 @@ pub(super) const TABLE: &[Row] = &[
     ("deepEqual", 2, 2, |given| boolean(given[0] == given[1])),
 ];
 
-/// What `set` changes in the one is not changed in the other.
+/// Returns a deep copy that `set` can change independently.
 fn copied(value: &Datum) -> Datum {
     match value {
         Datum::Map(map) => Datum::Map(map.copied()),

@@ -1,4 +1,4 @@
-//! Functions that calculate.
+//! Arithmetic functions.
 
 use rand::Rng;
 
@@ -11,7 +11,7 @@ use crate::{
     uuid::uuid,
 };
 
-/// Calculates with whole numbers, which wrap around as Go's do.
+/// Folds integers, wrapping on overflow as Go does.
 fn whole(given: Given<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> Made {
     let mut numbers = given.iter().map(Datum::to_int);
     let start = start.or_else(|| numbers.next()).unwrap_or(0);
@@ -25,18 +25,18 @@ fn divided(given: Given<'_>, step: fn(i64, i64) -> i64) -> Made {
     }
 }
 
-/// A number of decimal digits and a power of ten: Go calculates with these, so that 0.1 and 0.2 are 0.3.
+/// A decimal number. Sprig uses decimal arithmetic, so that 0.1 + 0.2 is 0.3.
 #[derive(Clone, Copy)]
 struct Decimal {
     digits: i128,
     power: i32,
 }
 
-/// Digits behind the point of what is divided.
+/// Decimal places of a quotient.
 const DIVIDED_DIGITS: i32 = 16;
 
 impl Decimal {
-    /// The shortest that reads as this number.
+    /// The shortest decimal that round-trips to `number`.
     fn new(number: f64) -> Option<Self> {
         let text = format!("{number:e}");
         let (digits, power) = text.split_once('e')?;
@@ -51,7 +51,7 @@ impl Decimal {
         format!("{}e{}", self.digits, self.power).parse().ok()
     }
 
-    /// The same with a smaller power.
+    /// Rescales to a smaller exponent.
     fn with_power(self, power: i32) -> Option<Self> {
         let zeros = u32::try_from(self.power.checked_sub(power)?).ok()?;
         let digits = self.digits.checked_mul(10_i128.checked_pow(zeros)?)?;
@@ -75,7 +75,7 @@ impl Decimal {
 
     fn divide(self, by: Self) -> Option<Self> {
         let power = -DIVIDED_DIGITS;
-        // One digit more than is kept, to round by.
+        // Compute one extra digit for rounding.
         let more = self.with_power((power - 1 + by.power).min(self.power))?;
         let mut quotient = more.digits.checked_div(by.digits)?;
         for _ in (more.power - by.power)..power {
@@ -98,7 +98,7 @@ fn decimal(
     let result = numbers.fold(first, |one, two| {
         let exact = Decimal::new(one).zip(Decimal::new(two));
         let exact = exact.and_then(|(one, two)| step(one, two)?.float());
-        // With more digits than there is room for, the last do not matter.
+        // Fall back to floating point on overflow.
         exact.unwrap_or_else(|| rough(one, two))
     });
     Ok(Datum::Float(result))
@@ -129,7 +129,7 @@ fn random(given: Given<'_>) -> Made {
     let (least, end) = (given[0].int()?, given[1].int()?);
     match least < end {
         true => Ok(Datum::Int(rand::rng().random_range(least..end))),
-        false => Err("the second number must be above the first".to_owned()),
+        false => Err("the maximum must be greater than the minimum".to_owned()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Functions with regular expressions.
+//! Regular expression functions.
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc};
 
@@ -9,11 +9,11 @@ use syntax::pattern::quote;
 use super::{Given, Made, Row, letters, text};
 use crate::template::value::Datum;
 
-/// Patterns that a thread remembers: those of many templates. One that is made of a line is not worth more.
+/// Size of the per-thread regex cache. Patterns built from log lines are not worth caching.
 const PATTERNS_MAX: usize = 64;
 
 thread_local! {
-    /// Patterns are nearly always the same for every line, and compiling one takes as long as a hundred lines.
+    /// Compiling a pattern costs as much as matching 100 lines, and patterns rarely vary.
     static PATTERNS: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
@@ -54,7 +54,7 @@ fn find(given: Given<'_>) -> Made {
     )
 }
 
-/// How many there may be; below 0 is any number.
+/// Converts a match limit. A negative value means no limit.
 fn most(count: &Datum) -> Result<usize, String> {
     count
         .int()
@@ -67,7 +67,7 @@ fn find_all(given: Given<'_>) -> Made {
     Ok(Datum::texts(found.map(|found| found.as_str())))
 }
 
-/// The parts between what matches. As in Go there is none before a match of nothing at the beginning.
+/// Splits at matches. As in Go, an empty match at the start yields no leading part.
 fn split(given: Given<'_>) -> Made {
     let (regex, from, most) = (pattern(&given[0])?, given[1].text()?, most(&given[2])?);
     if most == 0 {

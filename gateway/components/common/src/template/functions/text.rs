@@ -1,4 +1,4 @@
-//! Functions about text.
+//! String functions.
 
 use rand::seq::SliceRandom;
 use sha2::{Digest, Sha256};
@@ -10,7 +10,7 @@ use crate::{
     template::value::{Datum, hex},
 };
 
-/// Takes letters away from the ends of a text that are in another.
+/// Trims the characters in `letters` from the start, the end or both.
 fn trim<'t>(from: &'t str, letters: &str, start: bool, end: bool) -> &'t str {
     let is_in = |letter: char| letters.contains(letter);
     let from = if start {
@@ -41,7 +41,7 @@ fn without_end<'t>(from: &'t str, end: &str) -> &'t str {
     from.strip_suffix(end).unwrap_or(from)
 }
 
-/// A digest of a text behind its salt.
+/// Hashes a salt followed by a string.
 fn salted<D: Digest>(given: Given<'_>) -> Made {
     let digest = D::new()
         .chain_update(given[0].text()?)
@@ -67,7 +67,7 @@ pub(super) const ALLOY: &[Row] = &[
     ("regexReplaceAllLiteral", 3, 3, |given| patterns::replace(given, true)),
 ];
 
-/// A part of a text, counted in bytes as Sprig does it, cut between letters.
+/// Returns a substring by byte offsets, like Sprig, rounded down to character boundaries.
 fn part(from: &str, start: usize, end: usize) -> &str {
     let (start, end) = (
         from.floor_char_boundary(start),
@@ -108,10 +108,10 @@ fn indent(given: Given<'_>, before: &str) -> Made {
     ))
 }
 
-/// The dots that stand for what was left out.
+/// The ellipsis in abbreviated strings.
 const DOTS: &str = "...";
 
-/// A text of at most so many bytes, from about `start` on.
+/// Abbreviates to at most `width` bytes, starting near `start`.
 fn abbreviate(from: &str, start: usize, width: usize) -> String {
     if width < 4 || (start > 0 && width < 7) || from.len() <= width {
         return from.to_owned();
@@ -130,14 +130,14 @@ fn abbreviate(from: &str, start: usize, width: usize) -> String {
     }
 }
 
-/// Letters in another order.
+/// Shuffles the characters.
 fn shuffle(from: &str) -> String {
     let mut letters: Vec<char> = from.chars().collect();
     letters.shuffle(&mut rand::rng());
     letters.into_iter().collect()
 }
 
-/// Values with something around each and blanks between them; what is nothing is left out.
+/// Formats each value and joins them with spaces, skipping nil.
 fn joined(given: Given<'_>, shown: impl Fn(&Datum) -> String) -> Made {
     let given = given
         .iter()
@@ -151,7 +151,7 @@ fn split(given: Given<'_>, parts_max: i64, from: &Datum) -> Made {
     Datum::map(parts.map(|(at, part)| (format!("_{at}"), Datum::Text(part.to_owned()))))
 }
 
-/// Parts of a text, at most so many; below 0 is any number.
+/// Splits into at most `parts_max` parts. A negative value means no limit.
 fn split_list<'t>(between: &str, from: &'t str, parts_max: i64) -> Vec<&'t str> {
     let parts_max = usize::try_from(parts_max).unwrap_or(usize::MAX);
     if parts_max == 0 {
@@ -160,7 +160,7 @@ fn split_list<'t>(between: &str, from: &'t str, parts_max: i64) -> Vec<&'t str> 
     if !between.is_empty() {
         return from.splitn(parts_max, between).collect();
     }
-    // Go makes letters of it.
+    // As in Go, an empty separator splits into characters.
     let mut parts: Vec<&str> = Vec::new();
     let mut rest = from;
     while let Some(letter) = rest.chars().next() {

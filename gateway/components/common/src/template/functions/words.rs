@@ -1,9 +1,9 @@
-//! Texts as words, and as paths.
+//! Case conversion, word wrapping and path functions.
 
 use super::within;
 use crate::go_text::{lower, upper};
 
-/// Puts the first letter of each word into upper case.
+/// Uppercases the first letter of each word.
 pub(super) fn title(from: &str) -> String {
     let mut is_start = true;
     let each = from.chars().map(|letter| {
@@ -14,7 +14,7 @@ pub(super) fn title(from: &str) -> String {
     each.collect()
 }
 
-/// Puts the first letter behind each blank into lower case.
+/// Lowercases the first letter of each word.
 pub(super) fn untitle(from: &str) -> String {
     let mut is_start = true;
     let each = from.chars().map(|letter| {
@@ -39,17 +39,17 @@ pub(super) fn initials(from: &str) -> String {
     words.filter_map(|word| word.chars().next()).collect()
 }
 
-/// What a word consists of.
+/// The character class of a word.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
-    /// Blanks, lines and minus signs.
+    /// Whitespace, underscores and hyphens.
     Connector,
     Punctuation,
     Number,
-    /// Letters that begin with a capital.
+    /// Letters starting with an uppercase one.
     Capital,
     Letters,
-    /// Letters of scripts that have no capitals, and signs.
+    /// Caseless letters and symbols.
     Other,
 }
 
@@ -67,7 +67,7 @@ fn kind(letter: char) -> Kind {
     }
 }
 
-/// The words of a text: `HTTPServer2` is `HTTP`, `Server` and `2`.
+/// Splits into words: `HTTPServer2` becomes `HTTP`, `Server` and `2`.
 fn words(from: &str) -> Vec<(Kind, &str)> {
     let mut words = Vec::new();
     let mut rest = from;
@@ -79,7 +79,7 @@ fn words(from: &str) -> Vec<(Kind, &str)> {
             .take_while(|letter| kind(*letter) == Kind::Capital);
         let capitals: Vec<usize> = capitals.map(char::len_utf8).collect();
         let end = match capitals.as_slice() {
-            // The last of several capitals belongs to the small letters behind it.
+            // The last of several uppercase letters starts the following word.
             [before @ .., last] if !before.is_empty() => {
                 let end: usize = capitals.iter().sum();
                 let next = rest[end..].chars().next().map(kind);
@@ -103,8 +103,8 @@ fn words(from: &str) -> Vec<(Kind, &str)> {
     words
 }
 
-/// A text in small letters with a sign between its words: `http_server`. A number belongs to the word
-/// before it, unless small letters follow: `bld4_floor_3rd`.
+/// Converts to lowercase words joined by `connector`, as in `http_server`. A number joins the
+/// previous word unless lowercase letters follow: `bld4_floor_3rd`.
 pub(super) fn connected(from: &str, connector: char) -> String {
     let words = words(from);
     let mut out = String::with_capacity(from.len() + 4);
@@ -133,7 +133,7 @@ pub(super) fn connected(from: &str, connector: char) -> String {
     out
 }
 
-/// A text with capitals in place of the signs between its words: `HttpServer`.
+/// Converts to `PascalCase`.
 pub(super) fn camel_case(from: &str) -> String {
     let start = from.len()
         - from
@@ -155,10 +155,10 @@ pub(super) fn camel_case(from: &str) -> String {
     out
 }
 
-/// Lines of at most so many bytes, cut at blanks. A word that is longer is cut, too, or a line of its own.
+/// Wraps at spaces into lines of at most `width` bytes. Longer words are split if `cuts` is set.
 ///
 /// # Errors
-/// If it gets too long.
+/// Fails if the result would be too large.
 pub(super) fn wrap(from: &str, width: usize, end: &str, cuts: bool) -> Result<String, String> {
     let (width, end) = (width.max(1), if end.is_empty() { "\n" } else { end });
     within(
@@ -191,7 +191,7 @@ fn first_length(text: &str) -> usize {
     text.chars().next().map_or(0, char::len_utf8)
 }
 
-/// `$NAME` and `${NAME}` replaced by variables of the environment.
+/// Expands `$NAME` and `${NAME}` from the environment.
 pub(super) fn with_variables(from: &str) -> String {
     let mut out = String::with_capacity(from.len());
     let mut rest = from;
@@ -219,7 +219,7 @@ pub(super) fn with_variables(from: &str) -> String {
     out + rest
 }
 
-/// The last part of a path.
+/// Go's `path.Base`.
 pub(super) fn base(path: &str) -> String {
     let trimmed = path.trim_end_matches('/');
     match (path, trimmed) {
@@ -229,12 +229,12 @@ pub(super) fn base(path: &str) -> String {
     }
 }
 
-/// What is before the last part of a path.
+/// Go's `path.Dir`.
 pub(super) fn folder(path: &str) -> String {
     clean(path.rfind('/').map_or("", |end| &path[..=end]))
 }
 
-/// A path without steps that lead nowhere.
+/// Go's `path.Clean`.
 pub(super) fn clean(path: &str) -> String {
     let is_whole = path.starts_with('/');
     let mut steps: Vec<&str> = Vec::new();
@@ -253,7 +253,7 @@ pub(super) fn clean(path: &str) -> String {
     }
 }
 
-/// The end of a path from its last point on.
+/// Go's `path.Ext`.
 pub(super) fn extension(path: &str) -> String {
     let last = path.rsplit('/').next().unwrap_or(path);
     last.rfind('.')
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_told_apart() {
+    fn converts_case_like_sprig() {
         for (from, expected) in [
             ("HTTPServer", "http_server"),
             ("_camelCase", "_camel_case"),
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_end_at_blanks() {
+    fn wraps_at_spaces() {
         let text = "Lorem ipsum dolor";
         assert_eq!(wrap(text, 5, "\n", false).unwrap(), "Lorem\nipsum\ndolor");
         assert_eq!(
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_as_in_go() {
+    fn path_functions_match_go() {
         for (path, base_of, folder_of, cleaned) in [
             ("", ".", ".", "."),
             ("/", "/", "/", "/"),

@@ -1,11 +1,11 @@
-//! The names of compression in exporters' arguments.
+//! The `compression` argument of exporters.
 //!
-//! Snappy is two formats under one name: HTTP's is a block and gRPC's a stream, so the name alone
-//! does not say what goes on the wire.
+//! `snappy` means the block format over HTTP and the framed format over gRPC, so the codec depends
+//! on the protocol.
 
 use engine::batch::Codec;
 
-/// How requests are compressed.
+/// A compression algorithm for requests.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     /// RFC 1952.
@@ -23,16 +23,16 @@ pub enum Compression {
     /// RFC 8878.
     #[keyword("zstd")]
     Zstd,
-    /// None.
+    /// No compression.
     #[keyword("none")]
     None,
-    /// None.
+    /// No compression.
     #[keyword("")]
     Empty,
 }
 
 impl Compression {
-    /// The codec of HTTP bodies.
+    /// The codec for HTTP bodies.
     pub fn for_http(self) -> Codec {
         match self {
             Self::Gzip => Codec::Gzip,
@@ -43,43 +43,45 @@ impl Compression {
         }
     }
 
-    /// The codec of gRPC messages.
+    /// The codec for gRPC messages.
     ///
     /// # Errors
-    /// If gRPC servers have no such codec; Alloy finds out when it starts the exporter.
+    /// Fails if gRPC does not support the algorithm. Alloy reports this only when the exporter
+    /// starts.
     pub fn for_grpc(self) -> Result<Codec, String> {
         match self {
-            Self::Zlib | Self::Deflate => Err("compression \"zlib\" and \"deflate\" are not \
-                                               understood by gRPC servers: use \"gzip\", \
-                                               \"zstd\", \"snappy\" or \"none\""
-                .to_owned()),
+            Self::Zlib | Self::Deflate => Err(
+                "compression \"zlib\" and \"deflate\" are not supported by gRPC; use \"gzip\", \
+                 \"zstd\", \"snappy\" or \"none\""
+                    .to_owned(),
+            ),
             Self::Snappy => Ok(Codec::SnappyFramed),
             other => Ok(other.for_http()),
         }
     }
 
-    /// Checks a level against the codec's own scale.
+    /// Validates a compression level.
     ///
     /// # Errors
-    /// If the codec has no levels, or not this one.
+    /// Fails if the algorithm has no levels or the level is out of range.
     pub fn check_level(self, level: i64) -> Result<i32, String> {
         let levels = match self {
             Self::Gzip | Self::Zlib | Self::Deflate => 0..=9,
             Self::Zstd => 1..=22,
             Self::Snappy | Self::None | Self::Empty => {
                 return Err(
-                    "compression_params.level needs a compression that has levels: \
-                            \"gzip\", \"zlib\", \"deflate\" or \"zstd\""
+                    "compression_params.level requires compression \"gzip\", \"zlib\", \
+                     \"deflate\" or \"zstd\""
                         .to_owned(),
                 );
             }
         };
         match i32::try_from(level) {
-            // The Collector's own word for "the codec's default".
+            // In the Collector, -1 selects the default level.
             Ok(-1) if self != Self::Zstd => Ok(6),
             Ok(level) if levels.contains(&level) => Ok(level),
             _ => Err(format!(
-                "compression_params.level = {level} is outside of {} to {}",
+                "compression_params.level = {level} is outside the range {} to {}",
                 levels.start(),
                 levels.end()
             )),
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_protocol_has_its_own_codecs() {
+    fn codec_depends_on_protocol() {
         assert_eq!(Compression::Snappy.for_http(), Codec::Snappy);
         assert_eq!(Compression::Snappy.for_grpc(), Ok(Codec::SnappyFramed));
         assert_eq!(Compression::Zlib.for_http(), Codec::Deflate);
@@ -106,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_must_be_on_its_codecs_scale() {
+    fn validates_level_per_codec() {
         for (compression, level, expected) in [
             (Compression::Gzip, 9, Some(9)),
             (Compression::Gzip, -1, Some(6)),

@@ -1,4 +1,4 @@
-//! The blocks that exporters have in common, as Alloy's reference describes them once for all.
+//! Argument blocks shared by exporters.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub use queue::SendingQueue;
 pub use retry::RetryOnFailure;
 pub use tls::{ClientTlsBlock, ready};
 
-/// The time that an attempt may take: zero means for ever in Alloy.
+/// Converts a timeout argument, where zero means no timeout.
 pub fn limit(timeout: Duration) -> Duration {
     if timeout.is_zero() {
         Duration::MAX
@@ -25,18 +25,19 @@ pub fn limit(timeout: Duration) -> Duration {
     }
 }
 
-/// The largest buffer of a connection: no request is larger, and each connection has its own.
+/// Maximum size of a per-connection buffer. No request is larger.
 const BUFFER_BYTES_MAX: u64 = 64 << 20;
 
-/// The bytes of a buffer of connections.
+/// Validates a connection buffer size.
 ///
 /// # Errors
-/// If every connection would take more memory than a request can need.
+/// Fails if it exceeds the largest possible request.
 pub fn buffer(argument: &str, size: ByteSize) -> Result<usize, String> {
     match usize::try_from(size.bytes()) {
         Ok(bytes) if size.bytes() <= BUFFER_BYTES_MAX => Ok(bytes),
         _ => Err(format!(
-            "client.{argument} must not be above 64MiB: every connection has a buffer of that size"
+            "client.{argument} must not exceed 64MiB, because every connection allocates a \
+             buffer of that size"
         )),
     }
 }

@@ -1,7 +1,7 @@
 //! The `sending_queue` block.
 //!
-//! In Alloy it is a buffer in memory. Here every queue lives in the log, and the block says how much
-//! of the log one destination may take and how it is emptied.
+//! Alloy's queue is in memory. In Corten every queue is in the WAL, and this block sets how much of
+//! the WAL a destination may use and how the queue is drained.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,72 +16,72 @@ use syntax::ByteSize;
 
 use crate::Handler;
 
-/// The most requests that may be under way at once to one backend: beyond it they wait for each
-/// other in its accept queue instead of in the log.
+/// Maximum concurrent requests to one backend. More would only wait in its accept queue.
 const CONSUMERS_MAX: u64 = 10_000;
 
-/// The shortest age at which data may be dropped: the log looks twice a second.
+/// Minimum `budget_age`. The WAL checks ages twice a second.
 const BUDGET_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// How batches wait for the backend, and how many are under way at once.
+/// Configures the exporter's durable queue and its concurrency.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct SendingQueue {
-    /// Whether a batch is answered for as soon as the log holds it. Without the queue each batch is
-    /// sent while its client waits, and the client gets the backend's own answer.
+    /// Whether to acknowledge data once it is in the write-ahead log (WAL). If false, each batch is
+    /// sent while the client waits, and the client gets the backend's response.
     #[attr(default = true)]
     pub enabled: bool,
-    /// Requests that may be under way at once, at most: how many really are is found out from the
-    /// backend's answers.
+    /// Maximum number of concurrent requests. The actual concurrency adapts to the backend's
+    /// responses.
     #[attr(default = 10)]
     pub num_consumers: u64,
-    /// How much may wait for each signal and tenant, counted by `sizer`; above that, clients are
-    /// told to come back. When it is not set, the budget of the log is the only bound (in Alloy:
-    /// 1000 requests).
+    /// Capacity of the queue per signal and tenant, in the unit set by `sizer`. When the queue is
+    /// full, `on_full` applies. By default, only the WAL's disk budget limits the queue; Alloy's
+    /// default is 1000 requests.
     #[attr]
     pub queue_size: Option<u64>,
-    /// Bytes that may wait for each signal and tenant, as stored. When it is not set, the budget of
-    /// the log is the only bound.
+    /// Maximum stored size of the queue per signal and tenant. By default, only the WAL's disk
+    /// budget limits the queue.
     #[attr]
     pub budget_bytes: Option<ByteSize>,
-    /// How old what waits may become, for each signal and tenant. When it is not set, it is kept
-    /// until the backend has it.
+    /// Maximum age of queued data per signal and tenant. By default, data is kept until it is
+    /// delivered.
     #[attr]
     pub budget_age: Option<Duration>,
-    /// What happens when `budget_bytes`, `budget_age` or `queue_size` is reached: `refuse` tells
-    /// clients to come back, `drop_oldest` drops the oldest data and counts it in
+    /// What to do when `budget_bytes`, `budget_age` or `queue_size` is reached. `refuse` rejects
+    /// new data with a retryable error. `drop_oldest` drops the oldest data and counts it in
     /// `corten_ledger_items_total`.
     #[attr(default = "refuse")]
     pub on_full: OnFullName,
-    /// What goes first when much has piled up: `auto` is fresh data, with the backlog beside it,
-    /// where the backend does not need the order (traces, and logs as long as the backlog is younger
-    /// than half an hour); `in_order` is the oldest data, always.
+    /// Delivery order when there is a backlog. `auto` sends new data first and the backlog
+    /// alongside it if the backend accepts data out of order: always for traces, and for logs while
+    /// the backlog is less than 30 minutes old. `in_order` always sends the oldest data first.
     #[attr(default = "auto")]
     pub catch_up: CatchUpName,
-    /// Whether a client waits for room in a full queue, for some seconds, before it is told to come
-    /// back.
+    /// Whether a request waits a few seconds for space in a full queue before it is rejected.
     #[attr(default = false)]
     pub block_on_overflow: bool,
-    /// An older name of `block_on_overflow`.
+    /// Deprecated alias of `block_on_overflow`.
     #[attr(default = false)]
     pub blocking: bool,
-    /// What `queue_size` counts: `requests`, `items` (log records, data points, spans) or `bytes`.
+    /// The unit of `queue_size`: `requests`, `items` (log records, data points or spans) or
+    /// `bytes`.
     #[attr(default = "requests")]
     pub sizer: Sizer,
-    /// Whether a client is answered only when the backend has answered. The same as
+    /// Whether to respond to the client only after the backend responds. Equivalent to
     /// `enabled = false`.
     #[attr(default = false)]
     pub wait_for_result: bool,
-    /// A handler of `otelcol.storage.file`. Queues are durable with and without it; what a Collector or Alloy has not
-    /// sent is taken from there once.
+    /// The handler of an `otelcol.storage.file` component. Queues are durable without it. If it is
+    /// set, data that a Collector or Alloy left unsent in that storage is imported once.
     #[attr]
     pub storage: Option<Handler>,
-    /// How requests are merged; an `otelcol.processor.batch` before this exporter takes precedence.
+    /// Merges queued requests into batches. An `otelcol.processor.batch` directly before this
+    /// exporter takes precedence.
     #[block]
     pub batch: Option<QueueBatch>,
 }
 
-/// A unit of queues.
+/// The unit of a size.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sizer {
     /// Accepted requests.
@@ -90,58 +90,58 @@ pub enum Sizer {
     /// Log records, data points or spans.
     #[keyword("items")]
     Items,
-    /// Bytes as stored.
+    /// Stored bytes.
     #[keyword("bytes")]
     Bytes,
 }
 
-/// What happens when a queue is full.
+/// What to do when a queue is full.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFullName {
-    /// Clients are told to come back.
+    /// Reject new data with a retryable error.
     #[keyword("refuse")]
     Refuse,
-    /// The oldest data is dropped, and counted.
+    /// Drop and count the oldest data.
     #[keyword("drop_oldest")]
     DropOldest,
 }
 
-/// What goes first when much has piled up.
+/// Delivery order when there is a backlog.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatchUpName {
-    /// Fresh data, where the backend does not need the order.
+    /// New data first, if the backend accepts data out of order.
     #[keyword("auto")]
     Auto,
-    /// The oldest data.
+    /// Oldest data first.
     #[keyword("in_order")]
     InOrder,
 }
 
-/// Size that a request must not exceed by merging if nobody says otherwise.
+/// Default maximum size of a merged request.
 const BATCH_MAX_SIZE: u64 = 3000;
 
-/// How requests are merged on their way out.
+/// Merges queued requests into batches.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueueBatch {
-    /// How long a request may wait for others to join it.
+    /// Maximum time to wait for a batch to reach `min_size`.
     #[attr(default = "200ms")]
     pub flush_timeout: Duration,
-    /// Size at which a request is sent without waiting.
+    /// Size at which a batch is sent immediately.
     #[attr(default = 2000)]
     pub min_size: u64,
-    /// Size that a request must not exceed by merging; 0 is no bound. When it is not set, 3000, or
-    /// `min_size` if that is more.
+    /// Maximum size of a merged batch. 0 means no limit. Defaults to 3000, or to `min_size` if that
+    /// is larger.
     #[attr]
     pub max_size: Option<u64>,
-    /// What the sizes count: `items` or `bytes`. With `bytes`, requests are merged up to `max_size`, or
-    /// `min_size` where that is 0, as long as `flush_timeout` allows.
+    /// The unit of the sizes: `items` or `bytes`. With `bytes`, requests are merged until
+    /// `flush_timeout` expires or the batch reaches `max_size` (`min_size` if `max_size` is 0).
     #[attr(default = "items")]
     pub sizer: Sizer,
 }
 
 impl SendingQueue {
-    /// What delivery is to do; none is to send while the client waits.
+    /// Returns the queue settings, or `None` for synchronous delivery.
     pub fn settings(&self) -> Option<QueueSettings> {
         if !self.enabled || self.wait_for_result {
             return None;
@@ -178,7 +178,7 @@ impl SendingQueue {
         })
     }
 
-    /// The folder in which a Collector may have left what it has not sent.
+    /// The directory that may hold a Collector's unsent queue.
     pub fn left_in(&self) -> Option<PathBuf> {
         let storage = self.storage.as_ref()?.storage().ok()?;
         storage.map(Path::to_owned)
@@ -189,8 +189,7 @@ impl SendingQueue {
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "has no effect with wait_for_result: a client that waits for the backend gets the answer \
-                   to its own request";
+        let why = "has no effect with wait_for_result, because each request is sent on its own";
         let is_unused = self.enabled && self.wait_for_result && self.batch.is_some();
         is_unused.then_some(("batch", why))
     }
@@ -213,16 +212,16 @@ impl SendingQueue {
             return Err(("num_consumers", "must be between 1 and 10000"));
         }
         if self.queue_size == Some(0) {
-            return Err(("queue_size", "must be greater than zero"));
+            return Err(("queue_size", "must be greater than 0"));
         }
         if self.budget_bytes.is_some_and(|size| size.bytes() == 0) {
-            return Err(("budget_bytes", "must be greater than zero"));
+            return Err(("budget_bytes", "must be greater than 0"));
         }
         if self.budget_age.is_some_and(|age| age < BUDGET_AGE_MIN) {
             return Err(("budget_age", "must be at least \"1s\""));
         }
         if self.waits_for_room() && self.on_full == OnFullName::DropOldest {
-            let reason = "cannot be honoured with on_full = \"drop_oldest\": there is always room";
+            let reason = "cannot be used with on_full = \"drop_oldest\", which never blocks";
             return Err(("block_on_overflow", reason));
         }
         if let (Some(size), Some(batch)) = (self.queue_size, &self.batch)
@@ -253,7 +252,7 @@ impl QueueBatch {
         }
     }
 
-    /// Bytes up to which requests are merged, if that is what the sizes count.
+    /// The batch size limit in bytes, if `sizer` is `bytes`.
     fn bytes_max(&self) -> Option<u64> {
         let bytes = match self.max_size() {
             0 => self.min_size,
@@ -267,7 +266,7 @@ impl QueueBatch {
             return Err(("sizer", "must be \"items\" or \"bytes\""));
         }
         if self.flush_timeout.is_zero() {
-            return Err(("flush_timeout", "must be positive"));
+            return Err(("flush_timeout", "must be greater than 0"));
         }
         if (1..self.min_size).contains(&self.max_size()) {
             return Err(("max_size", "must not be less than min_size"));

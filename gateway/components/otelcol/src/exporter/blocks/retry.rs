@@ -4,33 +4,33 @@ use std::time::Duration;
 
 use engine::delivery::Retry;
 
-/// What happens to a request that the backend did not take.
+/// Configures retries of failed requests.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RetryOnFailure {
-    /// Whether a failed request is tried again. Without that, one failure drops it.
+    /// Whether to retry failed requests. If false, the data is dropped after the first failure.
     #[attr(default = true)]
     pub enabled: bool,
-    /// The pause before the second attempt.
+    /// Delay before the first retry.
     #[attr(default = "5s")]
     pub initial_interval: Duration,
-    /// By how much of itself a pause may be shorter or longer, so that nodes do not retry in step.
+    /// Jitter as a fraction of each delay, so that nodes do not retry at the same time.
     #[attr(default = 0.5)]
     pub randomization_factor: f64,
-    /// By how much each pause is longer than the one before.
+    /// Factor by which the delay grows after each retry.
     #[attr(default = 1.5)]
     pub multiplier: f64,
-    /// The longest pause.
+    /// Maximum delay between retries.
     #[attr(default = "30s")]
     pub max_interval: Duration,
-    /// After how long a request is given up and counted as dropped; `"0s"` is never. In Alloy the
-    /// default is `"5m"`: here, what was acknowledged is kept until the backend has it.
+    /// How long to retry before the data is dropped. The default, `"0s"`, retries until the data is
+    /// delivered; Alloy's default is `"5m"`.
     #[attr(default = "0s")]
     pub max_elapsed_time: Duration,
 }
 
 impl RetryOnFailure {
-    /// What delivery is to do.
+    /// Returns the retry policy.
     pub fn settings(&self) -> Retry {
         Retry {
             enabled: self.enabled,

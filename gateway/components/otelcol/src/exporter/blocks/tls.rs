@@ -6,81 +6,79 @@ use common::tls::{self, Tpm, pem};
 use engine::net::tls::{ClientTls, Settings, left_out};
 use syntax::Secret;
 
-/// How the connection to the backend is encrypted, and who is trusted.
+/// TLS settings for the connection to the server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct ClientTlsBlock {
-    /// Path of a file with the authorities that may vouch for the server.
+    /// Path of the CA certificates that verify the server.
     #[attr(default, file)]
     pub ca_file: String,
-    /// The authorities themselves, in PEM form.
+    /// PEM-encoded CA certificates, instead of `ca_file`.
     #[attr(default)]
     pub ca_pem: String,
-    /// Path of the certificate shown to the server.
+    /// Path of the client certificate.
     #[attr(default, file)]
     pub cert_file: String,
-    /// The certificate itself, in PEM form.
+    /// PEM-encoded client certificate, instead of `cert_file`.
     #[attr(default)]
     pub cert_pem: String,
-    /// Names of TLS 1.2 cipher suites to offer, all safe ones when empty.
+    /// TLS 1.2 cipher suites to offer. If empty, all secure suites are offered.
     #[attr(default)]
     pub cipher_suites: Vec<String>,
-    /// Key exchange groups to offer, best first: `X25519`, `P256`, `P384`.
+    /// Key exchange groups in order of preference: `X25519`, `P256` or `P384`.
     #[attr(default)]
     pub curve_preferences: Vec<String>,
-    /// Whether `cipher_suites` may name broken suites.
-    #[attr(
-        default = false,
-        unused = "broken cipher suites are not offered at all"
-    )]
+    /// Whether `cipher_suites` may include insecure suites.
+    #[attr(default = false, unused = "insecure cipher suites are never offered")]
     pub include_insecure_cipher_suites: bool,
-    /// Whether the system's authorities are trusted beside `ca_file` or `ca_pem`.
+    /// Whether to trust the system's CA certificates in addition to `ca_file` or `ca_pem`.
     #[attr(default = false)]
     pub include_system_ca_certs_pool: bool,
-    /// Whether the connection is not encrypted. Over HTTP the URL's scheme decides instead.
+    /// Disables TLS. For HTTP, the URL scheme decides instead.
     #[attr(default = false)]
     pub insecure: bool,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and
-    /// change what is sent.
+    /// Disables verification of the server certificate. Anyone on the network path can then read
+    /// and modify the traffic.
     #[attr(default = false)]
     pub insecure_skip_verify: bool,
-    /// Path of the key of the certificate.
+    /// Path of the client certificate's private key.
     #[attr(default, file)]
     pub key_file: String,
-    /// The key itself, in PEM form.
+    /// PEM-encoded private key, instead of `key_file`.
     #[attr]
     pub key_pem: Option<Secret>,
-    /// Newest TLS version to speak.
+    /// Maximum TLS version.
     #[attr(default = "TLS 1.3")]
     pub max_version: String,
-    /// Oldest TLS version to speak; for 1.0 and 1.1 it is 1.2.
+    /// Minimum TLS version. 1.0 and 1.1 are treated as 1.2.
     #[attr(default = "TLS 1.2")]
     pub min_version: String,
-    /// How often the files are read again; `"0s"` is never.
+    /// How often to reload the certificate files. `"0s"` disables reloading.
     #[attr(default = "0s")]
     pub reload_interval: Duration,
-    /// The name that the server's certificate must carry, if not the endpoint's host.
+    /// The name to verify the server certificate against. Defaults to the endpoint's host.
     #[attr(default)]
     pub server_name: String,
-    /// A trusted platform module that holds the key. Not supported unless disabled.
+    /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
+    /// false.
     #[block]
     pub tpm: Option<Tpm>,
 }
 
-/// Whether the files are there that connections need.
+/// Checks that the certificate files exist.
 ///
 /// # Errors
-/// Which one is missing.
+/// Names the missing file.
 pub fn ready(tls: Option<&Arc<ClientTls>>) -> Result<(), String> {
     tls.map_or(Ok(()), |tls| tls.config().map(drop))
 }
 
 impl ClientTlsBlock {
-    /// Reads what the block names, for a client that speaks these protocols. Files that are missing may come
+    /// Builds the client's TLS configuration with these ALPN protocols. Missing files may appear
     /// later.
     ///
     /// # Errors
-    /// A sentence that names the argument or file at fault.
+    /// Fails with a message that names the invalid argument or file.
     pub fn client(&self, protocols: &'static [&'static str]) -> Result<Arc<ClientTls>, String> {
         let key_pem = self.key_pem.as_ref().map_or("", Secret::expose);
         let settings = Settings {
@@ -97,7 +95,7 @@ impl ClientTlsBlock {
         ClientTls::awaiting_files(settings, self.insecure_skip_verify, protocols).map(Arc::new)
     }
 
-    /// The name that the certificate must carry, if one is set.
+    /// Returns `server_name`, if it is set.
     pub fn server_name(&self) -> Option<String> {
         Some(self.server_name.clone()).filter(|name| !name.is_empty())
     }

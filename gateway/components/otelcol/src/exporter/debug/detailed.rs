@@ -1,4 +1,4 @@
-//! `detailed` verbosity: everything that is in logs and spans. Metrics have a file of their own.
+//! `detailed` verbosity for logs and traces. Metrics are in `metrics.rs`.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ use super::{
     text::{hex, time, typed},
 };
 
-/// The text of a request.
+/// Formats a request.
 pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
     let mut text = String::new();
     match signal {
@@ -70,7 +70,7 @@ fn log_record(text: &mut String, record: &LogRecord) {
     line!(text, "Flags: {}", record.flags);
 }
 
-/// OTLP gives each of six words four numbers.
+/// Names a severity number. Each of the six levels spans four numbers.
 fn severity(number: i32) -> String {
     const WORDS: [&str; 6] = ["Trace", "Debug", "Info", "Warn", "Error", "Fatal"];
     match usize::try_from(number - 1)
@@ -187,9 +187,9 @@ fn metrics(text: &mut String, request: &ExportMetricsServiceRequest) {
     }
 }
 
-// === what the signals share ===
+// === Shared by all signals ===
 
-/// The word of an enum's number; a number that has none stands for itself.
+/// Names an enum value, falling back to its number.
 pub(super) fn word(words: &[&str], number: i32) -> String {
     let word = usize::try_from(number)
         .ok()
@@ -216,7 +216,7 @@ fn scope(text: &mut String, kind: &str, schema_url: &str, scope: Option<&Instrum
     attributes(text, "InstrumentationScope attributes", &scope.attributes);
 }
 
-/// A list of attributes; nothing where there are none.
+/// Writes a list of attributes, unless it is empty.
 pub(super) fn attributes(text: &mut String, title: &str, attributes: &[KeyValue]) {
     if !attributes.is_empty() {
         line!(text, "{title}:");
@@ -226,7 +226,7 @@ pub(super) fn attributes(text: &mut String, title: &str, attributes: &[KeyValue]
     }
 }
 
-/// A list of attributes within a list.
+/// Writes an indented list of attributes.
 pub(super) fn nested(text: &mut String, title: &str, attributes: &[KeyValue]) {
     if !attributes.is_empty() {
         line!(text, "     -> {title}::");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_shows_all_that_is_in_it() {
+    fn formats_every_span_field() {
         let span = Span {
             trace_id: vec![0x3b; 16],
             span_id: vec![0x2c; 8],
@@ -328,7 +328,7 @@ SpanEvent #0
     }
 
     #[test]
-    fn severities_have_their_words() {
+    fn names_severities() {
         let table = [
             (0, "Unspecified"),
             (1, "Trace"),

@@ -1,4 +1,4 @@
-//! `detailed` verbosity of metrics: all five kinds of data points.
+//! `detailed` verbosity for metrics.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ use super::{
     text::{hex, time},
 };
 
-/// A metric and its points.
+/// Writes a metric and its data points.
 pub(super) fn metric(text: &mut String, metric: &Metric) {
     line!(text, "Descriptor:");
     line!(text, "     -> Name: {}", metric.name);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_shows_its_kind_and_values() {
+    fn formats_sum() {
         let point = NumberDataPoint {
             value: Some(number_data_point::Value::AsDouble(1.5)),
             exemplars: vec![Exemplar {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn exponential_buckets_have_their_bounds() {
+    fn formats_exponential_bucket_bounds() {
         let buckets = || {
             Some(Buckets {
                 offset: 1,

@@ -14,7 +14,7 @@ use protos::{
 
 use super::text::{hex, pairs, plain};
 
-/// The text of a request.
+/// Formats a request.
 pub(super) fn text(signal: Signal, body: &[u8]) -> Result<String, prost::DecodeError> {
     let mut text = String::new();
     match signal {
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_metric_is_a_line_for_each_point() {
+    fn writes_one_line_per_data_point() {
         let attributes = vec![KeyValue {
             key: "host".to_owned(),
             value: Some(AnyValue {

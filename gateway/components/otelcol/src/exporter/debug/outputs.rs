@@ -1,4 +1,4 @@
-//! Where the debug exporter writes when not to Corten's own log.
+//! The debug exporter's `output_paths`.
 
 use std::{
     fs::File,
@@ -7,7 +7,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Consoles and files, opened when there is something to write.
+/// Standard streams and files. Files are opened on the first write.
 #[derive(Debug)]
 pub(super) struct Outputs(Mutex<Vec<Output>>);
 
@@ -19,7 +19,7 @@ enum Output {
 }
 
 impl Outputs {
-    /// The outputs named, standard output if none is.
+    /// Creates the outputs, defaulting to standard output.
     pub(super) fn new(paths: &[String]) -> Self {
         let output = |path: &String| match path.as_str() {
             "stdout" => Output::Stdout,
@@ -33,15 +33,15 @@ impl Outputs {
         Self(Mutex::new(outputs))
     }
 
-    /// Writes the text and an end of line to all of them.
+    /// Writes a line to every output.
     pub(super) fn write(&self, text: &str) -> Result<(), String> {
         let text = format!("{text}\n");
-        // A panic elsewhere cannot leave an output half written.
+        // A panic cannot leave an output in an inconsistent state.
         let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fault = Ok(());
         for output in outputs.iter_mut() {
             if let Err(error) = output.write(text.as_bytes()) {
-                fault = Err(format!("cannot write to {}: {error}", output.name()));
+                fault = Err(format!("failed to write to {}: {error}", output.name()));
             }
         }
         fault
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_appended_to_and_a_bad_one_is_named() {
+    fn appends_to_files_and_reports_failures() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");
         std::fs::write(&path, "before\n").unwrap();

@@ -1,4 +1,4 @@
-//! How many messages of one kind are written in a second.
+//! Samples debug messages.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -8,10 +8,10 @@ use std::{
 use protos::Signal;
 use tokio::time::Instant;
 
-/// The span of time in which messages are counted.
+/// The sampling window.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Lets the first messages of each second through, and some of those that follow.
+/// Allows the first messages of each second, then every Nth.
 #[derive(Debug)]
 pub(super) struct Sampler {
     initial: u64,
@@ -34,14 +34,14 @@ impl Sampler {
         }
     }
 
-    /// Whether the next message of this kind, a summary or what is behind it, is written.
+    /// Whether to write the next message. Summaries and contents are sampled separately per signal.
     pub(super) fn allows(&self, signal: Signal, is_content: bool) -> bool {
         let row = match signal {
             Signal::Logs => 0,
             Signal::Metrics => 1,
             Signal::Traces => 2,
         };
-        // A panic elsewhere cannot leave a count half written.
+        // A panic cannot leave a count in an inconsistent state.
         let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
         let window = &mut kinds[row * 2 + usize::from(is_content)];
         let now = Instant::now();
@@ -56,7 +56,7 @@ impl Sampler {
         }
         window.seen += 1;
         let beyond = window.seen.saturating_sub(self.initial);
-        // Nothing is a multiple of 0 but 0 itself.
+        // Only 0 is a multiple of 0, so `thereafter = 0` allows nothing further.
         beyond.is_multiple_of(self.thereafter)
     }
 }
@@ -65,7 +65,7 @@ impl Sampler {
 mod tests {
     use super::*;
 
-    /// Which of nine messages in one second are written.
+    /// Returns which of nine messages in one second are written.
     fn written(initial: u64, thereafter: u64) -> Vec<u64> {
         let sampler = Sampler::new(initial, thereafter);
         (1..10)
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_ones_and_every_nth_after_them_are_written() {
+    fn allows_initial_then_every_nth() {
         assert_eq!(written(2, 1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
         assert_eq!(written(2, 3), [1, 2, 5, 8]);
         assert_eq!(written(2, 0), [1, 2]);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_are_counted_apart() {
+    fn samples_each_kind_separately() {
         let sampler = Sampler::new(1, 0);
         for signal in Signal::ALL {
             for is_content in [false, true] {

@@ -1,4 +1,4 @@
-//! Values as the Collector's debug exporter writes them.
+//! Formats values like the Collector's debug exporter.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use protos::otlp::common::v1::{AnyValue, KeyValue, any_value::Value};
 use serde_json::json;
 
-/// A value with the name of its type: `Str(a)`, `Map({"a":1})`.
+/// Formats a value with its type: `Str(a)`, `Map({"a":1})`.
 pub(super) fn typed(value: Option<&AnyValue>) -> String {
     let kind = match value.and_then(|value| value.value.as_ref()) {
         None => return "Empty()".to_owned(),
@@ -21,7 +21,7 @@ pub(super) fn typed(value: Option<&AnyValue>) -> String {
     format!("{kind}({})", plain(value))
 }
 
-/// A value alone; lists and maps as JSON.
+/// Formats a value without its type. Lists and maps become JSON.
 pub(crate) fn plain(value: Option<&AnyValue>) -> String {
     match json_value(value) {
         serde_json::Value::Null => String::new(),
@@ -30,14 +30,14 @@ pub(crate) fn plain(value: Option<&AnyValue>) -> String {
     }
 }
 
-/// A value as JSON.
+/// Converts a value to JSON.
 pub(in super::super) fn json_value(value: Option<&AnyValue>) -> serde_json::Value {
     match value.and_then(|value| value.value.as_ref()) {
         None => serde_json::Value::Null,
         Some(Value::StringValue(text)) => json!(text),
         Some(Value::BoolValue(value)) => json!(value),
         Some(Value::IntValue(value)) => json!(value),
-        // JSON has no words for infinity.
+        // JSON cannot represent infinity or NaN.
         Some(Value::DoubleValue(value)) if !value.is_finite() => json!(value.to_string()),
         Some(Value::DoubleValue(value)) => json!(value),
         Some(Value::ArrayValue(list)) => list
@@ -55,7 +55,7 @@ pub(in super::super) fn json_value(value: Option<&AnyValue>) -> serde_json::Valu
     }
 }
 
-/// `a=1 b=2`, behind a space if there is anything.
+/// Formats attributes as ` a=1 b=2`, with a space before each.
 pub(super) fn pairs(attributes: &[KeyValue]) -> String {
     attributes.iter().fold(String::new(), |mut text, pair| {
         let _ = write!(text, " {}={}", pair.key, plain(pair.value.as_ref()));
@@ -63,7 +63,7 @@ pub(super) fn pairs(attributes: &[KeyValue]) -> String {
     })
 }
 
-/// An identifier, empty where there is none.
+/// Encodes an ID as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()
@@ -73,7 +73,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// A time as Go writes it: `2023-11-11 04:49:03.50935117 +0000 UTC`.
+/// Formats a time like Go: `2023-11-11 04:49:03.50935117 +0000 UTC`.
 pub(super) fn time(unix_nanoseconds: u64) -> String {
     let (seconds, nanoseconds) = (
         unix_nanoseconds / 1_000_000_000,
@@ -94,8 +94,8 @@ pub(super) fn time(unix_nanoseconds: u64) -> String {
     text + " +0000 UTC"
 }
 
-/// The date of a day after 1 January 1970, counted in years that begin in March, so that the leap
-/// day is the last of its year.
+/// Converts days since the Unix epoch to a date. Years start in March internally, so that the leap
+/// day comes last.
 fn date(days: u64) -> (u64, u64, u64) {
     const DAYS_OF_400_YEARS: u64 = 146_097;
     const DAYS_BEFORE_1970: u64 = 719_468;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn values_carry_the_name_of_their_type() {
+    fn formats_values_with_type() {
         let pair = |key: &str, inner| KeyValue {
             key: key.to_owned(),
             value: Some(value(inner)),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_written_as_go_does() {
+    fn formats_times_like_go() {
         for (nanoseconds, expected) in [
             (0, "1970-01-01 00:00:00 +0000 UTC"),
             (951_782_400_000_000_000, "2000-02-29 00:00:00 +0000 UTC"),

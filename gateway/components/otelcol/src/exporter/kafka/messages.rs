@@ -1,4 +1,4 @@
-//! What a request becomes: records, each for a topic, and with a key where some of them belong together.
+//! Converts a request to Kafka records, choosing their topics and keys.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use engine::{
 use protos::{AttributeValue, Grain, LogRecord, Resource, Signal, Span, resources, split};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How messages are written.
+/// A message encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     /// OTLP in protobuf.
@@ -22,16 +22,16 @@ pub(super) enum Encoding {
     Raw,
 }
 
-/// What stays together in one partition.
+/// What to partition by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Partition {
-    /// What comes from one resource.
+    /// The resource attributes.
     Resource,
-    /// What belongs to one trace.
+    /// The trace ID.
     Trace,
 }
 
-/// Where telemetry of a signal goes.
+/// The routing settings for one signal.
 #[derive(Clone, Debug)]
 pub(super) struct Route {
     pub(super) encoding: Encoding,
@@ -39,42 +39,44 @@ pub(super) struct Route {
     pub(super) topic_from_metadata: String,
     pub(super) topic_from_attribute: String,
     pub(super) key_from_metadata: String,
-    /// Headers of clients that go with records.
+    /// Client request headers to copy to records.
     pub(super) headers: Vec<String>,
     pub(super) partition: Option<Partition>,
 }
 
-/// Makes records of requests.
+/// Converts requests to records.
 #[derive(Debug)]
 pub(super) struct Recorder {
-    /// For logs, metrics and traces.
+    /// The routes for logs, metrics and traces, in that order.
     pub(super) routes: Vec<Route>,
-    /// The most bytes of a record.
+    /// Maximum record size.
     pub(super) bytes_max: usize,
 }
 
-/// Records, by their topics.
+/// Records grouped by topic.
 type Records = Vec<(String, Vec<Message>)>;
 
 impl Encoding {
-    /// The one with this name; nothing is the usual one.
+    /// Parses an encoding name. An empty name selects protobuf.
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, String> {
         match name {
             "" | "otlp_proto" => Ok(Self::Protobuf),
             "otlp_json" => Ok(Self::Json),
             "raw" if signal == Signal::Logs => Ok(Self::Raw),
             "jaeger_proto" | "jaeger_json" | "zipkin_proto" | "zipkin_json" => Err(format!(
-                "has the encoding {name:?}, which is not supported: use \"otlp_proto\" or \"otlp_json\""
+                "uses the encoding {name:?}, which is not supported; use \"otlp_proto\" or \
+                 \"otlp_json\""
             )),
             _ => Err(format!(
-                "has no encoding {name:?}: use \"otlp_proto\" or \"otlp_json\", for logs also \"raw\""
+                "has an unknown encoding {name:?}; use \"otlp_proto\", \"otlp_json\" or, for \
+                 logs, \"raw\""
             )),
         }
     }
 }
 
 impl Route {
-    /// Headers of clients that are needed.
+    /// The client request headers that this route reads.
     pub(super) fn context_keys(&self) -> impl Iterator<Item = String> {
         let keys = [&self.topic_from_metadata, &self.key_from_metadata];
         let keys = keys.into_iter().chain(&self.headers);
@@ -83,10 +85,10 @@ impl Route {
 }
 
 impl Recorder {
-    /// The records of a request.
+    /// Converts a request to records.
     ///
     /// # Errors
-    /// What becomes of one for which there are none.
+    /// Returns the delivery result if the request is unreadable or a record is too large.
     pub(super) fn record(&self, request: Request) -> Result<Records, Verdict> {
         let signal = request.otlp()?;
         let route = match signal {
@@ -109,7 +111,9 @@ impl Recorder {
                 for value in route.encode(signal, body)? {
                     if value.len() > self.bytes_max {
                         let (length, most) = (value.len(), self.bytes_max);
-                        let message = format!("{length} bytes, where max_message_bytes is {most}");
+                        let message = format!(
+                            "a record of {length} bytes exceeds max_message_bytes ({most})"
+                        );
                         return Err(Verdict::TooLarge { message });
                     }
                     messages.push(Message {
@@ -204,7 +208,7 @@ impl Route {
                 let bodies = records.map(|record| match LogRecord::new(record).body() {
                     AttributeValue::Bytes(bytes) => Bytes::copy_from_slice(bytes),
                     AttributeValue::Empty => Bytes::new(),
-                    // A text is a text of JSON, too.
+                    // String bodies are JSON-encoded too.
                     AttributeValue::Text(text) => serde_json::Value::from(text).to_string().into(),
                     other => other.to_text().into_owned().into(),
                 });
@@ -214,7 +218,7 @@ impl Route {
     }
 }
 
-/// Things by numbers, in the order in which they came.
+/// Assigns consecutive numbers to values in order of first appearance.
 struct Numbers<T> {
     known: HashMap<T, u64>,
     all: Vec<T>,
@@ -328,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_and_keys_are_what_is_said_of_them() {
+    fn selects_topics_and_keys() {
         let none = String::new;
         let usual = record(route(), &[], 1 << 20).unwrap();
         assert_eq!(shape(&usual), [("usual", vec![none()])]);
@@ -360,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn raw_is_the_body_of_each_record() {
+    fn raw_encoding_writes_log_bodies() {
         let raw = Route {
             encoding: Encoding::Raw,
             ..route()
@@ -375,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_to_be_cut() {
+    fn oversized_record_is_too_large() {
         let large = record(route(), &[], 100);
         assert!(matches!(large, Err(Verdict::TooLarge { .. })), "{large:?}");
     }

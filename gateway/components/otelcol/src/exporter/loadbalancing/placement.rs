@@ -1,31 +1,31 @@
-//! Who of several backends has a key, just as the Collector's load-balancing exporter decides it, so that
-//! Corten and Collectors beside each other agree.
+//! The hash ring of the Collector's load-balancing exporter (v0.131 and later), so that Corten and
+//! Collectors route keys identically.
 //!
-//! That is how Collectors do it since v0.131. It is worse than the ring of Corten's own cluster: a tenth
-//! of the points, and where two fall on one place the later name gives way. But it is the same everywhere.
+//! It balances less evenly than Corten's cluster ring, with a tenth of the points and
+//! order-dependent collisions, but compatibility matters more here.
 
 use std::collections::BTreeMap;
 
 use flate2::Crc;
 
-/// Places on the circle.
+/// Positions on the ring.
 const PLACES: u32 = 36_000;
 
-/// Points of each backend.
+/// Points per backend.
 const POINTS: u32 = 100;
 
-/// Places that are tried for a point, the first one included, until it is left out.
+/// Consecutive positions to probe before a point is dropped.
 const TRIES: u32 = 10;
 
-/// The circle.
+/// The hash ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Placement {
-    /// The places that are taken, and by which backend.
+    /// The backend index at each occupied position.
     taken: BTreeMap<u32, usize>,
 }
 
 impl Placement {
-    /// Places backends. Their order matters where points meet, so it is that of their names everywhere.
+    /// Builds the ring. Order affects collisions, so `backends` must be sorted by name.
     pub(super) fn new<'a>(backends: impl IntoIterator<Item = &'a str>) -> Self {
         let mut taken = BTreeMap::new();
         for (number, backend) in backends.into_iter().enumerate() {
@@ -40,7 +40,7 @@ impl Placement {
         Self { taken }
     }
 
-    /// The number of the backend that has a key; none if there are no backends.
+    /// Returns the index of the backend that owns `key`, or `None` for an empty ring.
     pub(super) fn owner(&self, key: &[u8]) -> Option<usize> {
         let next = self.taken.range(place([key])..).next();
         let (_, owner) = next.or_else(|| self.taken.first_key_value())?;
@@ -48,7 +48,7 @@ impl Placement {
     }
 }
 
-/// The place of some bytes.
+/// Hashes bytes to a ring position.
 fn place<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut crc = Crc::new();
     for part in parts {
@@ -70,17 +70,17 @@ mod tests {
     ];
 
     #[test]
-    fn backends_stand_where_the_collector_places_them() {
+    fn positions_match_the_collector() {
         let placement = Placement::new([BACKENDS[0]]);
         assert_eq!(placement.taken.len(), POINTS as usize);
-        // What the Collector's own test states for the first five points of this name.
+        // The first five points for this name, from the Collector's own test.
         for place in [0x21ca, 0x29d3, 0x3984, 0x5eaf, 0x8bc1] {
             assert!(placement.taken.contains_key(&place), "{place:#x}");
         }
     }
 
     #[test]
-    fn a_backend_that_goes_moves_few_keys_but_its_own() {
+    fn removing_a_backend_moves_few_other_keys() {
         let [five, four] = [5, 4].map(|count| Placement::new(BACKENDS.into_iter().take(count)));
         let keys: Vec<[u8; 4]> = (0..10_000_u32).map(u32::to_be_bytes).collect();
         let mut moved = 0;

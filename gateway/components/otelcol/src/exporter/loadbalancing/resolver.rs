@@ -1,4 +1,4 @@
-//! Which backends there are.
+//! Backend discovery.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,72 +9,72 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Where the backends are found: by `kubernetes`, else by `dns`, else by `static`.
+/// How to discover the backends. If several are set, `kubernetes` takes precedence, then `dns`,
+/// then `static`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Resolver {
-    /// A list of them.
+    /// A fixed list of backends.
     #[block(name = "static")]
     list: Option<Static>,
-    /// A name in DNS.
+    /// Resolves backends from a DNS name.
     #[block]
     dns: Option<Dns>,
-    /// A service of the Kubernetes cluster that Corten runs in.
+    /// Watches a Service in the Kubernetes cluster that Corten runs in.
     #[block]
     kubernetes: Option<Kubernetes>,
-    /// Not supported: use `dns`, for Cloud Map answers there, too.
+    /// Not supported. Use `dns` with Cloud Map's DNS name instead.
     #[block]
     aws_cloud_map: Option<AwsCloudMap>,
 }
 
-/// Backends that are always the same.
+/// A fixed list of backends.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Static {
-    /// `host:port` of each; without a port it is 4317.
+    /// Backends as `host:port`. The port defaults to 4317.
     #[attr]
     hostnames: Vec<String>,
 }
 
-/// Backends that are the addresses of a name.
+/// Uses the IP addresses of a DNS name as backends.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Dns {
-    /// The name.
+    /// The DNS name to resolve.
     #[attr]
     hostname: String,
-    /// How often it is looked up.
+    /// How often to resolve the name.
     #[attr(default = "5s")]
     interval: Duration,
-    /// The port of each address.
+    /// The backends' port.
     #[attr(default = "4317")]
     port: String,
-    /// How long the answer may take.
+    /// Timeout of a DNS lookup.
     #[attr(default = "1s")]
     timeout: Duration,
 }
 
-/// Backends that are the pods behind a service. The pod that Corten runs in must be allowed to list and
-/// watch `endpointslices`.
+/// Uses the pods behind a Kubernetes Service as backends. Corten's service account needs permission
+/// to list and watch `endpointslices`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Kubernetes {
-    /// The service, as `name` or `name.namespace`.
+    /// The Service, as `name` or `name.namespace`.
     #[attr]
     service: String,
-    /// The ports of each address: each is a backend of its own.
+    /// The backends' ports. Each combination of address and port is a separate backend.
     #[attr(default = vec![4317])]
     ports: Vec<u16>,
-    /// Whether backends are the names of pods and not their addresses: for a StatefulSet behind a headless
-    /// service.
+    /// Whether to use pod host names instead of IP addresses. Requires a StatefulSet with a
+    /// headless Service.
     #[attr(default = false)]
     return_hostnames: bool,
-    /// Without a meaning: changes are heard of when they happen, however long that takes. Accepted,
-    /// because nothing then differs.
+    /// Ignored. The Service is watched continuously.
     #[attr(default = "1m")]
     timeout: Duration,
 }
 
-/// Backends out of AWS Cloud Map. Not supported.
+/// Discovers backends from AWS Cloud Map. Not supported.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AwsCloudMap {
@@ -101,7 +101,7 @@ pub(super) struct AwsCloudMap {
     timeout: Option<Duration>,
 }
 
-/// The port of backends that are named without one.
+/// The default backend port.
 const PORT: u16 = 4317;
 
 impl Resolver {
@@ -114,13 +114,13 @@ impl Resolver {
                 ..
             } => Err((
                 "static",
-                "or dns or kubernetes is needed: no resolver is there".to_owned(),
+                "or dns or kubernetes must be set: no resolver is configured".to_owned(),
             )),
             _ => Ok(()),
         }
     }
 
-    /// The backends, if they are always the same.
+    /// Returns the backends if the resolver is static.
     pub(super) fn listed(&self) -> Option<BTreeSet<String>> {
         match self {
             Self {
@@ -133,11 +133,11 @@ impl Resolver {
         }
     }
 
-    /// Says which backends there are, now and after each change, or why that is not known. Their names are
-    /// those by which Collectors place them.
+    /// Calls `found` with the backends, or an error, now and on every change. Names have the same
+    /// form as in the Collector, so that the rings agree.
     ///
     /// # Errors
-    /// If nothing more will be found out.
+    /// Fails if discovery stops permanently.
     pub(super) async fn follow(
         &self,
         mut found: impl FnMut(Result<BTreeSet<String>, String>) + Send,
@@ -180,17 +180,17 @@ impl Dns {
             return refuse("port", "must be a number up to 65535");
         }
         if self.interval.is_zero() {
-            return refuse("interval", "must be above zero");
+            return refuse("interval", "must be greater than 0");
         }
         Ok(())
     }
 
     async fn look_up(&self) -> Result<BTreeSet<String>, String> {
-        let failed = |why: String| format!("cannot look up {}: {why}", self.hostname);
+        let failed = |why: String| format!("failed to resolve {}: {why}", self.hostname);
         let lookup = timeout(self.timeout, lookup_host((&*self.hostname, 0)));
         let addresses = match lookup.await {
             Ok(addresses) => addresses.map_err(|error| failed(error.to_string()))?,
-            Err(_) => return Err(failed(format!("no answer in {:?}", self.timeout))),
+            Err(_) => return Err(failed(format!("timed out after {:?}", self.timeout))),
         };
         let port = &self.port;
         Ok(addresses
@@ -214,13 +214,13 @@ impl Kubernetes {
 
 impl AwsCloudMap {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        let why = "of aws_cloud_map is not supported: use dns with the name of the service, for Cloud Map \
-                   answers there, too";
+        let why =
+            "of aws_cloud_map is not supported; use dns with the service's Cloud Map DNS name";
         Err(("namespace", why.to_owned()))
     }
 }
 
-/// Where a backend is reached.
+/// Returns a backend's `host:port`, adding the default port.
 pub(super) fn endpoint(backend: &str) -> String {
     match backend.contains(':') {
         true => backend.to_owned(),

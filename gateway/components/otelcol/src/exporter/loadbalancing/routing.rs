@@ -1,4 +1,4 @@
-//! What keeps telemetry together, as bytes that Collectors make of it, too, where they can.
+//! Routing keys, computed as in the Collector where possible.
 
 use bytes::Bytes;
 use protos::{AttributeValue, Grain, LogRecord, Metric, Part, Resource, Signal, Span, resources};
@@ -7,28 +7,28 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::placement::Placement;
 use crate::sharing;
 
-/// What is sent to one backend.
+/// What to route by.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RoutingKey {
-    /// The service.
+    /// The service name.
     #[keyword("service")]
     Service,
-    /// The trace.
+    /// The trace ID.
     #[keyword("traceID")]
     TraceId,
-    /// All attributes of the resource.
+    /// All resource attributes.
     #[keyword("resource")]
     Resource,
-    /// The name of the metric.
+    /// The metric name.
     #[keyword("metric")]
     Metric,
-    /// The series.
+    /// The metric stream (series).
     #[keyword("streamID")]
     StreamId,
 }
 
 impl RoutingKey {
-    /// Whether telemetry of a signal has such a thing.
+    /// Whether this key applies to `signal`.
     pub(super) fn is_of(self, signal: Signal) -> bool {
         match self {
             Self::Service => true,
@@ -37,7 +37,7 @@ impl RoutingKey {
         }
     }
 
-    /// A request in parts, each with the number of its backend.
+    /// Splits a request by backend index.
     pub(super) fn split(self, signal: Signal, body: &Bytes, placement: &Placement) -> Vec<Part> {
         let owner = |key: &[u8]| placement.owner(key).unwrap_or_default() as u64;
         let hashed = |key: u64| owner(&key.to_be_bytes());
@@ -59,7 +59,7 @@ impl RoutingKey {
                     _ => Span::new(entry).trace_id(),
                 };
                 match trace {
-                    // Records without a trace are spread.
+                    // Spread records that have no trace ID.
                     [] => hashed(xxh3_64(entry)),
                     trace => owner(trace),
                 }
@@ -68,7 +68,8 @@ impl RoutingKey {
                 owner(Metric::new(metric).name().as_bytes())
             }),
             Self::StreamId => {
-                // A point does not show of which metric and resource it is, so keys are made beforehand.
+                // A data point does not identify its metric and resource, so compute the keys up
+                // front.
                 let mut keys = series(body).into_iter();
                 protos::split(signal, body, Grain::Item, |_| {
                     hashed(keys.next().unwrap_or_default())
@@ -78,7 +79,7 @@ impl RoutingKey {
     }
 }
 
-/// The series of each data point of a request, in their order.
+/// Returns the series hash of each data point, in order.
 fn series(body: &[u8]) -> Vec<u64> {
     let mut keys = Vec::new();
     for resource in resources(body) {
@@ -90,7 +91,7 @@ fn series(body: &[u8]) -> Vec<u64> {
         {
             let of_metric = xxh3_64_with_seed(metric.name().as_bytes(), of_resource);
             keys.extend(metric.points().map(|point| {
-                // In any order, as of a resource.
+                // Independent of attribute order, as for resources.
                 point.attributes().fold(of_metric, |sum, attribute| {
                     let key = xxh3_64(attribute.key.as_bytes());
                     sum.wrapping_add(hash(&attribute.value, key))
@@ -109,7 +110,7 @@ fn hash(value: &AttributeValue<'_>, seed: u64) -> u64 {
         AttributeValue::Bool(value) => hash(&[(*value).into()]),
         AttributeValue::Int(number) => hash(&number.to_be_bytes()),
         AttributeValue::Double(number) => hash(&number.to_be_bytes()),
-        // No SDK lets points have such.
+        // SDKs do not put other types in data point attributes.
         value => hash(format!("{value:?}").as_bytes()),
     }
 }
@@ -134,7 +135,8 @@ mod tests {
         }
     }
 
-    /// Points of two metrics, for ten pods each, twice over and in another order of attributes.
+    /// Two metrics with ten pods each. Every series appears twice, with its attributes in different
+    /// orders.
     fn request() -> Bytes {
         let point = |number: u64| {
             let mut attributes = vec![
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_is_not_split() {
+    fn series_goes_to_one_backend() {
         let placement = Placement::new(["a", "b", "c"]);
         let parts = RoutingKey::StreamId.split(Signal::Metrics, &request(), &placement);
         assert!(parts.len() > 1, "{parts:?}");
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metric_and_a_resource_go_to_one_backend() {
+    fn metric_and_resource_go_to_one_backend() {
         let placement = Placement::new(["a", "b", "c"]);
         for (key, most) in [
             (RoutingKey::Metric, 2),

@@ -1,4 +1,4 @@
-//! What is remembered of series from one request to the next.
+//! Per-series state kept between requests.
 
 use std::{
     collections::HashMap,
@@ -10,31 +10,32 @@ use protos::prometheus::from_otlp::SeriesState;
 use tokio::time::Instant;
 use xxhash_rust::xxh64::xxh64;
 
-/// How long a series is remembered that does not come again, as in Alloy.
+/// How long an inactive series is kept, as in Alloy.
 const FORGET_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// How long nothing more is said of a resource or a scope that was described. Prometheus shows a series for
-/// five minutes behind its last sample. Requests of one resource that come together would otherwise each
-/// have a description with the time of its own, and of two that overtake each other backends refuse one.
+/// Minimum interval between info samples of a resource or scope, well within Prometheus's
+/// five-minute lookback. Otherwise concurrent requests would each carry a sample, and backends
+/// reject those that arrive out of order.
 const DESCRIBED_FOR: Duration = Duration::from_secs(30);
 
-/// Series that are remembered for each purpose, some 40 bytes each. The starts of further ones are not
-/// marked, and further ones are described with each request.
+/// Maximum series per map, at about 40 bytes each. Beyond it, start times are not marked and info
+/// samples are sent with every request.
 const SERIES_MAX: usize = 2_000_000;
 
-/// Series by the hashes of their labels.
+/// Series state by label hash.
 #[derive(Debug)]
 pub(super) struct SeriesCache {
-    /// The start of each series that counts, and when it came last; none if starts are not marked.
+    /// The start time and last-seen time of each cumulative series. `None` if zero samples are
+    /// disabled.
     starts: Option<Mutex<HashMap<u64, (i64, Instant)>>>,
-    /// When this was made, in milliseconds since 1970. What began before may have been seen by an earlier
-    /// process, which has marked it already; a backend refuses a zero that lies before what it has.
+    /// Creation time in Unix milliseconds. Series that started earlier may already have samples
+    /// from a previous process, and backends reject a zero that precedes them.
     began: i64,
-    /// When resources and scopes were described last.
+    /// When each info series was last written.
     described: Mutex<HashMap<u64, Instant>>,
 }
 
-/// What one request changes in the cache. Dropped before it is [committed](Self::commit), it changes nothing.
+/// One request's changes to the cache. They are rolled back unless [committed](Self::commit).
 #[derive(Debug)]
 pub(super) struct Transaction<'c> {
     cache: &'c SeriesCache,
@@ -52,7 +53,7 @@ impl SeriesCache {
         }
     }
 
-    /// Begins with a request.
+    /// Starts a transaction.
     pub(super) fn begin(&self) -> Transaction<'_> {
         Transaction {
             cache: self,
@@ -62,7 +63,7 @@ impl SeriesCache {
         }
     }
 
-    /// Forgets what did not come for long.
+    /// Removes expired entries.
     pub(super) fn forget(&self) {
         let now = Instant::now();
         if let Some(starts) = &self.starts {
@@ -99,7 +100,7 @@ impl SeriesState for Transaction<'_> {
 }
 
 impl Transaction<'_> {
-    /// Keeps what was asked about: the series are on their way.
+    /// Keeps the changes, once the series have been forwarded.
     pub(super) fn commit(mut self) {
         self.described.clear();
         let Some(starts) = &self.cache.starts else {
@@ -129,7 +130,7 @@ impl Drop for Transaction<'_> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing that is locked here can be left half changed.
+    // A panic cannot leave the locked data inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn starts_are_forgotten_when_their_series_are_gone() {
+    async fn expires_inactive_series() {
         let cache = SeriesCache::new(true, 10);
         let begins = |series: &[u8], start| {
             let mut transaction = cache.begin();
@@ -146,7 +147,7 @@ mod tests {
             transaction.commit();
             begins
         };
-        // One began before this process, and one since.
+        // `a` started before this process, and `b` after.
         assert_eq!((begins(b"a", 5), begins(b"b", 11)), (false, true));
         assert_eq!((begins(b"a", 5), begins(b"a", 6)), (false, true));
         tokio::time::advance(FORGET_AFTER - Duration::from_secs(1)).await;
@@ -159,12 +160,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_resource_is_described_once_in_a_while() {
+    async fn info_series_are_rate_limited() {
         let cache = SeriesCache::new(false, 0);
         let (mut first, mut second) = (cache.begin(), cache.begin());
         assert!(first.is_due(b"a") && second.is_due(b"b"));
         assert!(!second.is_due(b"a"));
-        // Refused: whoever comes next describes it.
+        // The request was rejected, so the next one writes the info series.
         drop(first);
         second.commit();
         let mut third = cache.begin();

@@ -1,4 +1,4 @@
-//! Where the strategies come from: a text, a file, or another server.
+//! Loads strategies from inline content, a file or URL, or a remote server.
 
 use std::{collections::HashMap, future::pending, sync::Mutex, time::Duration};
 
@@ -19,33 +19,33 @@ use tokio::time::Instant;
 use super::strategy::{Document, Strategy};
 use crate::exporter::otlp::{Backend, Client};
 
-/// The method that says a service's strategy.
+/// The gRPC method that returns a service's strategy.
 pub(super) const METHOD: &str = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
 
-/// How long a file on a web server, or the other server, may take: clients wait for the answer.
+/// Timeout for fetching a URL or calling the remote server, while clients wait.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of a document: that of a thousand services is far below.
+/// Maximum document size, far more than a thousand services need.
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
-/// Services whose answers are remembered: who asks can make up names.
+/// Maximum number of cached responses. Clients can request arbitrary service names.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// Where the document is: exactly one of the three.
+/// Where to get the sampling strategies. Set exactly one of `content`, `file` and `remote`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Source {
-    /// The document itself, as from `local.file`.
+    /// The strategies document itself, for example from `local.file`.
     #[attr(default)]
     content: String,
-    /// The path of the document, or its URL.
+    /// Path or URL of the strategies document.
     #[attr(default)]
     file: String,
-    /// How often the file is read again, and how long an answer of the other server is good for; `"0s"` is once,
-    /// and for one question.
+    /// How often to reload `file`, or how long to cache responses from `remote`. `"0s"` disables
+    /// reloading and caching.
     #[attr(default = "0s")]
     reload_interval: Duration,
-    /// A server that speaks the same protocol over gRPC.
+    /// A gRPC server to proxy strategy requests to.
     #[block]
     remote: Option<Client>,
 }
@@ -64,10 +64,10 @@ impl Source {
         }
     }
 
-    /// What answers, before it has asked anybody.
+    /// Creates the client for `remote`, if it is set, without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// Fails with a message that names the invalid argument.
     pub(super) fn remote(&self) -> Result<Option<Remote>, String> {
         let Some(client) = &self.remote else {
             return Ok(None);
@@ -81,10 +81,10 @@ impl Source {
         }))
     }
 
-    /// Reads the document.
+    /// Loads the document.
     ///
     /// # Errors
-    /// If there is none, or it is something else.
+    /// Fails if it is unreadable or invalid.
     pub(super) async fn document(&self) -> Result<Document, String> {
         if !self.content.is_empty() {
             let document = Document::read(self.content.as_bytes());
@@ -95,14 +95,14 @@ impl Source {
             Ok(url) => fetch(&url).await?,
             Err(_) => {
                 let text = tokio::fs::read(file).await;
-                text.map_err(|error| format!("cannot read {file}: {error}"))?
+                text.map_err(|error| format!("failed to read {file}: {error}"))?
                     .into()
             }
         };
         Document::read(&text).map_err(|error| format!("{file} {error}"))
     }
 
-    /// Reads the file again and again. What cannot be read changes nothing.
+    /// Reloads the file periodically, keeping the previous document on error.
     pub(super) async fn follow(&self, current: &ArcSwap<Document>) {
         if self.file.is_empty() || self.reload_interval.is_zero() {
             return pending().await;
@@ -119,7 +119,7 @@ impl Source {
                 }
                 Err(error) => {
                     if last.as_ref() != Some(&error) {
-                        tracing::warn!("the last sampling strategies stay: {error}");
+                        tracing::warn!("keeping the previous sampling strategies: {error}");
                     }
                     last = Some(error);
                 }
@@ -135,11 +135,11 @@ async fn fetch(url: &Uri) -> Result<Bytes, String> {
         .await?;
     match answer.status() {
         StatusCode::OK => Ok(answer.into_body()),
-        status => Err(format!("{url} answered {status}")),
+        status => Err(format!("{url} returned {status}")),
     }
 }
 
-/// Another server, and what it has answered.
+/// A client for a remote server, with a response cache.
 pub(super) struct Remote {
     backend: Backend,
     codec: Codec,
@@ -147,7 +147,7 @@ pub(super) struct Remote {
     remembered: Mutex<HashMap<String, (Instant, Strategy)>>,
 }
 
-/// The question.
+/// Jaeger's `SamplingStrategyParameters` message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Question {
     #[prost(string, tag = "1")]
@@ -155,10 +155,10 @@ pub(super) struct Question {
 }
 
 impl Remote {
-    /// The strategy of this service.
+    /// Returns the strategy for `service`.
     ///
     /// # Errors
-    /// If the server does not say it.
+    /// Fails if the call fails or the response is invalid.
     pub(super) async fn strategy(&self, service: &str) -> Result<Strategy, String> {
         let service = service.to_owned();
         if let Some(strategy) = self.remembered(&service) {
@@ -178,7 +178,8 @@ impl Remote {
             Fault::NoAnswer(fault) => fault.to_string(),
         })?;
         let strategy = Strategy::decode(answer);
-        let strategy = strategy.map_err(|error| format!("the answer is no strategy: {error}"))?;
+        let strategy =
+            strategy.map_err(|error| format!("invalid strategy in the response: {error}"))?;
         self.remember(service, &strategy);
         Ok(strategy)
     }

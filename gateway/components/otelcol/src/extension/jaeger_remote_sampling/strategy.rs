@@ -1,13 +1,13 @@
-//! Which traces a service keeps: Jaeger's messages, and the documents that they are made of.
+//! Jaeger's sampling strategy messages, and the document that defines them.
 
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Value as Json, json};
 
-/// What is kept where nothing else is said: one trace of a thousand.
+/// The default sampling probability.
 const USUAL_SHARE: f64 = 0.001;
 
-/// The answer to a service.
+/// Jaeger's `SamplingStrategyResponse` message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Strategy {
     #[prost(enumeration = "Kind", tag = "1")]
@@ -20,7 +20,7 @@ pub(super) struct Strategy {
     operations: Option<Operations>,
 }
 
-/// What counts where operations have no rule of their own.
+/// The strategy type for operations without their own rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub(super) enum Kind {
@@ -28,21 +28,21 @@ pub(super) enum Kind {
     RateLimiting = 1,
 }
 
-/// A share of all traces.
+/// Probabilistic sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct Share {
     #[prost(double, tag = "1")]
     share: f64,
 }
 
-/// So many traces in a second.
+/// Rate-limited sampling.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct Rate {
     #[prost(int32, tag = "1")]
     per_second: i32,
 }
 
-/// Rules by the name of a trace's first span.
+/// Strategies by root span name.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Operations {
     #[prost(double, tag = "1")]
@@ -55,7 +55,7 @@ struct Operations {
     at_most_per_second: f64,
 }
 
-/// The rule of one operation.
+/// The strategy of one operation.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Operation {
     #[prost(string, tag = "1")]
@@ -73,8 +73,8 @@ impl Strategy {
         }
     }
 
-    /// The same in JSON, in full: clients in JavaScript and Python do not take a number that is missing for zero,
-    /// nor a number for the kind.
+    /// Encodes as JSON with all fields present and the type as a name, which the JavaScript and
+    /// Python clients require.
     pub(super) fn to_json(&self) -> Json {
         let share =
             |share: &Option<Share>| share.map(|Share { share }| json!({ "samplingRate": share }));
@@ -108,7 +108,7 @@ impl Strategy {
     }
 }
 
-/// What a document says of all services.
+/// The strategies of all services.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Document {
     others: Strategy,
@@ -116,12 +116,13 @@ pub(super) struct Document {
 }
 
 impl Document {
-    /// Reads the document that Jaeger's collector takes as `--sampling.strategies-file`.
+    /// Parses a document in the format of Jaeger's `--sampling.strategies-file`.
     ///
     /// # Errors
-    /// If it is no JSON, or holds something else than it should.
+    /// Fails on invalid JSON or an unexpected structure.
     pub(super) fn read(text: &[u8]) -> Result<Self, String> {
-        let wrong = |why: &dyn std::fmt::Display| format!("is no document of strategies: {why}");
+        let wrong =
+            |why: &dyn std::fmt::Display| format!("is not a valid strategies document: {why}");
         let document: Json = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
         Self::of(&document).map_err(|error| wrong(&error))
     }
@@ -140,14 +141,14 @@ impl Document {
         Ok(Self { others, services })
     }
 
-    /// The answer to the service of this name.
+    /// Returns the strategy for `service`.
     pub(super) fn strategy(&self, service: &str) -> Strategy {
         self.services.get(service).unwrap_or(&self.others).clone()
     }
 }
 
-/// Rules for operations hold for all services that have none for the same operation; but not for a service that
-/// has only a rate.
+/// Adds the default per-operation rules that a service does not override. A purely rate-limited
+/// service inherits none.
 fn inherit(service: &mut Strategy, others: &Strategy) {
     let Some(usual) = &others.operations else {
         return;
@@ -186,8 +187,8 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
         if share.is_none() {
             tracing::warn!(
                 operation = name,
-                "has the strategy ratelimiting, which Jaeger's protocol does not know for operations: the default \
-                 is used"
+                "Jaeger's protocol does not support the ratelimiting strategy per operation; \
+                 using the default"
             );
             continue;
         }
@@ -203,7 +204,7 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
         Json::Null => 0.0,
         parameter => parameter
             .as_f64()
-            .ok_or_else(|| format!("param is {parameter}, which is no number"))?,
+            .ok_or_else(|| format!("param must be a number, not {parameter}"))?,
     };
     Ok(match text(strategy, "type")? {
         "probabilistic" => Strategy::share(parameter),
@@ -217,14 +218,15 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
         other => {
             tracing::warn!(
                 kind = other,
-                "is no type of a strategy, use probabilistic or ratelimiting: one trace of a thousand is kept"
+                "unknown strategy type, expected probabilistic or ratelimiting; sampling with \
+                 probability 0.001"
             );
             Strategy::share(USUAL_SHARE)
         }
     })
 }
 
-/// What stands under a name, if that is an object.
+/// Returns an optional member that must be an object.
 fn part<'a>(object: &'a Json, name: &str) -> Result<Option<&'a Json>, String> {
     match &object[name] {
         Json::Null if object.is_object() || object.is_null() => Ok(None),
@@ -245,7 +247,7 @@ fn text<'a>(object: &'a Json, name: &str) -> Result<&'a str, String> {
     match &object[name] {
         Json::Null => Ok(""),
         Json::String(text) => Ok(text),
-        _ => Err(format!("{name} must be a text")),
+        _ => Err(format!("{name} must be a string")),
     }
 }
 
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn services_have_their_own_strategy_and_what_operations_inherit() {
+    fn services_inherit_operation_strategies() {
         let document = Document::read(DOCUMENT.as_bytes()).unwrap();
         let rate = json!({
             "strategyType": "RATE_LIMITING",
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_one_trace_of_a_thousand_is_kept() {
+    fn defaults_to_one_in_a_thousand() {
         for text in ["null", "{}", r#"{"service_strategies": null}"#] {
             let strategy = Document::read(text.as_bytes()).unwrap().strategy("a");
             assert_eq!(strategy, Strategy::share(0.001), "{text}");
@@ -329,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_document_is_refused() {
+    fn rejects_invalid_documents() {
         for (text, why) in [
             ("", "EOF"),
             ("[]", "must be an object"),
@@ -340,7 +342,7 @@ mod tests {
             (r#"{"service_strategies": [1]}"#, "a list of objects"),
             (
                 r#"{"default_strategy": {"type": "probabilistic", "param": "1"}}"#,
-                "no number",
+                "must be a number",
             ),
         ] {
             let error = Document::read(text.as_bytes()).unwrap_err();

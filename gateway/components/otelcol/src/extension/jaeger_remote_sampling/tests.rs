@@ -23,7 +23,7 @@ fn arguments(text: &str) -> Arguments {
 }
 
 #[tokio::test]
-async fn the_strategies_of_another_server_are_told_on() {
+async fn proxies_remote_strategies() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = free.local_addr().unwrap();
     drop(free);
@@ -52,14 +52,14 @@ async fn the_strategies_of_another_server_are_told_on() {
     assert_eq!(status, StatusCode::OK, "{answer:?}");
     assert_eq!(serde_json::from_slice::<Json>(&answer).unwrap(), expected);
 
-    // What was told is remembered for a while.
+    // The response is cached.
     stop.cancel();
     running.await.unwrap().unwrap();
     assert_eq!(ask(&http, &teller, question()).await, (status, answer));
 }
 
 #[tokio::test]
-async fn only_questions_about_a_service_are_answered() {
+async fn rejects_invalid_requests() {
     let Arguments { http, source, .. } = arguments(&format!(
         "http {{ cors {{ allowed_origins = [\"http://shop\"] }} }}\nsource {{ content = `{SHOP}` }}"
     ));
@@ -81,7 +81,7 @@ async fn only_questions_about_a_service_are_answered() {
 }
 
 #[tokio::test]
-async fn a_file_is_read_again_and_a_bad_one_changes_nothing() {
+async fn reloads_file_and_ignores_invalid_content() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("strategies.json");
     let source: Source = decode(&format!(
@@ -89,7 +89,13 @@ async fn a_file_is_read_again_and_a_bad_one_changes_nothing() {
         file.display()
     ))
     .unwrap();
-    assert!(source.document().await.unwrap_err().contains("cannot read"));
+    assert!(
+        source
+            .document()
+            .await
+            .unwrap_err()
+            .contains("failed to read")
+    );
     fs::write(&file, "{}").unwrap();
     let current = ArcSwap::from_pointee(source.document().await.unwrap());
     let before = current.load().strategy("shop");
@@ -109,7 +115,7 @@ async fn a_file_is_read_again_and_a_bad_one_changes_nothing() {
 }
 
 #[test]
-fn there_is_one_source_and_a_server() {
+fn requires_one_source_and_a_server() {
     for (text, why) in [
         ("source { content = \"{}\" }", "http or grpc"),
         ("http { }\nsource { }", "one of content, file and remote"),

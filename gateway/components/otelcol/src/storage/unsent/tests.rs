@@ -1,4 +1,4 @@
-//! Queues that Collectors have left: 400 requests of version 0.158, and what one before 0.130 would have.
+//! Fixtures: a queue of 400 requests from Collector 0.158, and one in the format before 0.130.
 
 use std::{
     io::Read,
@@ -18,7 +18,7 @@ use super::*;
 const NEW: &[u8] = include_bytes!("collector-0.158.gz");
 const OLD: &[u8] = include_bytes!("collector-0.120.gz");
 
-/// Remembers the number of each record, and takes so many.
+/// Records the number of each log record and accepts up to `room` of them.
 struct Output {
     taken: Mutex<Vec<u64>>,
     room: usize,
@@ -82,13 +82,13 @@ async fn take_over(ctx: &ComponentContext, folder: &Path, to: &Output) {
         folder: Some(folder),
         kinds: &["otlp", "otlp_grpc"],
     };
-    // It rests when it is done, and waits where there is no room.
+    // The import never returns: it waits when it is done or the output is full.
     let ended = timeout(Duration::from_millis(500), unsent.take_over()).await;
     assert!(ended.is_err());
 }
 
 #[tokio::test]
-async fn each_request_is_taken_once_across_restarts_and_the_file_is_left() {
+async fn imports_once_across_restarts_without_modifying_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let (log, left) = (folder.path().join("log"), folder.path().join("left"));
     std::fs::create_dir(&left).unwrap();
@@ -111,12 +111,12 @@ async fn each_request_is_taken_once_across_restarts_and_the_file_is_left() {
 }
 
 #[test]
-fn queues_of_older_versions_are_read() {
+fn reads_the_old_format() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("queue");
     std::fs::write(&path, unpack(OLD)).unwrap();
     let queue = Queue::open(&path).unwrap();
-    // What was under way comes first; 5 was sent, and only that was not noted.
+    // In-flight requests come first. Request 5 was sent but is still listed.
     assert_eq!(queue.requests, [1, 3, 4, 5, 6]);
     let found = queue
         .requests
@@ -129,7 +129,7 @@ fn queues_of_older_versions_are_read() {
 }
 
 #[test]
-fn a_damaged_file_says_so_and_ends() {
+fn corrupt_files_fail_cleanly() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("queue");
     let whole = unpack(NEW);
@@ -142,7 +142,7 @@ fn a_damaged_file_says_so_and_ends() {
         let error = Queue::open(&path).and_then(read).unwrap_err();
         assert!(!error.to_string().is_empty(), "{cut}");
     }
-    // Whatever a page says, it is an error or an answer.
+    // No single corrupt byte may cause a panic or a hang.
     for at in (0..whole.len()).step_by(97) {
         let mut bytes = whole.clone();
         bytes[at] ^= 0xFF;
