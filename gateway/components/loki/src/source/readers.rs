@@ -287,7 +287,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
         };
         let rest = lock(&self.kept.reusable).remove(&number);
-        let load = self.share.workload().load(key);
+        let load = self.share.workload().toll(key);
         let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
             Some(Ownership::Mine) => false,
