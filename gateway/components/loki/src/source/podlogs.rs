@@ -1,7 +1,7 @@
-//! Reads the logs of the containers that `PodLogs` resources of a Kubernetes cluster select.
+//! Tails the logs of the containers that Kubernetes `PodLogs` resources select.
 //!
-//! It is `loki.source.kubernetes` with a discovery of its own: who runs something in the cluster says with a
-//! resource beside it that its logs are wanted, and what labels they get.
+//! This is `loki.source.kubernetes` with built-in discovery: application owners deploy a `PodLogs`
+//! resource that selects their pods and sets the labels.
 //!
 //! ```alloy
 //! loki.source.podlogs "default" {
@@ -32,7 +32,7 @@ use common::{
     sharding::Clustering,
 };
 use engine::graph::{self, ComponentContext};
-use find::{Report, World};
+use find::{ReconcileReport, Snapshot};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
 use resource::PodLogs;
@@ -41,61 +41,61 @@ use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    pods::{Named, Pods, PodsKept, Way, named, things},
-    problems::Problems,
+    health::HealthErrors,
+    pods::{NamedContainer, PodLogSource, TailerOptions, TailerState, named, targets},
     readers::Readers,
 };
 use crate::LogsReceiver;
 
-/// The pause after containers were looked for: in a large cluster something changes all the time.
+/// Minimum time between reconciliations, because large clusters change constantly.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The variable with the name of the node that Corten runs on, where a manifest sets it.
+/// The environment variable with the name of the local Kubernetes node.
 const NODE_NAME: &str = "NODE_NAME";
 
-/// Which resources count, and how the API server is reached.
+/// Arguments of `loki.source.podlogs`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Whether what is known of a pod stays with its lines, in labels that begin with `__meta_`: components
-    /// behind this one see them, and Loki does not get them.
+    /// Whether to keep the discovered `__meta_` labels on entries for downstream components. They
+    /// are not sent to Loki.
     #[attr(default = false)]
     preserve_discovered_labels: bool,
-    /// Whether a log that was not read before is read from its end on.
+    /// Whether to start at the end of logs that have no saved position.
     #[attr(default = false)]
     tail_from_end: bool,
-    /// How the API server is reached.
+    /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
-    /// Whether containers are shared out in the cluster of Corten's nodes.
+    /// Distributes containers among the nodes of a Corten cluster.
     #[block]
     clustering: Option<Clustering>,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces in which `PodLogs` resources are discovered.
     #[block(default)]
     namespace_selector: SelectorBlock,
-    /// The nodes whose pods are read.
+    /// Restricts discovery to the pods of one Kubernetes node.
     #[block(default)]
     node_filter: NodeFilter,
-    /// The resources that count.
+    /// Selects the `PodLogs` resources to use.
     #[block(default)]
     selector: SelectorBlock,
 }
 
-/// The nodes whose pods are read: all of them, if it is not enabled.
+/// Restricts discovery to the pods of one Kubernetes node.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct NodeFilter {
-    /// Whether only those of one node are.
+    /// Whether to filter pods by node.
     #[attr(default = false)]
     enabled: bool,
-    /// The name of the node; the value of the variable `NODE_NAME` if it is empty.
+    /// Name of the node. Defaults to the `NODE_NAME` environment variable.
     #[attr(default)]
     node_name: String,
 }
 
 impl NodeFilter {
-    /// The fields that pods must have.
+    /// Returns the field selector for pods.
     fn fields(&self) -> Result<String, String> {
         if !self.enabled {
             return Ok(String::new());
@@ -106,27 +106,28 @@ impl NodeFilter {
         };
         match name.as_str() {
             "" => Err(format!(
-                "node_filter is enabled and does not know the node: set node_name, or the variable {NODE_NAME}"
+                "node_filter is enabled, but the node name is unknown; set node_name or the \
+                 {NODE_NAME} environment variable"
             )),
             name => Ok(format!("spec.nodeName={name}")),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of the containers that resources select.
+/// The `loki.source.podlogs` component.
 pub struct Component {
     arguments: Arguments,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces of `PodLogs` resources.
     namespaces: Selector,
-    found: Mutex<(Vec<Named>, Vec<Report>)>,
+    found: Mutex<(Vec<NamedContainer>, Vec<ReconcileReport>)>,
     ctx: ComponentContext,
 }
 
-/// The objects that are watched.
+/// The watched objects.
 struct Cluster {
     pod_logs: Seen<PodLogs>,
     namespaces: Seen<Namespace>,
@@ -134,9 +135,9 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// What is known now, once all has been listed.
-    async fn world(&self) -> World {
-        World {
+    /// Waits for the initial lists and returns a snapshot.
+    async fn snapshot(&self) -> Snapshot {
+        Snapshot {
             pod_logs: self.pod_logs.objects().await,
             namespaces: self.namespaces.objects().await,
             pods: self.pods.objects().await,
@@ -149,7 +150,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Its files are read once more when it runs.
+        // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
             namespaces: arguments.namespace_selector.selector()?,
@@ -167,28 +168,31 @@ impl graph::Component for Component {
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         let (containers, reports) = &*found;
         let resources = reports.iter().map(|report| ("pod_logs", report.show()));
-        let targets = self.ctx.reload_state::<PodsKept>().show(containers);
+        let targets = self.ctx.reload_state::<TailerState>().show(containers);
         resources.chain(targets).collect()
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let problems = Arc::new(Problems::new(&self.ctx, "reads what resources select"));
-        let way = Way {
+        let health = Arc::new(HealthErrors::new(
+            &self.ctx,
+            "tailing the logs selected by PodLogs resources",
+        ));
+        let options = TailerOptions {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
             from_end: self.arguments.tail_from_end,
             clustering: self.arguments.clustering.as_ref(),
-            problems: &problems,
+            health: &health,
         };
-        let kept = self.ctx.reload_state::<PodsKept>();
-        let mut readers = kept.readers(&self.ctx, way).await?;
+        let kept = self.ctx.reload_state::<TailerState>();
+        let mut readers = kept.readers(&self.ctx, options).await?;
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let cluster = self.watch(&board, &mut tasks).await?;
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.follow(&cluster, (&board, &problems), &mut readers) => return Err(failed),
-            _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+            failed = self.follow(&cluster, (&board, &health), &mut readers) => return Err(failed),
+            _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
         }
         readers.end().await;
         Ok(())
@@ -196,7 +200,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Starts to watch what containers are found by.
+    /// Starts watching `PodLogs` resources, namespaces and pods.
     async fn watch(
         &self,
         board: &Arc<WatchStatus>,
@@ -224,30 +228,30 @@ impl Component {
         })
     }
 
-    /// Reads the containers that are wanted, looking for them again after each change, until a reader fails.
+    /// Reconciles the readers after every change. Returns when a reader fails.
     async fn follow(
         &self,
         cluster: &Cluster,
-        (board, problems): (&WatchStatus, &Problems),
-        readers: &mut Readers<Pods, 3>,
+        (board, health): (&WatchStatus, &HealthErrors),
+        readers: &mut Readers<PodLogSource, 3>,
     ) -> String {
         loop {
-            let world = tokio::select! {
+            let snapshot = tokio::select! {
                 biased;
-                world = cluster.world() => world,
+                snapshot = cluster.snapshot() => snapshot,
                 () = board.changed() => {
-                    // Something that is watched has failed, and nothing can be said yet.
-                    report(problems, board.problem());
+                    // A watch failed before the initial lists completed.
+                    report(health, board.problem());
                     continue;
                 }
             };
             let keeps_meta = self.arguments.preserve_discovered_labels;
-            let (containers, reports) = world.find(&self.namespaces, keeps_meta);
-            drop(world);
-            let mut errors = reports.iter().filter_map(Report::problem);
-            report(problems, board.problem().or_else(|| errors.next_back()));
+            let (containers, reports) = snapshot.find(&self.namespaces, keeps_meta);
+            drop(snapshot);
+            let mut errors = reports.iter().filter_map(ReconcileReport::problem);
+            report(health, board.problem().or_else(|| errors.next_back()));
             let containers = named(containers);
-            readers.set(things(&containers)).await;
+            readers.set(targets(&containers)).await;
             *self.found.lock().unwrap_or_else(PoisonError::into_inner) = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;
@@ -261,11 +265,11 @@ impl Component {
     }
 }
 
-/// Says what is wrong with the resources, or with the watches of the cluster.
-fn report(problems: &Problems, problem: Option<String>) {
+/// Reports an error of the resources or the watches in the component's health.
+fn report(health: &HealthErrors, problem: Option<String>) {
     match problem {
-        Some(problem) => drop(problems.add("", &problem)),
-        None => problems.remove(""),
+        Some(problem) => drop(health.add("", &problem)),
+        None => health.remove(""),
     }
 }
 
@@ -274,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_kubernetes_does_not_know_is_refused() {
+    fn invalid_selectors_are_rejected() {
         let decode = |text: &str| {
             let text = format!("forward_to = []\n{text}");
             common::testing::decode::<Arguments>(&text)

@@ -1,5 +1,5 @@
-//! The events of one namespace, or of all: listed once, and then watched from the version on up to which they
-//! were taken.
+//! Lists the events of one or all namespaces, and then watches from the last ingested resource
+//! version.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,45 +21,46 @@ use super::{
     Events, line,
 };
 
-/// Events that are asked for, and handed on, together.
+/// Page size and maximum batch size.
 const BATCH_EVENTS: usize = 500;
 
-/// How long the server is asked to answer a watch, in seconds. Then the next one begins.
+/// Server-side timeout of a watch, in seconds.
 const WATCH_SECONDS: u32 = 290;
 
-/// How long a watch may be silent before its connection counts as dead: the server would have ended it.
-const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
+/// A watch that is idle for this long has a dead connection, because the server would have closed
+/// it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
-/// How long the API server may take to begin to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for the API server's response headers.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The first and the longest pause before the server is asked again after a failure.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Minimum and maximum backoff after a failure.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// What the server answers when it no longer has the changes since the last one that was seen.
+/// The status for a resource version that is too old.
 const GONE: u16 = 410;
 
-/// A reader of events.
+/// The event reader of one namespace.
 pub(super) struct Watch {
     events: Arc<Events>,
     namespace: String,
     position: Position<2>,
-    toll: LoadMeter,
-    /// The version up to which they were taken; none if they have to be listed.
+    load: LoadMeter,
+    /// The last ingested resource version. `None` if a list is needed.
     version: Option<String>,
 }
 
-/// Nothing goes on from one reader to the next.
-pub(super) enum Rest {}
+/// Event readers keep no state across reloads.
+pub(super) enum ReusableState {}
 
-/// Why events cannot be read at the moment.
-enum Trouble {
-    /// The server no longer has the changes since the last one.
+/// Why reading events failed.
+enum WatchError {
+    /// The resource version has expired.
     Gone,
     Other(String),
 }
 
-impl From<kube::Error> for Trouble {
+impl From<kube::Error> for WatchError {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) if status.code == GONE => Self::Gone,
@@ -73,7 +74,7 @@ impl Watch {
         events: Arc<Events>,
         namespace: String,
         position: Position<2>,
-        toll: LoadMeter,
+        load: LoadMeter,
     ) -> Self {
         let left = match namespace.as_str() {
             "" => events.left.get("events"),
@@ -81,7 +82,7 @@ impl Watch {
         };
         let left = left.and_then(|left| left.parse::<u64>().ok());
         if let (None, Some(microseconds)) = (position.get(), left) {
-            // Which version that was is not known.
+            // Alloy does not store the resource version.
             position.set([microseconds.saturating_mul(1000), 0]);
         }
         let time = position.get().map_or(0, |[time, _]| time);
@@ -90,7 +91,7 @@ impl Watch {
             events,
             namespace,
             position,
-            toll,
+            load,
             version: None,
         }
     }
@@ -103,38 +104,39 @@ impl Watch {
         }
     }
 
-    /// Reads what comes until the server ends it.
-    async fn read(&mut self) -> Result<(), Trouble> {
+    /// Runs one watch until the server closes it.
+    async fn read(&mut self) -> Result<(), WatchError> {
         let version = match &self.version {
             Some(version) => version.clone(),
             None => self.list().await?,
         };
-        let (api, asked) = (self.api(), WatchParams::default().timeout(WATCH_SECONDS));
-        let stream = answered(api.watch(&asked, &version)).await?;
-        self.events.problems.remove(&self.namespace);
+        let (api, params) = (self.api(), WatchParams::default().timeout(WATCH_SECONDS));
+        let stream = with_timeout(api.watch(&params, &version)).await?;
+        self.events.health.remove(&self.namespace);
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
-        while let Ok(Some(found)) = timeout(SILENCE_MAX, stream.next()).await {
-            self.take(found).await?;
+        while let Ok(Some(found)) = timeout(IDLE_TIMEOUT, stream.next()).await {
+            self.handle_events(found).await?;
         }
         Ok(())
     }
 
-    /// Takes all events there are that were not taken before. The version at which they were listed.
-    async fn list(&mut self) -> Result<String, Trouble> {
+    /// Lists and forwards the events that were not ingested yet. Returns the list's resource
+    /// version.
+    async fn list(&mut self) -> Result<String, WatchError> {
         let api = self.api();
-        let mut asked = ListParams::default().limit(BATCH_EVENTS as u32);
+        let mut params = ListParams::default().limit(BATCH_EVENTS as u32);
         let known = self.position.get();
         let mut last = known.map_or(0, |[time, _]| time);
         loop {
-            let page = answered(api.list(&asked)).await?;
+            let page = with_timeout(api.list(&params)).await?;
             let version = page.metadata.resource_version.unwrap_or_default();
             let is_new = |event: &Event| is_new(event, number(&version), known);
             let mut new: Vec<Event> = page.items.into_iter().filter(is_new).collect();
             new.sort_by_key(version_of);
             last = new.iter().map(line::time).fold(last, u64::max);
-            asked.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            // Pages are in the order of names: only when all are taken it is known up to where.
-            let is_last = asked.continue_token.is_none();
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            // Pages are ordered by name, so the position is valid only after the last page.
+            let is_last = params.continue_token.is_none();
             let end = is_last.then(|| [last, number(&version)]);
             self.forward(&new, end).await;
             if is_last {
@@ -144,12 +146,12 @@ impl Watch {
         }
     }
 
-    /// Takes what a watch says.
-    async fn take(
+    /// Handles a batch of watch events.
+    async fn handle_events(
         &mut self,
         found: Vec<Result<WatchEvent<Event>, kube::Error>>,
-    ) -> Result<(), Trouble> {
-        let (mut new, mut trouble) = (Vec::new(), None);
+    ) -> Result<(), WatchError> {
+        let (mut new, mut failure) = (Vec::new(), None);
         let mut version = self.version.clone();
         for found in found {
             match found {
@@ -163,16 +165,16 @@ impl Watch {
                 Ok(WatchEvent::Bookmark(bookmark)) => {
                     version = Some(bookmark.metadata.resource_version);
                 }
-                Ok(WatchEvent::Error(status)) => trouble = Some(kube::Error::Api(status)),
-                // What cannot be read does not cost what stands behind it.
+                Ok(WatchEvent::Error(status)) => failure = Some(kube::Error::Api(status)),
+                // Skip an undecodable event without losing the ones after it.
                 Err(kube::Error::SerdeError(error)) => {
                     tracing::warn!(
                         namespace = self.namespace,
-                        "an event cannot be read: {error}"
+                        "failed to decode event: {error}"
                     );
                     self.events.outlet.refused("malformed", 1);
                 }
-                Err(error) => trouble = Some(error),
+                Err(error) => failure = Some(error),
             }
         }
         let last = self.position.get().map_or(0, |[time, _]| time);
@@ -180,13 +182,13 @@ impl Watch {
         let end = version.as_deref().map(|version| [last, number(version)]);
         self.forward(&new, end).await;
         self.version = version;
-        trouble.map_or(Ok(()), |error| Err(error.into()))
+        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Hands events on, with the position behind them if it is known.
+    /// Forwards events and commits the position `end`, if it is known.
     async fn forward(&self, events: &[Event], end: Option<[u64; 2]>) {
         let lines = events.iter().filter_map(|event| self.line(event));
-        let lines = lines.inspect(|(_, entry)| self.toll.add(entry.line.len() as u64));
+        let lines = lines.inspect(|(_, entry)| self.load.add(entry.line.len() as u64));
         let loki = Loki::gather(lines);
         match loki.entries() {
             0 => end.into_iter().for_each(|end| self.position.set(end)),
@@ -225,26 +227,28 @@ impl Watch {
 }
 
 impl Reader for Watch {
-    type Rest = Rest;
+    type ReusableState = ReusableState;
 
     async fn follow(&mut self) {
-        // Lines of the reader before may be under way. They are settled before the log answers; an error says
-        // so, too.
+        // The previous reader's entries may be in flight. An empty commit waits for them, even if
+        // it fails.
         let _ = self.events.wal.commit(Vec::new()).await;
         let known = self.position.get().filter(|[_, version]| *version != 0);
         self.version = known.map(|[_, version]| version.to_string());
-        let (first, longest) = PAUSES;
+        let (first, longest) = BACKOFF;
         let mut pause = first;
         loop {
             match self.read().await {
                 Ok(()) => pause = first,
-                Err(Trouble::Gone) => self.version = None,
-                Err(Trouble::Other(why)) => {
+                Err(WatchError::Gone) => self.version = None,
+                Err(WatchError::Other(why)) => {
                     let why = match self.namespace.as_str() {
-                        "" => format!("cannot read events: {why}"),
-                        namespace => format!("cannot read the events of {namespace}: {why}"),
+                        "" => format!("failed to read events: {why}"),
+                        namespace => {
+                            format!("failed to read events in namespace {namespace}: {why}")
+                        }
                     };
-                    if self.events.problems.add(&self.namespace, &why) {
+                    if self.events.health.add(&self.namespace, &why) {
                         tracing::warn!(component = %self.events.instance, "{why}");
                     }
                 }
@@ -254,23 +258,27 @@ impl Reader for Watch {
         }
     }
 
-    fn rest(self) -> Option<Rest> {
+    fn rest(self) -> Option<ReusableState> {
         self.events.times().remove(&self.namespace);
-        self.events.problems.remove(&self.namespace);
+        self.events.health.remove(&self.namespace);
         None
     }
 }
 
-/// What the server answers, if it does in time.
-async fn answered<T>(answer: impl Future<Output = Result<T, kube::Error>>) -> Result<T, Trouble> {
-    match timeout(ANSWER_LIMIT, answer).await {
-        Ok(answer) => answer.map_err(Trouble::from),
-        Err(_) => Err(Trouble::Other(format!("no answer within {ANSWER_LIMIT:?}"))),
+/// Applies the response timeout to a request.
+async fn with_timeout<T>(
+    response: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, WatchError> {
+    match timeout(RESPONSE_TIMEOUT, response).await {
+        Ok(response) => response.map_err(WatchError::from),
+        Err(_) => Err(WatchError::Other(format!(
+            "request timed out after {RESPONSE_TIMEOUT:?}"
+        ))),
     }
 }
 
-/// Whether an event that was listed at a version was not taken before. Where the server has begun to count
-/// anew, as it does after a restore, only times say so.
+/// Whether a listed event has not been ingested yet. If resource versions went backwards, as after
+/// an etcd restore, timestamps decide.
 fn is_new(event: &Event, listed_at: u64, known: Option<[u64; 2]>) -> bool {
     match known {
         None => true,
@@ -283,7 +291,7 @@ fn version_of(event: &Event) -> u64 {
     event.metadata.resource_version.as_deref().map_or(0, number)
 }
 
-/// A version as a number, which it is with every server that keeps its objects in etcd; else 0.
+/// Parses a resource version, which is numeric on every etcd-backed server. Returns 0 otherwise.
 fn number(version: &str) -> u64 {
     version.parse().unwrap_or_default()
 }
@@ -295,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_listed_anew_is_taken_once() {
+    fn relisting_skips_ingested_events() {
         let event = |version: &str, second: u32| -> Event {
             serde_json::from_value(json!({
                 "metadata": { "resourceVersion": version },
@@ -308,12 +316,12 @@ mod tests {
         for (version, second, listed_at, known, expected) in [
             ("5", 1, 9, None, true),
             ("5", 9, 9, Some([at(3), 5]), false),
-            // It is older and came later.
+            // An older timestamp with a newer version.
             ("6", 1, 9, Some([at(3), 5]), true),
-            // The server was restored, and counts from less.
+            // Versions went backwards after a restore.
             ("2", 4, 3, Some([at(3), 5]), true),
             ("2", 3, 3, Some([at(3), 5]), false),
-            // Another node has read, and only about when is known.
+            // Another node read before, and only the approximate time is known.
             ("2", 4, 9, Some([at(3), 0]), true),
         ] {
             let found = is_new(&event(version, second), listed_at, known);

@@ -1,4 +1,4 @@
-//! Which attributes a pod gives to the resources that it sends.
+//! The rules that derive resource attributes from pods and related objects.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -10,18 +10,18 @@ use super::{
     arguments::{Extract, Field},
     image::Image,
     metadata::Metadata,
-    object::{Container, Keys, Kind, Marks, Object, Pod, Wanted},
-    view::{SYSTEM, View},
+    object::{Container, KeyValues, Keys, Kind, Object, Pod, RequiredFields},
+    view::{ObjectCache, SYSTEM},
 };
 
-/// A name and a value.
+/// An attribute name and value.
 pub(super) type Attribute = (Cow<'static, str>, Encoded<'static>);
 
-/// Attributes in the making. Of two of the same name the last counts.
+/// Attributes being collected. For duplicate names, the last value wins.
 #[derive(Default)]
-pub(super) struct Texts(Vec<(Cow<'static, str>, String)>);
+pub(super) struct AttributeTexts(Vec<(Cow<'static, str>, String)>);
 
-impl Texts {
+impl AttributeTexts {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut all = self.0.iter();
         all.find_map(|(found, value)| (found == name).then_some(&**value))
@@ -41,12 +41,12 @@ impl Texts {
     }
 }
 
-/// What labels or annotations become.
+/// Maps labels or annotations to attributes.
 #[derive(Debug)]
 struct Rule {
     kind: Kind,
     key: Key,
-    /// How the attribute is called; where that is not said, by the kind of the object and the key.
+    /// The attribute name. By default, it is derived from the object's kind and the key.
     name: Option<String>,
 }
 
@@ -56,21 +56,21 @@ enum Key {
     Pattern(Regex),
 }
 
-/// What is added.
+/// The compiled `extract` block.
 #[derive(Debug)]
 pub(super) struct Rules {
     metadata: Vec<Metadata>,
-    /// Whether the owner of a replica set is looked up.
+    /// Whether Deployments are found through the ReplicaSet's owner.
     asks_replica_sets: bool,
     labels: Vec<Rule>,
     annotations: Vec<Rule>,
-    /// The kinds of objects beside pods whose labels or annotations are of interest.
+    /// The kinds other than pods whose labels or annotations are extracted.
     pub(super) marked: Vec<Kind>,
 }
 
 impl Rules {
     /// # Errors
-    /// If a pattern is none.
+    /// Fails if a regular expression is invalid.
     pub(super) fn new(extract: &Extract) -> Result<Self, String> {
         let rules = |fields: &[Field]| fields.iter().map(Rule::new).collect::<Result<Vec<_>, _>>();
         let mut annotations = rules(&extract.annotations)?;
@@ -93,10 +93,10 @@ impl Rules {
         self.metadata.contains(&metadata)
     }
 
-    /// What has to be known of the cluster for them.
-    pub(super) fn wanted(&self) -> Wanted {
+    /// The kinds and fields that the rules need.
+    pub(super) fn wanted(&self) -> RequiredFields {
         use Metadata as M;
-        let mut wanted = Wanted::default();
+        let mut wanted = RequiredFields::default();
         for rule in &self.labels {
             let keys = wanted.kinds.entry(rule.kind).or_default();
             rule.key.add_to(&mut keys.labels);
@@ -138,10 +138,10 @@ impl Rules {
         wanted
     }
 
-    /// What a pod says by itself, whatever else is known.
-    pub(super) fn of_pod(&self, pod: &Pod) -> Texts {
+    /// Returns the attributes that depend only on the pod.
+    pub(super) fn of_pod(&self, pod: &Pod) -> AttributeTexts {
         use Metadata as M;
-        let mut found = Texts::default();
+        let mut found = AttributeTexts::default();
         let mut add = |metadata: Metadata, value: &str| {
             if self.has(metadata) {
                 found.set(metadata.as_str(), value);
@@ -172,7 +172,7 @@ impl Rules {
             add(name, &owner.name);
             add(uid, &owner.uid);
             add(M::ServiceName, &owner.name);
-            let above = match name {
+            let parent = match name {
                 M::ReplicaSetName => pod
                     .deployment
                     .as_deref()
@@ -180,7 +180,7 @@ impl Rules {
                 M::JobName => cron_job(&owner.name).map(|name| (M::CronJobName, name)),
                 _ => None,
             };
-            if let Some((metadata, name)) = above {
+            if let Some((metadata, name)) = parent {
                 if metadata != M::DeploymentName || !self.asks_replica_sets {
                     add(metadata, name);
                 }
@@ -204,8 +204,8 @@ impl Rules {
         found
     }
 
-    /// What the owners of a pod say of theirs.
-    pub(super) fn of_owners(&self, pod: &Pod, view: &View) -> Vec<Attribute> {
+    /// Returns the attributes that need the pod's owners.
+    pub(super) fn of_owners(&self, pod: &Pod, view: &ObjectCache) -> Vec<Attribute> {
         use Metadata as M;
         let mut found = Vec::new();
         let mut add = |metadata: Metadata, text: &str| {
@@ -214,17 +214,17 @@ impl Rules {
             }
         };
         if (self.has(M::DeploymentUid) || self.asks_replica_sets)
-            && let Some(set) = view.above(Kind::ReplicaSet, pod)
+            && let Some(set) = view.parent(Kind::ReplicaSet, pod)
             && let Some(deployment) = set.controller("Deployment")
         {
-            // Otherwise the pod itself has said so.
+            // Otherwise the name was already derived from the pod.
             if self.asks_replica_sets {
                 add(M::DeploymentName, &deployment.name);
             }
             add(M::DeploymentUid, &deployment.uid);
         }
         if self.has(M::CronJobUid)
-            && let Some(job) = view.above(Kind::Job, pod)
+            && let Some(job) = view.parent(Kind::Job, pod)
             && let Some(cron_job) = job.controller("CronJob")
         {
             add(M::CronJobUid, &cron_job.uid);
@@ -237,7 +237,7 @@ impl Rules {
         found
     }
 
-    /// What a container says. `restarts` is which of its runs is meant, if that is known.
+    /// Returns a container's attributes. `restarts` identifies the instance, if known.
     pub(super) fn of_container(
         &self,
         pod: &Pod,
@@ -277,9 +277,9 @@ impl Rules {
         found
     }
 
-    /// What the labels and annotations of another object become.
+    /// Returns the attributes from the labels and annotations of an object other than a pod.
     pub(super) fn of_marks(&self, kind: Kind, object: &Object) -> Vec<Attribute> {
-        let mut found = Texts::default();
+        let mut found = AttributeTexts::default();
         mark(&self.labels, kind, "label", &object.labels, &mut found);
         mark(
             &self.annotations,
@@ -292,23 +292,23 @@ impl Rules {
     }
 }
 
-/// Labels that say of which service a pod is: the last one that is there counts.
+/// Labels that determine the service attributes. The last one present wins.
 const SERVICE_LABELS: [(Metadata, &str); 3] = [
     (Metadata::ServiceName, "app.kubernetes.io/name"),
     (Metadata::ServiceName, "app.kubernetes.io/instance"),
     (Metadata::ServiceVersion, "app.kubernetes.io/version"),
 ];
 
-/// The name of a job without the time that its cron job has appended.
+/// Strips the CronJob's timestamp from a Job name.
 fn cron_job(job: &str) -> Option<&str> {
     let (name, time) = job.rsplit_once('-')?;
     let is_time = !time.is_empty() && time.bytes().all(|byte| byte.is_ascii_digit());
     is_time.then_some(name)
 }
 
-/// Adds what the labels or annotations of an object become.
-fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &Marks, found: &mut Texts) {
-    // The names that these had first are the Collector's defaults to this day.
+/// Adds the attributes from an object's labels or annotations.
+fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut AttributeTexts) {
+    // The Collector still uses the legacy plural names for these kinds.
     let plural = match kind {
         Kind::Pod | Kind::Namespace | Kind::Node => "s",
         _ => "",

@@ -1,4 +1,4 @@
-//! Pods and resources in, attributes out.
+//! Tests of enrichment with a fake object cache.
 
 use common::{
     kubernetes::pod_object::PodObject,
@@ -26,25 +26,25 @@ use tokio::time::Instant;
 use super::{
     cluster::{put_object, put_pod},
     object::Kind,
-    view::View,
+    view::ObjectCache,
     *,
 };
 
-/// A cluster, and the component that looks at it.
-struct Scene {
+/// An enricher and its object cache.
+struct Fixture {
     enricher: Enricher,
-    view: Arc<View>,
+    view: Arc<ObjectCache>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(arguments: &str) -> Self {
         let text = format!("{arguments}\noutput {{ }}");
         let arguments: Arguments = decode(&text).unwrap();
         let enricher = Enricher::new(&arguments, Counter::default()).unwrap();
-        let view: Arc<View> = Arc::default();
+        let view: Arc<ObjectCache> = Arc::default();
         view.settle(Kind::Pod, true);
         view.follow(enricher.table());
-        enricher.see(&view);
+        enricher.set_cache(&view);
         Self { enricher, view }
     }
 
@@ -53,7 +53,7 @@ impl Scene {
         put_pod(&self.view, Kind::Pod, &pod, &self.enricher.wanted());
     }
 
-    /// What a resource has once it is through: `name=value` for each, sorted.
+    /// Enriches a resource and returns its attributes as sorted `name=value` pairs.
     async fn pass(&self, attributes: &[(&str, &str)], client: &str) -> String {
         let body = request(attributes);
         let client = client.parse().ok();
@@ -91,7 +91,7 @@ fn shown(body: &[u8]) -> String {
     texts.join(" ")
 }
 
-/// A pod of a deployment with a proxy beside its container.
+/// A pod of a Deployment, with a sidecar.
 fn shop() -> Value {
     json!({
         "metadata": {
@@ -119,10 +119,10 @@ fn shop() -> Value {
     })
 }
 
-/// The same with one thing changed.
+/// Returns the pod with one field changed.
 fn with(mut pod: Value, place: &str, value: Value) -> Value {
-    let (above, name) = place.rsplit_once('/').unwrap();
-    pod.pointer_mut(above).unwrap()[name] = value;
+    let (parent, name) = place.rsplit_once('/').unwrap();
+    pod.pointer_mut(parent).unwrap()[name] = value;
     pod
 }
 
@@ -134,7 +134,7 @@ const DEFAULTS: &str = "k8s.deployment.name=shop k8s.namespace.name=prod k8s.nod
                         k8s.pod.name=shop-6c45f8d6f6-x k8s.pod.start_time=2026-01-02T03:04:05Z k8s.pod.uid=u1";
 
 #[tokio::test(start_paused = true)]
-async fn pods_are_recognised() {
+async fn associations_match_pods() {
     let source =
         |from: &str| format!("source {{\nfrom = \"resource_attribute\"\nname = \"{from}\"\n}}");
     let by = |names: &[&str]| {
@@ -184,9 +184,9 @@ async fn pods_are_recognised() {
             "",
             true,
         ),
-        // What is extracted can be looked for, too.
+        // Extracted attributes can be association sources too.
         (by(&["k8s.node.name"]), &[("k8s.node.name", "n1")], "", true),
-        // The first association counts of which all is there, and no other one.
+        // Only the first association whose sources are all present is used.
         (
             by(&["k8s.pod.uid"]) + "\n" + connection,
             &[],
@@ -200,9 +200,9 @@ async fn pods_are_recognised() {
             false,
         ),
     ] {
-        let scene = Scene::new(&arguments);
-        scene.put(&shop());
-        let after = scene.pass(attributes, client).await;
+        let fixture = Fixture::new(&arguments);
+        fixture.put(&shop());
+        let after = fixture.pass(attributes, client).await;
         let is_found = after.contains("k8s.deployment.name=shop");
         assert_eq!(
             is_found, is_known,
@@ -212,7 +212,7 @@ async fn pods_are_recognised() {
 }
 
 #[tokio::test]
-async fn a_pod_says_what_is_asked_for() {
+async fn extracts_configured_pod_metadata() {
     let extract = |what: &str| format!("extract {{\n{what}\n}}");
     let metadata = |names: &[&str]| extract(&format!("metadata = {names:?}"));
     let only = |what: &str| extract(&format!("metadata = []\n{what}"));
@@ -260,7 +260,7 @@ async fn a_pod_says_what_is_asked_for() {
             owned("Job", "backup-x"),
             "",
         ),
-        // A hash can be shorter than ten characters. Without one there is no deployment.
+        // A hash may have fewer than ten characters. Without a hash there is no Deployment.
         (
             metadata(&["k8s.deployment.name"]),
             with(
@@ -275,7 +275,7 @@ async fn a_pod_says_what_is_asked_for() {
             owned("ReplicaSet", "a-b"),
             "",
         ),
-        // The Collector knows these by their form.
+        // The Collector recognizes these hashes by their form.
         (
             metadata(&["k8s.deployment.name"]),
             owned("ReplicaSet", "rollout-0123456789"),
@@ -329,14 +329,14 @@ async fn a_pod_says_what_is_asked_for() {
             "deployment.environment=live",
         ),
     ] {
-        let scene = Scene::new(&arguments);
-        scene.put(&pod);
-        assert_eq!(scene.pass(&[], "10.0.0.1").await, expected, "{arguments}");
+        let fixture = Fixture::new(&arguments);
+        fixture.put(&pod);
+        assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected, "{arguments}");
     }
 }
 
 #[tokio::test]
-async fn a_container_is_told_by_its_name_or_id() {
+async fn container_is_identified_by_name_or_id() {
     let metadata = "extract {\nmetadata = [\"container.id\", \"container.image.name\", \"container.image.tag\", \
                     \"container.image.repo_digests\", \"k8s.container.name\", \"service.instance.id\", \
                     \"service.version\"]\n}";
@@ -345,34 +345,34 @@ async fn a_container_is_told_by_its_name_or_id() {
                 k8s.container.name=main service.instance.id=prod.shop-6c45f8d6f6-x.main service.version=1.2";
     let proxy = "container.id=c2 container.image.name=envoy container.image.tag=latest \
                  k8s.container.name=proxy service.instance.id=prod.shop-6c45f8d6f6-x.proxy";
-    let scene = Scene::new(metadata);
-    scene.put(&shop());
+    let fixture = Fixture::new(metadata);
+    fixture.put(&shop());
     for (attributes, expected) in [
         (&[("k8s.container.name", "main")][..], main),
         (&[("container.id", "c2")], proxy),
         (&[("k8s.container.name", "x")], "k8s.container.name=x"),
         (&[], ""),
     ] {
-        assert_eq!(scene.pass(attributes, "10.0.0.1").await, expected);
+        assert_eq!(fixture.pass(attributes, "10.0.0.1").await, expected);
     }
-    // Another run of it had another ID and maybe another image.
+    // An earlier instance had a different ID and possibly a different image.
     let old = [
         ("k8s.container.name", "main"),
         ("k8s.container.restart_count", "1"),
     ];
-    let after = scene.pass(&old, "10.0.0.1").await;
+    let after = fixture.pass(&old, "10.0.0.1").await;
     assert!(
         !after.contains("container.id=") && after.contains("container.image.tag=1.2"),
         "{after}"
     );
-    // If there is only one it need not be named.
+    // A pod's only container need not be named.
     let alone = with(
         shop(),
         "/spec/containers",
         json!([{ "name": "main", "image": "a" }]),
     );
-    scene.put(&alone);
-    let after = scene.pass(&[], "10.0.0.1").await;
+    fixture.put(&alone);
+    let after = fixture.pass(&[], "10.0.0.1").await;
     assert!(
         after.contains("container.id=c1") && after.contains("k8s.container.name=main"),
         "{after}"
@@ -380,8 +380,8 @@ async fn a_container_is_told_by_its_name_or_id() {
 }
 
 #[tokio::test]
-async fn owners_and_places_say_theirs() {
-    let scene = Scene::new(
+async fn extracts_owner_namespace_and_node_metadata() {
+    let fixture = Fixture::new(
         r#"extract {
             metadata = ["k8s.deployment.uid", "k8s.deployment.name", "k8s.cronjob.uid", "k8s.cluster.uid", "k8s.node.uid"]
             deployment_name_from_replicaset = false
@@ -400,7 +400,7 @@ async fn owners_and_places_say_theirs() {
             }
         }"#,
     );
-    let wanted = scene.enricher.wanted();
+    let wanted = fixture.enricher.wanted();
     let object = |name: &str, namespace: &str, uid: &str, owners: Value| {
         let marks = json!({ "zone": name, "other": "x" });
         json!({ "metadata": { "name": name, "namespace": namespace, "uid": uid, "labels": marks,
@@ -409,7 +409,7 @@ async fn owners_and_places_say_theirs() {
     macro_rules! put {
         ($kind:ident, $object:expr) => {
             let object: $kind = serde_json::from_value($object).unwrap();
-            put_object(&scene.view, Kind::$kind, &object, &wanted);
+            put_object(&fixture.view, Kind::$kind, &object, &wanted);
         };
     }
     put!(Namespace, object("kube-system", "", "k1", json!([])));
@@ -424,32 +424,32 @@ async fn owners_and_places_say_theirs() {
         Job,
         object("backup-1", "prod", "o1", of("CronJob", "backup"))
     );
-    scene.put(&shop());
+    fixture.put(&shop());
     let places = "k8s.namespace.labels.zone=prod k8s.node.uid=m1 node.one=n1";
     let expected = format!(
         "k8s.cluster.uid=k1 k8s.deployment.annotation.zone=shop k8s.deployment.name=shop \
          k8s.deployment.uid=o1 {places}"
     );
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, expected);
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
     let job = with(shop(), "/metadata/ownerReferences", of("Job", "backup-1"));
-    scene.put(&job);
+    fixture.put(&job);
     let expected = format!("k8s.cluster.uid=k1 k8s.cronjob.uid=o1 {places}");
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, expected);
-    // What is of no pod says itself where it is from.
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, expected);
+    // A resource without a pod can name its namespace and owner.
     let own = [("k8s.namespace.name", "prod"), ("k8s.deployment.uid", "o1")];
     let expected = "k8s.deployment.annotation.zone=shop k8s.deployment.uid=o1 k8s.namespace.labels.zone=prod \
                     k8s.namespace.name=prod";
-    assert_eq!(scene.pass(&own, "").await, expected);
-    // An object that is gone is not found by its name either.
-    scene.view.remove(Kind::Deployment, "o1");
-    assert!(!scene.pass(&own, "").await.contains("annotation"));
+    assert_eq!(fixture.pass(&own, "").await, expected);
+    // A deleted object is not found by name either.
+    fixture.view.remove(Kind::Deployment, "o1");
+    assert!(!fixture.pass(&own, "").await.contains("annotation"));
 }
 
 #[tokio::test]
-async fn what_a_resource_has_stays_as_it_came() {
-    let scene = Scene::new("");
-    scene.put(&shop());
-    let after = scene
+async fn existing_attributes_are_not_overwritten() {
+    let fixture = Fixture::new("");
+    fixture.put(&shop());
+    let after = fixture
         .pass(
             &[("k8s.pod.name", "mine"), ("k8s.node.name", "")],
             "10.0.0.1",
@@ -462,15 +462,15 @@ async fn what_a_resource_has_stays_as_it_came() {
         .map(|pair| pair.split_once('=').unwrap())
         .collect();
     let client = "10.0.0.1".parse().ok();
-    let after = scene
+    let after = fixture
         .enricher
         .enrich(Signal::Logs, &request(&all), client)
         .await;
-    assert_eq!(after, None, "it has all of it");
+    assert_eq!(after, None, "nothing to add");
 }
 
 #[tokio::test(start_paused = true)]
-async fn some_pods_are_left_alone() {
+async fn excluded_pods_are_not_enriched() {
     let named = |name: &str| with(shop(), "/metadata/name", json!(name));
     let ignored = json!({ "opentelemetry.io/k8s-processor/ignore": "True " });
     let exclude = "exclude {\npod {\nname = \"^sh.p\"\n}\n}";
@@ -479,32 +479,32 @@ async fn some_pods_are_left_alone() {
         ("", with(shop(), "/metadata/annotations", ignored), false),
         (exclude, shop(), false),
         (exclude, named("jaeger-agent-x"), true),
-        // All pods on the host's network have its address.
+        // All pods on the host network share the node's address.
         ("", with(shop(), "/spec/hostNetwork", json!(true)), false),
     ] {
-        let scene = Scene::new(arguments);
-        scene.put(&pod);
-        let after = scene.pass(&[], "10.0.0.1").await;
+        let fixture = Fixture::new(arguments);
+        fixture.put(&pod);
+        let after = fixture.pass(&[], "10.0.0.1").await;
         assert_eq!(!after.is_empty(), is_known, "{arguments} {after}");
     }
     let by_uid =
         "pod_association {\nsource {\nfrom = \"resource_attribute\"\nname = \"k8s.pod.uid\"\n}\n}";
-    let scene = Scene::new(by_uid);
-    scene.put(&with(shop(), "/spec/hostNetwork", json!(true)));
+    let fixture = Fixture::new(by_uid);
+    fixture.put(&with(shop(), "/spec/hostNetwork", json!(true)));
     assert!(
-        scene
+        fixture
             .pass(&[("k8s.pod.uid", "u1")], "")
             .await
             .contains("k8s.pod.name=")
     );
-    // The kubelet calls its own pods by other UIDs than the API server.
-    scene.put(&with(
+    // Static pods have different UIDs in the kubelet and the API server.
+    fixture.put(&with(
         shop(),
         "/metadata/annotations",
         json!({ "kubernetes.io/config.hash": "h1" }),
     ));
     assert!(
-        scene
+        fixture
             .pass(&[("k8s.pod.uid", "h1")], "")
             .await
             .contains("k8s.pod.name=")
@@ -512,21 +512,23 @@ async fn some_pods_are_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passing_through_adds_the_address_alone() {
-    let scene = Scene::new("passthrough = true");
-    scene.put(&shop());
-    assert_eq!(scene.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
+async fn passthrough_adds_only_the_address() {
+    let fixture = Fixture::new("passthrough = true");
+    fixture.put(&shop());
+    assert_eq!(fixture.pass(&[], "10.0.0.1").await, "k8s.pod.ip=10.0.0.1");
     assert_eq!(
-        scene.pass(&[("k8s.pod.ip", "10.0.0.9")], "10.0.0.1").await,
+        fixture
+            .pass(&[("k8s.pod.ip", "10.0.0.9")], "10.0.0.1")
+            .await,
         "k8s.pod.ip=10.0.0.9"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_is_remembered_for_a_while_and_its_address_can_be_anothers() {
-    let scene = Scene::new("pod_delete_grace_period = \"1m\"");
+async fn deleted_pod_expires_and_its_address_is_reused() {
+    let fixture = Fixture::new("pod_delete_grace_period = \"1m\"");
     let name = async || {
-        let after = scene.pass(&[], "10.0.0.1").await;
+        let after = fixture.pass(&[], "10.0.0.1").await;
         let name = after
             .split(' ')
             .find_map(|pair| pair.strip_prefix("k8s.pod.name="));
@@ -537,40 +539,40 @@ async fn a_pod_is_remembered_for_a_while_and_its_address_can_be_anothers() {
         let pod = with(pod, "/metadata/uid", json!(name));
         with(pod, "/status/startTime", json!(started))
     };
-    scene.put(&pod("one", "2026-01-01T00:00:00Z"));
-    scene.view.remove(Kind::Pod, "one");
+    fixture.put(&pod("one", "2026-01-01T00:00:00Z"));
+    fixture.view.remove(Kind::Pod, "one");
     assert_eq!(name().await, "one");
     tokio::time::advance(Duration::from_secs(61)).await;
-    scene.enricher.table().tidy();
+    fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "");
-    // A job that has ended keeps its address, and what is said of it later does not count.
-    scene.put(&pod("two", "2026-01-02T00:00:00Z"));
-    scene.put(&pod("three", "2026-01-03T00:00:00Z"));
-    scene.put(&pod("two", "2026-01-02T00:00:00Z"));
+    // A completed pod keeps its address, but its later updates do not displace a newer pod.
+    fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
+    fixture.put(&pod("three", "2026-01-03T00:00:00Z"));
+    fixture.put(&pod("two", "2026-01-02T00:00:00Z"));
     assert_eq!(name().await, "three");
-    scene.view.remove(Kind::Pod, "two");
+    fixture.view.remove(Kind::Pod, "two");
     tokio::time::advance(Duration::from_secs(61)).await;
-    scene.enricher.table().tidy();
+    fixture.enricher.table().evict_expired();
     assert_eq!(name().await, "three");
-    // Nothing is left of pods that are gone.
-    scene.view.retain(Kind::Pod, &Default::default());
+    // Deleted pods leave no entries behind.
+    fixture.view.retain(Kind::Pod, &Default::default());
     tokio::time::advance(Duration::from_secs(61)).await;
-    assert_eq!(scene.enricher.table().tidy(), 0);
+    assert_eq!(fixture.enricher.table().evict_expired(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_quicker_than_the_news_of_its_pod_waits_for_it() {
-    let scene = Scene::new("");
+async fn telemetry_waits_for_its_pod_to_appear() {
+    let fixture = Fixture::new("");
     let late = async {
         tokio::time::sleep(Duration::from_millis(700)).await;
-        scene.put(&shop());
+        fixture.put(&shop());
     };
-    let (after, ()) = tokio::join!(scene.pass(&[], "10.0.0.1"), late);
+    let (after, ()) = tokio::join!(fixture.pass(&[], "10.0.0.1"), late);
     assert_eq!(after, DEFAULTS);
-    // Who is no pod waits once, and a client that sends for many such hardly ever.
+    // An unmatched key waits once, and a client with many such keys rarely waits.
     let waited = async |client: &str, ip: &str| {
         let before = Instant::now();
-        let after = scene.pass(&[("k8s.pod.ip", ip)], client).await;
+        let after = fixture.pass(&[("k8s.pod.ip", ip)], client).await;
         assert_eq!(after, format!("k8s.pod.ip={ip}"));
         !before.elapsed().is_zero()
     };
@@ -581,7 +583,7 @@ async fn what_is_quicker_than_the_news_of_its_pod_waits_for_it() {
 }
 
 #[test]
-fn the_api_server_is_asked_for_what_counts_only() {
+fn watches_only_the_required_objects() {
     let filter = r#"filter {
         node      = "n1"
         namespace = "prod"
@@ -601,29 +603,38 @@ fn the_api_server_is_asked_for_what_counts_only() {
         }
     }"#;
     let arguments: Arguments = decode(&format!("{filter}\noutput {{ }}")).unwrap();
-    let sight = arguments.filter.sight(arguments.auth_type).unwrap();
-    assert_eq!(sight.selector.field, r"status.phase!=a\,b,spec.nodeName=n1");
-    assert_eq!(sight.selector.label, "app=web,!old");
+    let watch_scope = arguments.filter.watch_scope(arguments.auth_type).unwrap();
+    assert_eq!(
+        watch_scope.selector.field,
+        r"status.phase!=a\,b,spec.nodeName=n1"
+    );
+    assert_eq!(watch_scope.selector.label, "app=web,!old");
     let unset = "filter {\nnode_from_env_var = \"CORTEN_NO_SUCH_NODE\"\n}\noutput { }";
     let arguments: Arguments = decode(unset).unwrap();
-    let why = arguments.filter.sight(arguments.auth_type).unwrap_err();
-    assert!(why.contains("CORTEN_NO_SUCH_NODE is not set"), "{why}");
-    // Only what is extracted is kept, and only those kinds are asked for that are needed.
-    let scene = Scene::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
-    let mut wanted = scene.enricher.wanted();
+    let why = arguments
+        .filter
+        .watch_scope(arguments.auth_type)
+        .unwrap_err();
+    assert!(
+        why.contains("CORTEN_NO_SUCH_NODE, which is not set"),
+        "{why}"
+    );
+    // Only extracted fields are cached, and only the required kinds are watched.
+    let fixture = Fixture::new("extract {\nlabel {\nkey = \"team\"\n}\n}");
+    let mut wanted = fixture.enricher.wanted();
     assert_eq!(Vec::from_iter(wanted.kinds.keys()), [&Kind::Pod]);
     let pod: PodObject = serde_json::from_value(shop()).unwrap();
     let pod = object::Pod::new(&pod, &wanted);
     assert_eq!(Vec::from_iter(pod.object.labels.iter()), [("team", "a")]);
     assert_eq!(pod.object.annotations.iter().count(), 0);
-    let more = Scene::new("extract {\nmetadata = [\"k8s.deployment.uid\"]\n}")
+    let more = Fixture::new("extract {\nmetadata = [\"k8s.deployment.uid\"]\n}")
         .enricher
         .wanted();
     assert!(wanted.merge(&more) && !wanted.merge(&more));
 }
 
 #[test]
-fn what_is_wrong_or_has_no_effect_is_named() {
+fn errors_and_warnings_name_the_argument() {
     let source = "source {\nfrom = \"connection\"\n}\n";
     for (arguments, named) in [
         ("auth_type = \"token\"", "serviceAccount"),
@@ -641,16 +652,19 @@ fn what_is_wrong_or_has_no_effect_is_named() {
         ),
         (
             "extract {\nannotation {\nkey_regex = \"(\"\n}\n}",
-            "key_regex is no pattern",
+            "key_regex is not a valid regular expression",
         ),
-        ("exclude {\npod {\nname = \"(\"\n}\n}", "name is no pattern"),
+        (
+            "exclude {\npod {\nname = \"(\"\n}\n}",
+            "name is not a valid regular expression",
+        ),
         (
             "filter {\nlabel {\nkey = \"a\"\nvalue = \"b\"\nop = \"in\"\n}\n}",
             "not-equals",
         ),
         (
             "pod_association {\nsource {\nfrom = \"resource_attribute\"\n}\n}",
-            "name is missing",
+            "name is required",
         ),
         (
             &format!("pod_association {{\n{}\n}}", source.repeat(5)),
@@ -663,7 +677,7 @@ fn what_is_wrong_or_has_no_effect_is_named() {
     for (arguments, said) in [
         (
             "auth_type = \"tls\"",
-            Some("auth_type is taken as serviceAccount"),
+            Some("auth_type is treated as serviceAccount"),
         ),
         ("auth_type = \"\"", None),
         (
@@ -677,7 +691,7 @@ fn what_is_wrong_or_has_no_effect_is_named() {
         ),
         (
             "extract {\nlabel {\nkey_regex = \"a.*\"\ntag_name = \"b\"\n}\n}",
-            Some("needs a group"),
+            Some("without a capture group"),
         ),
         ("extract {\nlabel { }\n}", Some("nothing is extracted")),
     ] {

@@ -1,46 +1,46 @@
-//! The policies, and how their answers become one decision.
+//! Evaluates policies and combines their results into one decision.
 //!
-//! They see no spans: what they need of them was noted when they came. What each answers is what the
-//! Collector's policy of the same name does.
+//! Policies see only a summary that was collected when the spans arrived. Each behaves like the
+//! Collector's policy of the same name.
 
 use std::time::Duration;
 
 use engine::trail::TraceId;
 use tokio::time::Instant;
 
-use super::conditions::Answers;
+use super::conditions::ConditionBits;
 
-/// What is known of a trace: all that policies need.
+/// The summary of a trace that policies evaluate.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Facts {
-    /// How many spans have come.
+pub(super) struct TraceSummary {
+    /// The number of spans received.
     pub(super) spans: u32,
-    /// About how many bytes they take up.
+    /// Their approximate encoded size.
     pub(super) bytes: u64,
-    /// When the first began, in nanoseconds since 1970; 0 where none says.
+    /// The earliest span start as Unix time in nanoseconds, or 0 if unknown.
     pub(super) began: u64,
-    /// When the last ended.
+    /// The latest span end.
     pub(super) ended: u64,
-    /// Which conditions one of them meets.
-    pub(super) answers: Answers,
+    /// The conditions that any span meets.
+    pub(super) answers: ConditionBits,
 }
 
-impl Facts {
+impl TraceSummary {
     fn milliseconds(&self) -> i64 {
         let nanoseconds = self.ended.saturating_sub(self.began);
         i64::try_from(nanoseconds / 1_000_000).unwrap_or(i64::MAX)
     }
 }
 
-/// What a policy answers.
+/// The result of one policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PolicyResult {
     Sampled,
     NotSampled,
     Dropped,
 }
 
-impl Answer {
+impl PolicyResult {
     pub(super) const ALL: [Self; 3] = [Self::Sampled, Self::NotSampled, Self::Dropped];
 
     fn sampled_if(sampled: bool) -> Self {
@@ -56,62 +56,62 @@ impl Answer {
 pub(super) enum Policy {
     /// Every trace.
     Always,
-    /// Traces that took longer than the one and not longer than the other, in milliseconds.
+    /// Traces whose duration in milliseconds is greater than `above` and at most `up_to`.
     Latency { above: i64, up_to: Option<i64> },
-    /// Traces with a span that meets the condition of this number, or without one.
+    /// Traces that meet the condition with this index, or that do not if `inverted`.
     Meets { condition: usize, inverted: bool },
-    /// Traces whose hash, begun with a salt, is not above a threshold.
+    /// Traces whose salted hash is at most the threshold.
     Probabilistic { salted: u64, threshold: u64 },
-    /// Traces of so many spans.
+    /// Traces with a span count in this range.
     SpanCount { least: u32, most: Option<u32> },
-    /// Traces for whose spans there are tokens.
-    Spans(Bucket),
-    /// Traces for whose bytes there are tokens.
-    Bytes(Bucket),
+    /// Traces that fit in a token bucket of spans.
+    Spans(TokenBucket),
+    /// Traces that fit in a token bucket of bytes.
+    Bytes(TokenBucket),
     /// Traces that all of these sample.
     And(Vec<Self>),
     /// Traces that this one does not sample.
     Not(Box<Self>),
     /// Drops the traces that all of these sample.
     Drop(Vec<Self>),
-    /// Shares out a rate of spans.
+    /// Divides a span rate among sub-policies.
     Composite(Composite),
 }
 
-/// Tokens that come back with time, and the most there may be of them.
+/// A token bucket.
 #[derive(Clone, Debug)]
-pub(super) struct Bucket {
+pub(super) struct TokenBucket {
     per_second: f64,
     capacity: f64,
     tokens: f64,
     filled: Option<Instant>,
 }
 
-/// Policies in an order, each with its part of the spans of a second.
+/// Ordered sub-policies, each with a span allocation per second.
 #[derive(Clone, Debug)]
 pub(super) struct Composite {
     pub(super) spans_max: u64,
     pub(super) parts: Vec<Part>,
-    /// When the present second began.
+    /// The start of the current second.
     pub(super) since: Option<Instant>,
 }
 
-/// A policy with its part of a rate.
+/// A sub-policy and its allocation.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) policy: Policy,
     pub(super) spans_max: u64,
-    /// Spans that it has sampled in the present second.
+    /// Spans sampled in the current second.
     pub(super) spans: u64,
 }
 
 // === impl Policy ===
 
-/// What the Collector hashes first where no salt is given.
+/// The Collector's default salt.
 const DEFAULT_SALT: &str = "default-hash-seed";
 
 impl Policy {
-    /// Samples a part of all traces, the same wherever the salt is the same.
+    /// Creates a policy that selects the same traces wherever the salt is the same.
     pub(super) fn probabilistic(salt: &str, percentage: f64) -> Self {
         let salt = match salt {
             "" => DEFAULT_SALT,
@@ -119,59 +119,64 @@ impl Policy {
         };
         Self::Probabilistic {
             salted: fnv1a(FNV_OFFSET, salt.as_bytes()),
-            // A float beyond the range becomes its end.
+            // The cast saturates.
             threshold: (percentage / 100.0 * u64::MAX as f64) as u64,
         }
     }
 
-    pub(super) fn answer(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> Answer {
-        Answer::sampled_if(match self {
+    pub(super) fn answer(
+        &mut self,
+        id: &TraceId,
+        summary: &TraceSummary,
+        now: Instant,
+    ) -> PolicyResult {
+        PolicyResult::sampled_if(match self {
             Self::Always => true,
             Self::Latency { above, up_to } => {
-                let took = facts.milliseconds();
+                let took = summary.milliseconds();
                 took > *above && up_to.is_none_or(|most| took <= most)
             }
             Self::Meets {
                 condition,
                 inverted,
-            } => facts.answers.holds(*condition) != *inverted,
+            } => summary.answers.holds(*condition) != *inverted,
             Self::Probabilistic { salted, threshold } => fnv1a(*salted, id) <= *threshold,
             Self::SpanCount { least, most } => {
-                facts.spans >= *least && most.is_none_or(|most| facts.spans <= most)
+                summary.spans >= *least && most.is_none_or(|most| summary.spans <= most)
             }
-            Self::Spans(bucket) => bucket.take(facts.spans.into(), now),
-            Self::Bytes(bucket) => bucket.take(facts.bytes, now),
-            Self::And(policies) => all_sample(policies, id, facts, now),
-            Self::Not(policy) => policy.answer(id, facts, now) != Answer::Sampled,
+            Self::Spans(bucket) => bucket.take(summary.spans.into(), now),
+            Self::Bytes(bucket) => bucket.take(summary.bytes, now),
+            Self::And(policies) => all_sample(policies, id, summary, now),
+            Self::Not(policy) => policy.answer(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
-                return match all_sample(policies, id, facts, now) {
-                    true => Answer::Dropped,
-                    false => Answer::NotSampled,
+                return match all_sample(policies, id, summary, now) {
+                    true => PolicyResult::Dropped,
+                    false => PolicyResult::NotSampled,
                 };
             }
-            Self::Composite(composite) => composite.samples(id, facts, now),
+            Self::Composite(composite) => composite.samples(id, summary, now),
         })
     }
 }
 
-/// Whether all policies sample a trace. Those behind the first that does not are not asked, and so lose no
+/// Whether all policies sample a trace. Evaluation short-circuits, so later policies spend no
 /// tokens.
-fn all_sample(policies: &mut [Policy], id: &TraceId, facts: &Facts, now: Instant) -> bool {
-    let samples = |policy: &mut Policy| policy.answer(id, facts, now) == Answer::Sampled;
+fn all_sample(policies: &mut [Policy], id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
+    let samples = |policy: &mut Policy| policy.answer(id, summary, now) == PolicyResult::Sampled;
     policies.iter_mut().all(samples)
 }
 
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
-/// FNV-1a, which the Collector uses here: so both sample the same traces.
+/// FNV-1a, as in the Collector, so that both sample the same traces.
 fn fnv1a(state: u64, bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
     bytes.iter().fold(state, step)
 }
 
-impl Bucket {
-    /// A full bucket.
+impl TokenBucket {
+    /// Creates a full bucket.
     pub(super) fn new(per_second: u64, capacity: u64) -> Self {
         let capacity = capacity as f64;
         Self {
@@ -182,7 +187,7 @@ impl Bucket {
         }
     }
 
-    /// Takes so many tokens, or none if there are fewer.
+    /// Takes `tokens` if there are enough.
     fn take(&mut self, tokens: u64, now: Instant) -> bool {
         let since = self.filled.replace(now);
         let passed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
@@ -198,8 +203,8 @@ impl Bucket {
 }
 
 impl Composite {
-    /// The first policy that samples the trace decides: by what is left of its part.
-    fn samples(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> bool {
+    /// The first sub-policy that matches decides, based on its remaining allocation.
+    fn samples(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> bool {
         let second = Duration::from_secs(1);
         let is_new = |since: Instant| now.saturating_duration_since(since) >= second;
         if self.since.is_none_or(is_new) {
@@ -210,13 +215,13 @@ impl Composite {
         }
         let mut parts = self.parts.iter_mut();
         let part = parts.find_map(|part| {
-            let answer = part.policy.answer(id, facts, now);
-            (answer == Answer::Sampled).then_some(part)
+            let answer = part.policy.answer(id, summary, now);
+            (answer == PolicyResult::Sampled).then_some(part)
         });
         let Some(part) = part else {
             return false;
         };
-        let spans = part.spans + u64::from(facts.spans);
+        let spans = part.spans + u64::from(summary.spans);
         let is_within = spans <= part.spans_max.min(self.spans_max);
         if is_within {
             part.spans = spans;
@@ -225,33 +230,33 @@ impl Composite {
     }
 }
 
-/// What becomes of a trace.
+/// The decision for a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is handed on: the policy of this number is the first that samples it.
+    /// Sampled. Holds the index of the first policy that samples it.
     Sampled(usize),
     /// No policy samples it.
     NotSampled,
-    /// The policy of this number drops it.
+    /// Dropped by the policy with this index.
     Dropped(usize),
 }
 
 /// All policies of a component.
 #[derive(Clone, Debug)]
 pub(super) struct Policies {
-    /// Those that drop come first.
-    list: Vec<Named>,
-    /// Whether the first that samples a trace ends the matter.
+    /// `drop` policies come first.
+    list: Vec<NamedPolicy>,
+    /// Whether evaluation stops at the first policy that samples.
     first_match: bool,
 }
 
 /// A policy with its name.
 #[derive(Clone, Debug)]
-struct Named {
+struct NamedPolicy {
     name: String,
     policy: Policy,
-    /// How often it gave each answer since somebody asked.
-    answers: [u64; Answer::ALL.len()],
+    /// The count of each result since the last metrics update.
+    answers: [u64; PolicyResult::ALL.len()],
 }
 
 impl Policies {
@@ -259,38 +264,38 @@ impl Policies {
         policies: impl IntoIterator<Item = (String, Policy)>,
         first_match: bool,
     ) -> Self {
-        let named = |(name, policy)| Named {
+        let named = |(name, policy)| NamedPolicy {
             name,
             policy,
             answers: Default::default(),
         };
-        let mut list: Vec<Named> = policies.into_iter().map(named).collect();
-        // Stable, so the order is else that of the configuration.
+        let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
+        // The sort is stable, so the configured order is otherwise kept.
         list.sort_by_key(|named| !matches!(named.policy, Policy::Drop(_)));
         Self { list, first_match }
     }
 
-    /// The names of the policies, by their numbers.
+    /// The policy names, by index.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.list.iter().map(|named| &*named.name)
     }
 
-    /// How often each policy gave each answer since this was asked before.
-    pub(super) fn take_answers(&mut self) -> Vec<[u64; Answer::ALL.len()]> {
-        let take = |named: &mut Named| std::mem::take(&mut named.answers);
+    /// Returns and resets each policy's result counts.
+    pub(super) fn take_answers(&mut self) -> Vec<[u64; PolicyResult::ALL.len()]> {
+        let take = |named: &mut NamedPolicy| std::mem::take(&mut named.answers);
         self.list.iter_mut().map(take).collect()
     }
 
-    /// Decides about a trace. Unless the first match ends the matter all policies are asked: those that
-    /// limit a rate count what others sample too, as the Collector's do.
-    pub(super) fn decide(&mut self, id: &TraceId, facts: &Facts, now: Instant) -> Verdict {
+    /// Decides a trace. Without `first_match`, all policies are evaluated, so rate limits also
+    /// count traces that other policies sample, as in the Collector.
+    pub(super) fn decide(&mut self, id: &TraceId, summary: &TraceSummary, now: Instant) -> Verdict {
         let mut verdict = Verdict::NotSampled;
         for (number, named) in self.list.iter_mut().enumerate() {
-            let answer = named.policy.answer(id, facts, now);
+            let answer = named.policy.answer(id, summary, now);
             named.answers[answer as usize] += 1;
             match answer {
-                Answer::Dropped => return Verdict::Dropped(number),
-                Answer::Sampled if verdict == Verdict::NotSampled => {
+                PolicyResult::Dropped => return Verdict::Dropped(number),
+                PolicyResult::Sampled if verdict == Verdict::NotSampled => {
                     verdict = Verdict::Sampled(number);
                 }
                 _ => continue,
