@@ -95,6 +95,8 @@ fn what_convert_prints_is_valid() {
 fn docs_prints_a_page_and_names_what_there_is() {
     let page = corten(&["docs", "otelcol.exporter.otlp"], "");
     assert!(text(&page.stdout).starts_with("# otelcol.exporter.otlp\n"));
+    let block = corten(&["docs", "stage.json"], "");
+    assert!(text(&block.stdout).starts_with("# loki.process\n\n### stage.json\n"));
     assert!(text(&corten(&["docs"], "").stdout).contains("otelcol.receiver.otlp  "));
     for (name, expected) in [
         ("otelcol.exporter.otpl", "did you mean"),
@@ -142,7 +144,7 @@ fn a_file_of_several_is_told_from_a_whole_configuration() {
     assert!(!alone.status.success() && alone.stderr.is_empty());
     write("b.alloy", "loki.echo \"e\" { }\n");
     let said = text(&corten(&["validate", &one], "").stderr);
-    assert!(said.contains("name the folder"), "{said}");
+    assert!(said.contains("validate the directory"), "{said}");
     // As it is given to `run`.
     let all = folder.path().to_str().unwrap();
     let checked = corten(&["validate", "--storage.path", all, all], "");
@@ -575,7 +577,7 @@ async fn every_page_is_there_and_tells_no_secret() {
     gateway.configure(&(configuration(gateway.grpc, "basic") + HOSTILE));
     assert_eq!(gateway.get("/-/reload").await.0, 200);
     for (path, expected) in [
-        ("/", "7 components run"),
+        ("/", "7 components are running"),
         ("/graph", "/component/otelcol.receiver.otlp.r"),
         ("/graph/m.x", "/component/m.x/otelcol.exporter.debug.inner"),
         (
@@ -584,21 +586,21 @@ async fn every_page_is_there_and_tells_no_secret() {
         ),
         ("/component/prometheus.remote_write.w", "X-Api-Key"),
         ("/component/discovery.relabel.r", "&lt;script&gt;alert"),
-        ("/queues", "No destination has rejected anything"),
+        ("/queues", "No dead letters are stored"),
         ("/live", "livedebugging {"),
         ("/live/otelcol.receiver.otlp.r", "livedebugging {"),
         (
             "/missing?q=10.0.4.3",
             "Rule 1 of discovery.relabel.r drops it.",
         ),
-        ("/missing?q=10.9.9.9", "No discovery has found it."),
+        ("/missing?q=10.9.9.9", "No matching target"),
         (
             "/missing?q=4bf92f3577b34da6a3ce929d0e0e4736",
-            "No node knows anything of this trace.",
+            "No node has a record of this trace.",
         ),
         ("/debug/pprof/", "profile?seconds=30"),
-        ("/clustering", "This node is alone."),
-        ("/remotecfg", "Nothing runs here."),
+        ("/clustering", "Clustering is disabled."),
+        ("/remotecfg", "No components are running."),
         ("/assets/style.css", "prefers-color-scheme"),
         (
             "/api/v0/web/components/prometheus.remote_write.w",
@@ -670,7 +672,11 @@ async fn a_second_signal_does_not_wait_for_a_request_under_way() {
         .await
         .unwrap();
     assert_eq!(ended.code(), Some(1));
-    assert!(gateway.log().contains("level=error msg=\"a second signal"));
+    assert!(
+        gateway
+            .log()
+            .contains("level=error msg=\"received a second signal")
+    );
 }
 
 /// The head and the body of an answer to a request of these lines.
@@ -919,6 +925,38 @@ async fn a_gateway_whose_port_is_taken_is_not_ready_until_it_is_free() {
     gateway.until_ready_is(200, "Corten is ready.").await;
 }
 
+#[test]
+fn first_log_line_names_version_and_config_and_obeys_logging_block() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = format!("--storage.path={}", folder.path().display());
+    let admin = "--server.http.listen-addr=127.0.0.1:0";
+    // The unknown component ends the run after startup has been logged.
+    let config = "logging { format = \"json\" }\nno.such \"a\" { }";
+    let log = corten(&["run", "-", &storage, admin], config).stderr;
+    let first = text(&log).lines().next().unwrap().to_owned();
+    let first: serde_json::Value = serde_json::from_str(&first).unwrap();
+    assert_eq!(first["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(first["config"], "-");
+}
+
+#[test]
+fn validate_warns_about_carriage_return_line_ends() {
+    let warnings = |config| corten(&["validate", "-"], config).stderr;
+    assert!(text(&warnings("// a\rlogging { }\r")).contains("carriage returns"));
+    assert!(warnings("// a\r\nlogging { }\r\n").is_empty());
+}
+
+#[test]
+fn yaml_read_as_alloy_syntax_suggests_config_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("prometheus.yml");
+    std::fs::write(&path, "global:\n  a: 1\n  b: 2\n").unwrap();
+    let output = corten(&["validate", path.to_str().unwrap()], "");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stderr).contains("set --config.format"));
+    assert_eq!(text(&output.stdout).matches("prometheus.yml:").count(), 1);
+}
+
 #[tokio::test]
 async fn a_first_configuration_with_an_error_does_not_run() {
     let folder = tempfile::tempdir().unwrap();
@@ -1052,5 +1090,5 @@ async fn what_runs_is_shown_on_the_command_line() {
     gateway.end().await.unwrap();
     let refused = corten(&["status", &server], "");
     assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("cannot ask 127.0.0.1"));
+    assert!(text(&refused.stderr).contains("request to 127.0.0.1"));
 }

@@ -1,4 +1,4 @@
-//! `corten replay`: sends what a Prometheus or an Alloy has in its write-ahead log and has not sent.
+//! `corten replay`: sends the unsent samples in a Prometheus or Alloy WAL.
 
 mod endpoint;
 mod record;
@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use protos::prometheus::messages::v1::{Label, TimeSeries};
 
 use self::{
-    endpoint::{Account, Endpoint},
+    endpoint::{Endpoint, SampleCounts},
     record::Record,
     segments::Records,
 };
@@ -26,10 +26,10 @@ use super::{
 };
 use crate::cli::ReplayOptions;
 
-/// Samples in a request.
+/// Samples per request.
 const REQUEST_SAMPLES: usize = 2000;
 
-/// Sends it.
+/// Replays the WAL and prints a summary.
 pub fn replay(options: &ReplayOptions) -> ExitCode {
     match wait(send(options)) {
         Ok(sent) => match write_out(&format!("{}\n", sent.describe())) {
@@ -41,30 +41,30 @@ pub fn replay(options: &ReplayOptions) -> ExitCode {
     }
 }
 
-/// What was done.
+/// The result of a replay.
 #[derive(Debug, Default)]
-struct Sent {
-    account: Account,
-    /// Samples whose series is not in the log.
+struct ReplaySummary {
+    account: SampleCounts,
+    /// Number of samples whose series record is missing from the WAL.
     unknown: u64,
-    /// When the newest sample of the log is of.
+    /// Timestamp of the newest sample in the WAL.
     newest: i64,
 }
 
-/// Samples on their way, by the numbers of their series.
+/// Replay state, with the buffered samples keyed by series reference.
 struct Replay {
     endpoint: Endpoint,
     since: i64,
-    /// Labels that series get if they have none of these names.
+    /// External labels, which are added to series that lack them.
     external: Vec<Label>,
     names: HashMap<u64, Vec<Label>>,
     waiting: BTreeMap<u64, TimeSeries>,
     count: usize,
-    sent: Sent,
+    sent: ReplaySummary,
     bar: indicatif::ProgressBar,
 }
 
-async fn send(options: &ReplayOptions) -> Result<Sent, String> {
+async fn send(options: &ReplayOptions) -> Result<ReplaySummary, String> {
     let files = segments::files(&options.folder)?;
     let mut replay = Replay {
         endpoint: Endpoint::new(options)?,
@@ -73,17 +73,17 @@ async fn send(options: &ReplayOptions) -> Result<Sent, String> {
         names: HashMap::new(),
         waiting: BTreeMap::new(),
         count: 0,
-        sent: Sent::default(),
+        sent: ReplaySummary::default(),
         bar: super::progress::bar("sending", files.len() as u64),
     };
     for path in replay.bar.clone().wrap_iter(files.into_iter()) {
         if let Err(reason) = replay.file(&path).await {
-            return Err(replay.sent.broken_off(&reason));
+            return Err(replay.sent.with_progress(&reason));
         }
     }
     match replay.flush().await {
         Ok(()) => Ok(replay.sent),
-        Err(reason) => Err(replay.sent.broken_off(&reason)),
+        Err(reason) => Err(replay.sent.with_progress(&reason)),
     }
 }
 
@@ -94,8 +94,8 @@ fn external((name, value): &(String, String)) -> Label {
     }
 }
 
-/// The labels of a series with external ones, in their order.
-fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
+/// Merges external labels into a series' sorted labels.
+fn merge_labels(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
     for label in external {
         match labels.binary_search_by(|own| own.name.cmp(&label.name)) {
             Ok(_) => {}
@@ -106,9 +106,9 @@ fn with(mut labels: Vec<Label>, external: &[Label]) -> Vec<Label> {
 }
 
 impl Replay {
-    /// Says something above the bar.
-    fn say(&self, text: &str) {
-        self.bar.suspend(|| say(text));
+    /// Prints a message above the progress bar.
+    fn print_notice(&self, text: &str) {
+        self.bar.suspend(|| print_notice(text));
     }
 
     async fn file(&mut self, path: &Path) -> Result<(), String> {
@@ -118,26 +118,28 @@ impl Replay {
         for record in Records::of(&file) {
             match record {
                 Ok(record) => match record::read(&record) {
-                    Some(record) => self.take(record).await?,
-                    None => self.say(&format!("{shown}: a record cannot be read and is left out")),
+                    Some(record) => self.handle_record(record).await?,
+                    None => self.print_notice(&format!("{shown}: skipping an unreadable record")),
                 },
                 Err(at) => damaged.push(at),
             }
         }
         if let Some(first) = damaged.first() {
-            self.say(&format!(
-                "{shown} is damaged at byte {first}, in {} of its pages: what stood there is not sent",
+            self.print_notice(&format!(
+                "{shown} is corrupt from byte {first}, in {} pages; skipping the affected \
+                 records",
                 damaged.len()
             ));
         }
         Ok(())
     }
 
-    async fn take(&mut self, record: Record) -> Result<(), String> {
+    async fn handle_record(&mut self, record: Record) -> Result<(), String> {
         match record {
             Record::Series(series) => {
                 let series = series.into_iter();
-                let whole = series.map(|(number, labels)| (number, with(labels, &self.external)));
+                let whole =
+                    series.map(|(number, labels)| (number, merge_labels(labels, &self.external)));
                 self.names.extend(whole);
             }
             Record::Samples(samples) => {
@@ -166,14 +168,14 @@ impl Replay {
             Record::Other => {}
             Record::Unknown(kind) => {
                 return Err(format!(
-                    "the log has records of kind {kind}, which this version does not know"
+                    "the WAL contains records of unsupported type {kind}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Where a sample of that time belongs, if it is to be sent.
+    /// Returns the buffered series for a sample, or `None` if the sample is skipped.
     fn series(&mut self, number: u64, time: i64) -> Option<&mut TimeSeries> {
         self.sent.newest = self.sent.newest.max(time);
         if time <= self.since {
@@ -198,15 +200,15 @@ impl Replay {
         }
     }
 
-    /// Sends what waits.
+    /// Sends the buffered samples.
     async fn flush(&mut self) -> Result<(), String> {
         self.count = 0;
         let series = std::mem::take(&mut self.waiting).into_values().collect();
-        let account = self.endpoint.write(united(series)).await?;
+        let account = self.endpoint.write(merge_duplicates(series)).await?;
         for (reason, refusal) in &account.refused {
-            // Once each: there may be as many as samples.
+            // Print each reason only once, because every sample may be rejected.
             if !self.sent.account.refused.contains_key(reason) {
-                self.say(&format!("something is refused: {}", refusal.words));
+                self.print_notice(&format!("the backend rejected samples: {}", refusal.words));
             }
         }
         self.sent.account.add(account);
@@ -214,8 +216,8 @@ impl Replay {
     }
 }
 
-/// Series with the samples of those that have the same labels: one that came back has another number since.
-fn united(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
+/// Merges series with identical labels. A series that disappears and returns gets a new reference.
+fn merge_duplicates(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     fn labels(series: &TimeSeries) -> impl Iterator<Item = (&str, &str)> {
         let labels = series.labels.iter();
         labels.map(|label| (&*label.name, &*label.value))
@@ -233,44 +235,45 @@ fn united(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     series
 }
 
-impl Sent {
+impl ReplaySummary {
     fn describe(&self) -> String {
         let mut text = format!("{} samples were sent", self.account.taken);
         if let Ok(newest) = Timestamp::from_millisecond(self.newest)
             && self.newest > 0
         {
-            text += &format!("; the newest of the log is of {newest}");
+            text += &format!("; the newest sample in the WAL is from {newest}");
         }
         for (reason, refusal) in &self.account.refused {
             if refusal.samples > 0 {
-                text += &format!("; {} were refused ({reason})", refusal.samples);
+                text += &format!("; {} were rejected ({reason})", refusal.samples);
             }
             if refusal.among > 0 {
-                text += &format!("; some of {} were refused ({reason})", refusal.among);
+                text += &format!("; some of {} were rejected ({reason})", refusal.among);
             }
         }
         if self.unknown > 0 {
             text += &format!(
-                "; {} are of series that the log does not name",
+                "; {} were skipped because their series is missing from the WAL",
                 self.unknown
             );
         }
         text
     }
 
-    /// Why it ended, and how far it had come.
-    fn broken_off(&self, reason: &str) -> String {
+    /// Adds the progress so far to an error message.
+    fn with_progress(&self, reason: &str) -> String {
         match self.account.taken {
             0 => reason.to_owned(),
             taken => format!(
-                "{reason}\n{taken} samples were sent before; the next time these are refused, and the rest is sent"
+                "{reason}\n{taken} samples were already sent; a rerun sends the rest, and the \
+                 backend will reject the duplicates"
             ),
         }
     }
 }
 
-/// Says something beside what the command prints.
-fn say(text: &str) {
+/// Prints a message to standard error.
+fn print_notice(text: &str) {
     let _ = writeln!(io::stderr(), "{}", plain(text));
 }
 

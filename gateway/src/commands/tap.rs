@@ -1,4 +1,4 @@
-//! `corten tap`: what goes through a component of a gateway that runs, as it comes.
+//! `corten tap`: streams the data passing through a component of a running gateway.
 
 use std::process::ExitCode;
 
@@ -8,32 +8,36 @@ use serde_json::json;
 
 use super::{
     admin::{Admin, plain, wait},
-    fail, write_on,
+    fail, write_streaming,
 };
 use crate::{admin::MARK, cli::TapOptions};
 
-/// What does not stand in a path as it is.
+/// Characters to percent-encode in a URL path.
 const UNSAFE: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'.')
     .remove(b'_')
     .remove(b'-');
 
-/// Bytes that may come without a mark behind them.
+/// Maximum size of a message without a delimiter.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
-/// Shows batches until it is interrupted, or has shown enough.
+/// Prints batches until interrupted or until `--count` is reached.
 pub fn tap(options: &TapOptions) -> ExitCode {
-    wait(show(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
+    wait(stream_batches(options)).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
-async fn show(options: &TapOptions) -> Result<(), String> {
+async fn stream_batches(options: &TapOptions) -> Result<(), String> {
     let id = utf8_percent_encode(&options.component, UNSAFE);
     let path = format!("/api/v0/web/debug/{id}?sampleProb={}", options.sample);
     let mut body = Admin::at(&options.node.server).open(&path).await?;
-    let (mut texts, mut left) = (Texts::default(), options.count.unwrap_or(u64::MAX));
+    let (mut texts, mut left) = (
+        MessageSplitter::default(),
+        options.count.unwrap_or(u64::MAX),
+    );
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the gateway broke off: {error}"))?;
+        let frame =
+            frame.map_err(|error| format!("lost the connection to the gateway: {error}"))?;
         let Ok(data) = frame.into_data() else {
             continue;
         };
@@ -46,42 +50,46 @@ async fn show(options: &TapOptions) -> Result<(), String> {
                 false => format!("{}\n", plain(text.trim_end())),
             };
             left -= 1;
-            if !write_on(&text)? || left == 0 {
+            if !write_streaming(&text)? || left == 0 {
                 return Ok(());
             }
         }
     }
     Err(format!(
-        "{} is gone, or may not be watched any more",
+        "{} was removed, or live debugging was disabled",
         options.component
     ))
 }
 
-/// Texts that come in pieces, each with a mark behind it.
+/// Splits a byte stream into delimited messages.
 #[derive(Default)]
-struct Texts {
-    begun: Vec<u8>,
+struct MessageSplitter {
+    buffer: Vec<u8>,
 }
 
-impl Texts {
-    /// The texts that are whole with these bytes.
+impl MessageSplitter {
+    /// Appends bytes and returns the messages that they complete.
     fn add(&mut self, bytes: &[u8]) -> Result<Vec<String>, String> {
         let mark = MARK.as_bytes();
-        // The mark may have begun before.
-        let mut from = self.begun.len().saturating_sub(mark.len() - 1);
-        self.begun.extend_from_slice(bytes);
+        // The delimiter may span two chunks.
+        let mut from = self.buffer.len().saturating_sub(mark.len() - 1);
+        self.buffer.extend_from_slice(bytes);
         let mut texts = Vec::new();
-        let find = |begun: &[u8], from: usize| {
-            let found = begun[from..].windows(mark.len());
+        let find = |buffer: &[u8], from: usize| {
+            let found = buffer[from..].windows(mark.len());
             found.into_iter().position(|found| found == mark)
         };
-        while let Some(at) = find(&self.begun, from) {
-            let text: Vec<u8> = self.begun.drain(..from + at + mark.len()).collect();
+        while let Some(at) = find(&self.buffer, from) {
+            let text: Vec<u8> = self.buffer.drain(..from + at + mark.len()).collect();
             texts.push(String::from_utf8_lossy(&text[..text.len() - mark.len()]).into_owned());
             from = 0;
         }
-        match self.begun.len() > TEXT_BYTES_MAX {
-            true => Err("what the gateway sends has no end: is it an admin server?".to_owned()),
+        match self.buffer.len() > TEXT_BYTES_MAX {
+            true => Err(
+                "the response has no message delimiter; check that --server is a Corten admin \
+                 server"
+                    .to_owned(),
+            ),
             false => Ok(texts),
         }
     }
@@ -92,10 +100,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_put_together_however_they_come() {
+    fn messages_are_reassembled_for_any_chunk_size() {
         let whole = "one|;|t|;wo|;|\u{fc}|;|rest".as_bytes();
         for size in 1..=whole.len() {
-            let mut texts = Texts::default();
+            let mut texts = MessageSplitter::default();
             let found: Vec<String> = whole
                 .chunks(size)
                 .flat_map(|chunk| texts.add(chunk).unwrap())

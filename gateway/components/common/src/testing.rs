@@ -1,4 +1,4 @@
-//! For tests: arguments out of text.
+//! Test helpers.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use syntax::{
     stdlib::{Library, System},
 };
 
-/// The arguments of a component of this text.
+/// Decodes a component's arguments from the body of its block.
 ///
 /// # Errors
-/// All that is wrong with it.
+/// Returns the rendered diagnostics.
 pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
     match read(text) {
         (Some(arguments), found) if !found.has_errors() => Ok(arguments),
@@ -20,7 +20,7 @@ pub fn decode<A: Arguments>(text: &str) -> Result<A, String> {
     }
 }
 
-/// What is said of a text that is taken.
+/// Returns the warnings for a valid block body.
 pub fn warnings<A: Arguments>(text: &str) -> Vec<String> {
     let (arguments, found) = read::<A>(text);
     assert!(arguments.is_some(), "{}", found.render());
@@ -39,4 +39,34 @@ fn read<A: Arguments>(text: &str) -> (Option<A>, Diagnostics) {
     let mut decoder = Decoder::new(block, &evaluator).ignoring_label();
     let arguments = A::decode(&block.body, &mut decoder);
     (arguments, decoder.finish())
+}
+
+/// Starts an HTTP server on loopback that sends these statuses and bodies in order, one per
+/// connection, and then stops listening.
+#[cfg(test)]
+pub(crate) async fn mock_server(responses: Vec<(u16, String)>) -> std::net::SocketAddr {
+    use http_body_util::{BodyExt, Full};
+    use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        for (status, body) in responses {
+            let respond = |request: http::Request<Incoming>| {
+                let body = Full::new(bytes::Bytes::from(body.clone()));
+                async move {
+                    request.into_body().collect().await.unwrap();
+                    http::Response::builder().status(status).body(body)
+                }
+            };
+            let (stream, _) = listener.accept().await.unwrap();
+            let stream = hyper_util::rt::TokioIo::new(stream);
+            let mut server = http1::Builder::new();
+            let served = server
+                .keep_alive(false)
+                .serve_connection(stream, service_fn(respond));
+            served.await.unwrap();
+        }
+    });
+    address
 }

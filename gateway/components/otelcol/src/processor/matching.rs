@@ -1,5 +1,6 @@
-//! Which items a processor changes: the `include` and `exclude` blocks.
+//! The `include` and `exclude` blocks, which select the items that a processor modifies.
 
+use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
     AttributeValue, Attributes, LogRecord, Metric, Resource, Scope, Signal, Span, edit::Encoded,
@@ -9,75 +10,76 @@ use syntax::{Value, ValueError};
 
 use crate::severity::Severity;
 
-/// What items must be like. All that is set must match; of a list one entry is enough, but of blocks
-/// each must match.
+/// Properties that an item must have. All configured properties must match. A list matches if any
+/// entry does; repeated blocks must all match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct MatchBlock {
-    /// Whether texts are the same (`strict`), or patterns are found in them (`regexp`).
+    /// How strings are matched: `strict` for equality, or `regexp` for unanchored regular
+    /// expressions.
     #[attr]
     match_type: MatchType,
-    /// Bodies of log records.
+    /// Log bodies to match.
     #[attr(default)]
     log_bodies: Vec<String>,
-    /// Severities of log records, in the words of their source.
+    /// Log severity texts to match.
     #[attr(default)]
     log_severity_texts: Vec<String>,
-    /// Names of metrics.
+    /// Metric names to match.
     #[attr(default)]
     metric_names: Vec<String>,
-    /// The `service.name` of the resource, for spans.
+    /// Values of the resource's `service.name` to match. Applies to spans.
     #[attr(default)]
     services: Vec<String>,
-    /// Kinds of spans: `SPAN_KIND_INTERNAL`, `SPAN_KIND_SERVER`, `SPAN_KIND_CLIENT`,
-    /// `SPAN_KIND_PRODUCER`, `SPAN_KIND_CONSUMER`.
+    /// Span kinds to match: `SPAN_KIND_INTERNAL`, `SPAN_KIND_SERVER`, `SPAN_KIND_CLIENT`,
+    /// `SPAN_KIND_PRODUCER` or `SPAN_KIND_CONSUMER`.
     #[attr(default)]
     span_kinds: Vec<String>,
-    /// Names of spans.
+    /// Span names to match.
     #[attr(default)]
     span_names: Vec<String>,
-    /// Attributes of log records and spans.
+    /// An attribute that a log record or span must have.
     #[block(name = "attribute")]
     attributes: Vec<AttributeBlock>,
-    /// Instrumentation scopes of log records and spans.
+    /// An instrumentation scope to match, for log records and spans.
     #[block(name = "library")]
     libraries: Vec<LibraryBlock>,
-    /// Severities of log records by their number.
+    /// Matches log records by severity number.
     #[block]
     log_severity: Option<SeverityBlock>,
-    /// How results of patterns are remembered.
+    /// Configures the Collector's regular expression cache.
     #[block]
     regexp: Option<RegexpBlock>,
-    /// Attributes of the resource. For metrics they are not looked at, as in Alloy.
+    /// An attribute that the resource must have. As in Alloy, it is ignored for metrics.
     #[block(name = "resource")]
     resources: Vec<AttributeBlock>,
 }
 
-/// How texts are compared.
+/// How strings are matched.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MatchType {
-    /// They are the same.
+    /// By equality.
     #[keyword("strict")]
     Strict,
-    /// A pattern is found in them.
+    /// By unanchored regular expression.
     #[keyword("regexp")]
     Regexp,
 }
 
-/// An attribute that must be there.
+/// A required attribute.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AttributeBlock {
-    /// Its key.
+    /// Attribute key.
     #[attr]
     key: String,
-    /// Its value: a string, a number or a boolean, and a pattern with `match_type = "regexp"`. Any value
-    /// will do when it is not set.
+    /// Value to match: a string, number or boolean, or a regular expression with
+    /// `match_type = "regexp"`. If unset, any value matches.
     #[attr]
     value: Option<Value>,
 }
 
 impl AttributeBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.key.is_empty() {
             return Err(("key", "must not be empty".to_owned()));
         }
@@ -91,18 +93,18 @@ impl AttributeBlock {
     }
 }
 
-/// An instrumentation scope.
+/// An instrumentation scope to match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct LibraryBlock {
-    /// Its name.
+    /// Scope name.
     #[attr]
     name: String,
-    /// Its version. Any will do when it is not set, and none when it is empty.
+    /// Scope version. If unset, any version matches. If empty, only scopes without a version match.
     #[attr]
     version: Option<String>,
 }
 
-/// A range of severities.
+/// A minimum severity.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SeverityBlock {
     /// Whether log records without a severity match.
@@ -113,19 +115,19 @@ pub(super) struct SeverityBlock {
     min: Severity,
 }
 
-/// What the Collector remembers of patterns. Here they are matched anew each time, in a time that is
-/// proportional to the text and no longer than a look into a cache: the results are the same.
+/// The Collector's cache of match results. Corten has no such cache: matching takes linear time,
+/// like a cache lookup, and gives the same results.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RegexpBlock {
-    /// Without a meaning: nothing is remembered.
+    /// Has no effect: results are not cached.
     #[attr(default = false)]
     cache_enabled: bool,
-    /// Without a meaning.
+    /// Has no effect: results are not cached.
     #[attr(default = 0)]
     cache_max_num_entries: u64,
 }
 
-/// The kinds of spans by their numbers.
+/// Span kind names, indexed by number.
 const SPAN_KINDS: [&str; 6] = [
     "SPAN_KIND_UNSPECIFIED",
     "SPAN_KIND_INTERNAL",
@@ -135,7 +137,7 @@ const SPAN_KINDS: [&str; 6] = [
     "SPAN_KIND_CONSUMER",
 ];
 
-/// A value of the language as that of an attribute; none if attributes have no such values.
+/// Converts a configuration value to an attribute value. Returns `None` for unsupported types.
 pub(super) fn encode(value: &Value) -> Option<Encoded<'static>> {
     Some(match value {
         Value::Bool(value) => (*value).into(),
@@ -148,19 +150,19 @@ pub(super) fn encode(value: &Value) -> Option<Encoded<'static>> {
     })
 }
 
-/// What a resource without a name counts as.
+/// The service name of a resource that has none.
 const NO_SERVICE: &str = "<nil-service-name>";
 
-/// The items of one signal that are to be changed.
+/// Selects the items of one signal.
 #[derive(Debug)]
 pub(super) struct Selection {
     include: Option<Matcher>,
     exclude: Option<Matcher>,
 }
 
-/// What the resource or the scope of an item has decided.
+/// The match state after checking an item's resource or scope.
 #[derive(Clone, Copy)]
-pub(super) struct Open {
+pub(super) struct MatchState {
     /// Whether `include` can still match.
     include: bool,
     /// Whether `exclude` can still match.
@@ -168,15 +170,15 @@ pub(super) struct Open {
 }
 
 impl Selection {
-    /// The selection for one signal.
+    /// Compiles the selection for one signal.
     ///
     /// # Errors
-    /// In which block something is wrong or of no use for the signal, and what.
+    /// Fails if a block is invalid or does not apply to the signal.
     pub(super) fn new(
         signal: Signal,
         include: Option<&MatchBlock>,
         exclude: Option<&MatchBlock>,
-    ) -> Result<Self, (&'static str, String)> {
+    ) -> Result<Self, ArgumentError> {
         let compile = |name, block: Option<&MatchBlock>| match block {
             None => Ok(None),
             Some(block) => Matcher::new(signal, block)
@@ -188,72 +190,75 @@ impl Selection {
         })
     }
 
-    /// What is open behind a resource; none if nothing in it is selected.
-    pub(super) fn resource(&self, resource: Resource<'_>) -> Option<Open> {
-        let all = Open {
+    /// Checks a resource. Returns `None` if none of its items can be selected.
+    pub(super) fn resource(&self, resource: Resource<'_>) -> Option<MatchState> {
+        let all = MatchState {
             include: true,
             exclude: true,
         };
         self.narrow(all, |matcher| matcher.has_resource(resource))
     }
 
-    /// What is open behind a scope.
-    pub(super) fn scope(&self, open: Open, scope: Scope<'_>) -> Option<Open> {
+    /// Checks a scope. Returns `None` if none of its items can be selected.
+    pub(super) fn scope(&self, open: MatchState, scope: Scope<'_>) -> Option<MatchState> {
         self.narrow(open, |matcher| matcher.has_scope(scope))
     }
 
     /// Whether a log record, span or metric is selected.
-    pub(super) fn entry(&self, open: Open, entry: &[u8]) -> bool {
+    pub(super) fn entry(&self, open: MatchState, entry: &[u8]) -> bool {
         self.narrow(open, |matcher| matcher.item.matches(entry))
             .is_some_and(|open| !open.exclude)
     }
 
-    fn narrow(&self, open: Open, matches: impl Fn(&Matcher) -> bool) -> Option<Open> {
+    fn narrow(&self, open: MatchState, matches: impl Fn(&Matcher) -> bool) -> Option<MatchState> {
         let include = open.include && self.include.as_ref().is_none_or(&matches);
-        include.then(|| Open {
+        include.then(|| MatchState {
             include,
             exclude: open.exclude && self.exclude.as_ref().is_some_and(&matches),
         })
     }
 }
 
-/// One of the blocks, compiled for a signal.
+/// A match block, compiled for a signal.
 #[derive(Debug)]
 struct Matcher {
-    services: Option<Texts>,
-    resources: Vec<Wanted>,
-    libraries: Vec<(Texts, Option<Texts>)>,
+    services: Option<StringMatcher>,
+    resources: Vec<AttributeMatcher>,
+    libraries: Vec<(StringMatcher, Option<StringMatcher>)>,
     item: Item,
 }
 
-/// What is wanted of a log record, a span or a metric itself.
+/// The conditions on the log record, span or metric itself.
 #[derive(Debug)]
 enum Item {
     Log {
-        bodies: Option<Texts>,
-        severity_texts: Option<Texts>,
+        bodies: Option<StringMatcher>,
+        severity_texts: Option<StringMatcher>,
         severity: Option<SeverityBlock>,
-        attributes: Vec<Wanted>,
+        attributes: Vec<AttributeMatcher>,
     },
     Span {
-        names: Option<Texts>,
-        kinds: Option<Texts>,
-        attributes: Vec<Wanted>,
+        names: Option<StringMatcher>,
+        kinds: Option<StringMatcher>,
+        attributes: Vec<AttributeMatcher>,
     },
-    Metric(Texts),
+    Metric(StringMatcher),
 }
 
 impl Matcher {
-    /// None if the block does not narrow anything down for the signal.
+    /// Returns `None` if the block has no conditions for the signal.
     fn new(signal: Signal, block: &MatchBlock) -> Result<Option<Self>, String> {
         block.check_arguments(signal)?;
         let by = block.match_type;
         let texts = |list: &[String]| match list {
             [] => Ok(None),
-            list => Texts::new(by, list).map(Some),
+            list => StringMatcher::new(by, list).map(Some),
         };
-        let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<Wanted>, String> {
-            blocks.iter().map(|block| Wanted::new(by, block)).collect()
+        let wanted = |blocks: &[AttributeBlock]| -> Result<Vec<AttributeMatcher>, String> {
+            blocks
+                .iter()
+                .map(|block| AttributeMatcher::new(by, block))
+                .collect()
         };
         if signal == Signal::Metrics {
             let names = texts(&block.metric_names)?;
@@ -266,8 +271,13 @@ impl Matcher {
         }
         let library = |block: &LibraryBlock| -> Result<_, String> {
             let version = block.version.as_ref().map(std::slice::from_ref);
-            let version = version.map(|version| Texts::new(by, version)).transpose()?;
-            Ok((Texts::new(by, std::slice::from_ref(&block.name))?, version))
+            let version = version
+                .map(|version| StringMatcher::new(by, version))
+                .transpose()?;
+            Ok((
+                StringMatcher::new(by, std::slice::from_ref(&block.name))?,
+                version,
+            ))
         };
         let attributes = wanted(&block.attributes)?;
         let item = match signal {
@@ -296,7 +306,7 @@ impl Matcher {
     }
 
     fn has_resource(&self, resource: Resource<'_>) -> bool {
-        let serves = |services: &Texts| match resource.attribute("service.name") {
+        let serves = |services: &StringMatcher| match resource.attribute("service.name") {
             Some(name) => services.matches(&name.to_text()),
             None => services.matches(NO_SERVICE),
         };
@@ -309,7 +319,7 @@ impl Matcher {
 
     fn has_scope(&self, scope: Scope<'_>) -> bool {
         self.libraries.iter().all(|(name, version)| {
-            let is_version = |version: &Texts| version.matches(scope.version());
+            let is_version = |version: &StringMatcher| version.matches(scope.version());
             name.matches(scope.name()) && version.as_ref().is_none_or(is_version)
         })
     }
@@ -317,7 +327,7 @@ impl Matcher {
 
 impl Item {
     fn matches(&self, entry: &[u8]) -> bool {
-        let is = |texts: &Option<Texts>, text: &str| {
+        let is = |texts: &Option<StringMatcher>, text: &str| {
             texts.as_ref().is_none_or(|texts| texts.matches(text))
         };
         match self {
@@ -328,7 +338,7 @@ impl Item {
                 attributes,
             } => {
                 let record = LogRecord::new(entry);
-                let has_body = |bodies: &Texts| bodies.matches(&record.body().to_text());
+                let has_body = |bodies: &StringMatcher| bodies.matches(&record.body().to_text());
                 bodies.as_ref().is_none_or(has_body)
                     && is(severity_texts, record.severity_text())
                     && severity.as_ref().is_none_or(|range| range.has(&record))
@@ -351,7 +361,7 @@ impl Item {
     }
 }
 
-fn has_all(wanted: &[Wanted], attributes: &Attributes<'_>) -> bool {
+fn has_all(wanted: &[AttributeMatcher], attributes: &Attributes<'_>) -> bool {
     wanted.iter().all(|wanted| {
         let value = attributes.clone().get(&wanted.key);
         value.is_some_and(|value| wanted.matches(&value))
@@ -368,7 +378,7 @@ impl SeverityBlock {
 }
 
 impl MatchBlock {
-    /// Refuses what the signal does not have, and a block that names nothing that it has.
+    /// Checks that the block has at least one property, and only properties of this signal.
     fn check_arguments(&self, signal: Signal) -> Result<(), String> {
         use Signal::{Logs, Metrics, Traces};
         let arguments: [(&str, bool, &[Signal]); 10] = [
@@ -400,7 +410,7 @@ impl MatchBlock {
                 .iter()
                 .filter(|(.., signals)| signals.contains(&signal));
             let known: Vec<&str> = known.map(|(name, ..)| *name).collect();
-            return Err(format!("it needs one of {}", known.join(", ")));
+            return Err(format!("it requires one of {}", known.join(", ")));
         }
         if let Some((name, ..)) = given.find(|(.., signals)| !signals.contains(&signal)) {
             return Err(format!("{signal} have no {name}"));
@@ -417,14 +427,14 @@ impl MatchBlock {
     }
 }
 
-/// Texts of which one must match.
+/// Matches a string against a list of alternatives.
 #[derive(Debug)]
-pub(super) enum Texts {
+pub(super) enum StringMatcher {
     Same(Vec<String>),
     Found(Vec<Regex>),
 }
 
-impl Texts {
+impl StringMatcher {
     pub(super) fn new(by: MatchType, list: &[String]) -> Result<Self, String> {
         match by {
             MatchType::Strict => Ok(Self::Same(list.to_vec())),
@@ -444,32 +454,32 @@ impl Texts {
     }
 }
 
-/// An attribute that must be there, with its value if one is asked for.
+/// A required attribute with an optional value.
 #[derive(Debug)]
-struct Wanted {
+struct AttributeMatcher {
     key: String,
-    value: Option<WantedValue>,
+    value: Option<ValueMatcher>,
 }
 
 #[derive(Debug)]
-enum WantedValue {
+enum ValueMatcher {
     Same(protos::edit::Encoded<'static>),
     Found(Regex),
 }
 
-impl Wanted {
+impl AttributeMatcher {
     fn new(by: MatchType, block: &AttributeBlock) -> Result<Self, String> {
         let value = match (by, &block.value) {
             (_, None) => None,
-            (MatchType::Strict, Some(value)) => encode(value).map(WantedValue::Same),
+            (MatchType::Strict, Some(value)) => encode(value).map(ValueMatcher::Same),
             (MatchType::Regexp, Some(Value::String(pattern))) => {
                 let pattern = search(pattern).map_err(|error| error.to_string())?;
-                Some(WantedValue::Found(pattern))
+                Some(ValueMatcher::Found(pattern))
             }
             (MatchType::Regexp, Some(_)) => {
                 let key = &block.key;
                 return Err(format!(
-                    "the value of {key:?} is no pattern but a number or boolean"
+                    "the value of {key:?} must be a regular expression, not a number or boolean"
                 ));
             }
         };
@@ -483,15 +493,15 @@ impl Wanted {
         use AttributeValue::{Bool, Double, Int, Text};
         match &self.value {
             None => true,
-            Some(WantedValue::Same(wanted)) => match (wanted.view(), value) {
+            Some(ValueMatcher::Same(wanted)) => match (wanted.view(), value) {
                 (Text(wanted), Text(text)) => wanted == *text,
                 (Bool(wanted), Bool(value)) => wanted == *value,
                 (Int(wanted), Int(number)) => wanted == *number,
                 (Double(wanted), Double(number)) => wanted == *number,
                 _ => false,
             },
-            Some(WantedValue::Found(pattern)) => match value {
-                // Unlike as a text, a number never has an exponent here.
+            Some(ValueMatcher::Found(pattern)) => match value {
+                // Unlike `to_text`, this never uses an exponent.
                 Double(number) if number.is_finite() => pattern.is_match(&number.to_string()),
                 Text(_) | Bool(_) | Int(_) | Double(_) => pattern.is_match(&value.to_text()),
                 _ => false,

@@ -1,4 +1,4 @@
-//! Fetches messages, and says that they were taken when their lines are on disk.
+//! Pulls messages, and acknowledges them once their entries are on disk.
 
 use std::{env, time::Duration};
 
@@ -6,6 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
+    google::AccessTokens,
     meters::counter,
 };
 use engine::{
@@ -13,10 +14,7 @@ use engine::{
     graph::{ComponentContext, Health},
     relabel::Rules,
 };
-use http::{
-    HeaderMap, HeaderValue, StatusCode, Uri,
-    header::{AUTHORIZATION, CONTENT_TYPE},
-};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::CONTENT_TYPE};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -25,26 +23,28 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::outlet::{Attached, Drops, Outlet},
     Pull,
-    entry::Lines,
-    token::Tokens,
+    entry::EntryConverter,
 };
 use crate::LogsReceiver;
 
-/// Where Pub/Sub is, unless the environment names an emulator.
+/// The Pub/Sub API, unless the environment specifies an emulator.
 const API: &str = "https://pubsub.googleapis.com";
 
-/// How long an answer may take: Pub/Sub waits for messages.
+/// The OAuth 2.0 scope for Pub/Sub.
+const SCOPE: &str = "https://www.googleapis.com/auth/pubsub";
+
+/// Request timeout. Pub/Sub holds a pull open until messages arrive.
 const TIMEOUT: Duration = Duration::from_secs(100);
 
-/// Bytes of an answer: 10 MiB of messages, in base64.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Maximum response size: 10 MiB of messages, base64-encoded.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// How long to wait after a failure.
-const PAUSE: Duration = Duration::from_secs(5);
+/// Delay before a retry.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct PullResponse {
     received_messages: Vec<Received>,
 }
 
@@ -62,13 +62,13 @@ struct Message {
     data: String,
 }
 
-/// A subscription that is asked.
+/// A client for one subscription.
 struct Subscription {
     client: HttpClient,
-    /// Its URL without what is to be done.
+    /// The subscription's URL, without the method suffix.
     url: String,
-    /// Who we are; an emulator does not ask.
-    tokens: Option<Tokens>,
+    /// `None` for an emulator, which needs no authentication.
+    tokens: Option<AccessTokens>,
 }
 
 pub(super) async fn run(
@@ -82,50 +82,50 @@ pub(super) async fn run(
     let most = pull.limit.as_ref();
     let most = most.map_or(1000, |limit| limit.max_outstanding_messages.max(1));
     let (keeps_time, is_whole) = (pull.use_incoming_timestamp, pull.use_full_line);
-    let mut lines = Lines::new(ctx, &pull.labels, rules, keeps_time, is_whole);
+    let mut lines = EntryConverter::new(ctx, &pull.labels, rules, keeps_time, is_whole);
     let outlet = Outlet::new(ctx, forward_to);
     let entries = counter(
         ctx,
         "loki_source_gcplog_pull_entries",
-        "Messages that were taken",
+        "Messages pulled from Pub/Sub",
     );
     let errors = counter(
         ctx,
         "loki_source_gcplog_pull_parsing_errors",
-        "Messages that are no log entries",
+        "Pulled messages that are not valid log entries",
     );
     while !stop.is_cancelled() {
         let body = json!({ "maxMessages": most });
         let asked = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            asked = subscription.ask("pull", body) => asked,
+            asked = subscription.call("pull", body) => asked,
         };
         let read = asked.and_then(|body| {
-            serde_json::from_slice::<Answer>(&body).map_err(|error| error.to_string())
+            serde_json::from_slice::<PullResponse>(&body).map_err(|error| error.to_string())
         });
         let messages = match read {
-            Ok(answer) => answer.received_messages,
+            Ok(response) => response.received_messages,
             Err(why) => {
-                tracing::warn!("messages of Pub/Sub are not fetched yet: {why}");
+                tracing::warn!("failed to pull messages from Pub/Sub; will retry: {why}");
                 ctx.report(Health::unhealthy(why));
-                let _ = timeout(PAUSE, stop.cancelled()).await;
+                let _ = timeout(RETRY_DELAY, stop.cancelled()).await;
                 continue;
             }
         };
-        ctx.report(Health::healthy("fetches messages"));
+        ctx.report(Health::healthy("pulling messages"));
         if messages.is_empty() {
             continue;
         }
-        let (mut made, mut drops) = (Vec::new(), Drops::new());
+        let (mut converted, mut drops) = (Vec::new(), Drops::new());
         for received in &messages {
             let data = STANDARD.decode(&received.message.data);
-            let data = data.map_err(|_| "its data is no base64".to_owned());
+            let data = data.map_err(|_| "message data is not valid base64".to_owned());
             match data.and_then(|data| lines.line(&data, &[])) {
-                Ok(Some(line)) => made.push(line),
+                Ok(Some(line)) => converted.push(line),
                 Ok(None) => *drops.entry("relabel").or_default() += 1,
                 Err(why) => {
-                    // It would be no better when it comes again.
-                    tracing::warn!("a message is no log entry and is skipped: {why}");
+                    // Redelivery would not fix the message.
+                    tracing::warn!("skipping message that is not a valid log entry: {why}");
                     errors.inc();
                     *drops.entry("malformed").or_default() += 1;
                 }
@@ -135,12 +135,14 @@ pub(super) async fn run(
             drops,
             ..Attached::default()
         };
-        outlet.forward(Loki::gather(made), attached).await;
+        outlet.forward(Loki::gather(converted), attached).await;
         entries.inc_by(messages.len() as u64);
         let ids = messages.iter().map(|received| &received.ack_id);
         let body = json!({ "ackIds": ids.collect::<Vec<_>>() });
-        if let Err(why) = subscription.ask("acknowledge", body).await {
-            tracing::warn!("Pub/Sub did not hear what was taken, and sends it again: {why}");
+        if let Err(why) = subscription.call("acknowledge", body).await {
+            tracing::warn!(
+                "failed to acknowledge Pub/Sub messages; they will be redelivered: {why}"
+            );
         }
     }
     Ok(())
@@ -164,37 +166,33 @@ impl Subscription {
             url: format!("{place}/v1/projects/{project}/subscriptions/{name}"),
             tokens: match emulator {
                 Some(_) => None,
-                None => Some(Tokens::find()?),
+                None => Some(AccessTokens::new(SCOPE, |name| env::var(name).ok())?),
             },
         })
     }
 
-    async fn ask(&self, what: &str, body: serde_json::Value) -> Result<Bytes, String> {
-        let address = format!("{}:{what}", self.url);
+    async fn call(&self, method: &str, body: serde_json::Value) -> Result<Bytes, String> {
+        let address = format!("{}:{method}", self.url);
         let url: Uri = address
             .parse()
-            .map_err(|_| format!("{address} is no URL"))?;
+            .map_err(|_| format!("{address} is not a valid URL"))?;
         let json = HeaderValue::from_static("application/json");
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, json)]);
         if let Some(tokens) = &self.tokens {
-            let token = tokens.get().await?;
-            let token = HeaderValue::from_str(&format!("Bearer {token}"));
-            let mut token = token.map_err(|_| "Google's token cannot stand in a header")?;
-            token.set_sensitive(true);
-            headers.insert(AUTHORIZATION, token);
+            headers.extend(tokens.authorization().await?);
         }
         let body = Bytes::from(body.to_string());
-        let answer = self
+        let response = self
             .client
-            .post_whole(&url, &headers, body, TIMEOUT, ANSWER_BYTES_MAX);
-        let answer = answer.await?;
-        match answer.status() {
-            StatusCode::OK => Ok(answer.into_body()),
+            .post_whole(&url, &headers, body, TIMEOUT, RESPONSE_BYTES_MAX);
+        let response = response.await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()),
             status => {
-                let said = answer.body();
-                let said = String::from_utf8_lossy(&said[..said.len().min(500)]);
-                let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-                Err(format!("{url} answers {status}: {said}"))
+                let message = response.body();
+                let message = String::from_utf8_lossy(&message[..message.len().min(500)]);
+                let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
+                Err(format!("{url} returned {status}: {message}"))
             }
         }
     }

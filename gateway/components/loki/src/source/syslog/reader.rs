@@ -1,4 +1,4 @@
-//! From messages to lines under labels.
+//! Converts syslog messages to labeled entries.
 
 use std::sync::Arc;
 
@@ -6,55 +6,55 @@ use engine::batch::{Entry, Labels, Loki, Payload};
 use stanza::syslog::{Frames, Message};
 
 use super::{
-    super::{Times, labeller::Labeller, outlet::Drops},
-    Format, ListenerBlock, Work,
+    super::{Times, labeler::Labeler, outlet::Drops},
+    Format, ListenerBlock, ListenerState,
 };
 
-/// Who sent messages.
+/// The sender of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) address: String,
-    /// Its names, with commas between them.
+    /// Comma-separated host names.
     pub(super) hostname: String,
 }
 
-/// Lines of one connection, or of all datagrams of a listener, that are not handed on yet.
+/// Buffers the entries of one connection or UDP socket.
 pub(super) struct Reader {
-    work: Arc<Work>,
-    labeller: Labeller,
+    listener: Arc<ListenerState>,
+    labeler: Labeler,
     times: Times,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
 }
 
 impl Reader {
-    pub(super) fn new(work: Arc<Work>) -> Self {
-        let labels = work.block.labels.clone();
+    pub(super) fn new(listener: Arc<ListenerState>) -> Self {
+        let labels = listener.block.labels.clone();
         Self {
-            labeller: Labeller::new(labels, work.rules.clone()),
-            work,
+            labeler: Labeler::new(labels, listener.rules.clone()),
+            listener,
             times: Times::default(),
             lines: Vec::new(),
             drops: Drops::new(),
         }
     }
 
-    /// Whether rules look at who sent messages.
+    /// Whether there are rules that could use the sender's labels.
     pub(super) fn needs_peer(&self) -> bool {
-        self.labeller.has_rules()
+        self.labeler.has_rules()
     }
 
-    /// Lines that wait.
+    /// Number of buffered entries.
     pub(super) fn len(&self) -> usize {
         self.lines.len()
     }
 
-    /// What is said of the listener.
+    /// The listener's arguments.
     pub(super) fn block(&self) -> &ListenerBlock {
-        &self.work.block
+        &self.listener.block
     }
 
-    /// Reads all messages that are there; what is left is one if nothing more comes.
+    /// Parses all complete messages, and the remainder too if the input has ended.
     pub(super) fn read_all(
         &mut self,
         frames: &mut Frames,
@@ -74,16 +74,18 @@ impl Reader {
         }
     }
 
-    /// Says that a message had more bytes than this.
+    /// Logs that a message was truncated at `bytes_max`.
     pub(super) fn cut_off(&self, bytes_max: usize) {
-        let (work, argument) = (&self.work, "max_message_length");
-        work.failures.cut_off(&work.component, bytes_max, argument);
+        let (listener, argument) = (&self.listener, "max_message_length");
+        listener
+            .failures
+            .cut_off(&listener.component, bytes_max, argument);
     }
 
     fn read(&mut self, bytes: &[u8], peer: &Peer) {
         let text = String::from_utf8_lossy(bytes);
         let text = text.trim_end_matches(['\r', '\n', '\0']);
-        let block = &self.work.block;
+        let block = &self.listener.block;
         let is_raw = block.syslog_format == Format::Raw;
         let mut message = match is_raw {
             true => Message::raw(text),
@@ -93,26 +95,26 @@ impl Reader {
             }
         };
         if !is_raw && !message.is_known {
-            self.work.counts.errors.inc();
-            // One line for each would be a way to fill the disk.
+            self.listener.counts.errors.inc();
+            // Log at debug level only, so that senders cannot flood the log.
             tracing::debug!(
                 peer = peer.address,
-                "a syslog message is in no known form, and taken as text"
+                "syslog message has an unknown format; ingesting it as plain text"
             );
         }
         if message.text.is_empty() {
-            self.work.counts.empty.inc();
+            self.listener.counts.empty.inc();
             match (block.rfc5424_allow_empty_msg, message.data) {
                 (true, _) => {}
                 (_, "" | "-") => return self.dropped("empty"),
-                // Some firewalls say all that they have to say there.
+                // Some firewalls put all their content in the structured data.
                 (_, data) => message.text = data,
             }
         }
         let Some(labels) = self.labels(&message, peer) else {
             return self.dropped("relabel");
         };
-        let block = &self.work.block;
+        let block = &self.listener.block;
         let knows_year = block.rfc3164_default_to_current_year;
         let time = message.time.filter(|_| block.use_incoming_timestamp);
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
@@ -132,8 +134,8 @@ impl Reader {
     }
 
     fn labels(&mut self, message: &Message<'_>, peer: &Peer) -> Option<Arc<Labels>> {
-        let has_rules = self.labeller.has_rules();
-        let set = self.labeller.begin();
+        let has_rules = self.labeler.has_rules();
+        let set = self.labeler.begin();
         if has_rules {
             let priority = message.priority;
             for (name, value) in [
@@ -156,17 +158,17 @@ impl Reader {
             ] {
                 set.push(name, value);
             }
-            if self.work.block.label_structured_data {
+            if self.listener.block.label_structured_data {
                 for (id, name, value) in message.data() {
                     let id = id.replace('@', "_");
                     set.push(&format!("__syslog_message_sd_{id}_{name}"), &value);
                 }
             }
         }
-        self.labeller.finish()
+        self.labeler.finish()
     }
 
-    /// Takes the lines out, and how many were dropped for which reason.
+    /// Removes and returns the buffered entries and the drop counts.
     pub(super) fn take(&mut self) -> (Payload, Drops) {
         let lines = std::mem::take(&mut self.lines);
         (Loki::gather(lines).into(), std::mem::take(&mut self.drops))

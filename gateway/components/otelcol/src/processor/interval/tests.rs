@@ -1,4 +1,4 @@
-//! Metrics on their way into the log and out of it.
+//! Tests of `otelcol.processor.interval` with a real WAL.
 
 use std::sync::atomic::Ordering;
 
@@ -10,8 +10,8 @@ use super::{
     *,
 };
 
-/// A component that runs until it is told to stop.
-struct Scene {
+/// A running component.
+struct Fixture {
     output: Arc<Output>,
     intake: Intake,
     component: Arc<Component>,
@@ -19,7 +19,7 @@ struct Scene {
     running: tokio::task::JoinHandle<Result<(), String>>,
 }
 
-impl Scene {
+impl Fixture {
     fn run(services: &Services, output: &Arc<Output>, interval: &str) -> Self {
         let arguments: Arguments =
             decode(&format!("interval = \"{interval}\"\noutput {{ }}")).unwrap();
@@ -40,7 +40,7 @@ impl Scene {
         self.intake.submit(&*self.component, batch).await.unwrap();
     }
 
-    /// What has arrived since the last time, as soon as there is something.
+    /// Waits for output and returns everything received since the last call.
     async fn arrived(&self) -> Vec<String> {
         loop {
             let taken = std::mem::take(&mut *self.output.taken.lock().unwrap());
@@ -65,11 +65,11 @@ fn services(folder: &tempfile::TempDir) -> Services {
 }
 
 #[tokio::test]
-async fn only_the_latest_values_go_on_and_none_is_lost() {
+async fn forwards_latest_points_across_restart() {
     let folder = tempfile::tempdir().unwrap();
     let services = services(&folder);
     let output = Arc::<Output>::default();
-    let scene = Scene::run(&services, &output, "15s");
+    let fixture = Fixture::run(&services, &output, "15s");
     let total = |attributes: &[&str], value, time| {
         sum(
             "total",
@@ -78,38 +78,38 @@ async fn only_the_latest_values_go_on_and_none_is_lost() {
             vec![point(attributes, value, time)],
         )
     };
-    scene
+    fixture
         .send(metrics(vec![
             total(&["a", "b"], 4, 1),
             sum("part", DELTA, true, vec![point(&[], 7, 4)]),
         ]))
         .await;
-    // What is no total goes on at once.
-    assert_eq!(scene.arrived().await, ["part{}=+7@4"]);
-    scene
+    // Delta metrics pass through immediately.
+    assert_eq!(fixture.arrived().await, ["part{}=+7@4"]);
+    fixture
         .send(metrics(vec![total(&["b", "a"], 8, 3), total(&["a"], 1, 2)]))
         .await;
-    scene.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
-    // Nobody can take it when the component ends: it is in the log.
+    fixture.send(metrics(vec![total(&["a", "b"], 5, 2)])).await;
+    // The output is full on shutdown, so the data stays in the WAL.
     output.is_full.store(true, Ordering::Relaxed);
-    scene.end().await;
+    fixture.end().await;
     assert!(output.taken.lock().unwrap().is_empty());
     output.is_full.store(false, Ordering::Relaxed);
-    let scene = Scene::run(&services, &output, "500ms");
-    scene
+    let fixture = Fixture::run(&services, &output, "500ms");
+    fixture
         .send(metrics(vec![gauge("now", vec![point(&[], 2, 10)])]))
         .await;
     let mut points = Vec::new();
     while points.len() < 3 {
-        let arrived = scene.arrived().await.join(" ");
+        let arrived = fixture.arrived().await.join(" ");
         points.extend(arrived.split(' ').map(str::to_owned));
     }
     assert_eq!(points, ["total{b,a}=8@3", "total{a}=1@2", "now{}=2@10"]);
-    scene.end().await;
+    fixture.end().await;
 }
 
 #[test]
-fn what_can_wait_is_chosen() {
+fn passthrough_selects_held_metrics() {
     let all = metrics(vec![
         gauge("gauge", vec![point(&[], 1, 1)]),
         sum("total", CUMULATIVE, true, vec![point(&[], 1, 1)]),
@@ -130,4 +130,23 @@ fn what_can_wait_is_chosen() {
     }
     let wrong = decode::<Arguments>("interval = \"0s\"\noutput { }").unwrap_err();
     assert!(wrong.contains("interval must be greater than 0"), "{wrong}");
+}
+
+#[tokio::test]
+async fn last_point_before_a_counter_reset_is_forwarded() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Arc::<Output>::default();
+    let fixture = Fixture::run(&services(&folder), &output, "1h");
+    for (start, value, time) in [(1, 100, 2), (1, 200, 3), (4, 1, 5), (4, 2, 6)] {
+        let mut point = point(&[], value, time);
+        point.start_time_unix_nano = start;
+        let total = sum("total", CUMULATIVE, true, vec![point.clone()]);
+        fixture
+            .send(metrics(vec![total, gauge("now", vec![point])]))
+            .await;
+    }
+    fixture.end().await;
+
+    let forwarded = output.taken.lock().unwrap().concat();
+    assert_eq!(forwarded, "total{}=200@3 total{}=2@6 now{}=2@6");
 }

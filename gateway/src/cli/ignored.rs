@@ -1,47 +1,49 @@
-//! Flags of Alloy that have no effect here. They are known, so that a command line that Alloy takes is taken,
-//! with a warning that says why.
+//! Alloy flags that have no effect in Corten. They are accepted with a warning, so that any valid
+//! Alloy command line works.
 //!
-//! They are sifted out before the command line is parsed: none of them is part of it, and where a
-//! flag asks for nothing but what Corten does anyway nothing is said.
+//! They are removed before clap parses the command line. There is no warning if the value matches
+//! what Corten does anyway.
 
 use std::ffi::OsString;
 
 /// A flag that has no effect.
-pub(crate) struct Unused {
-    /// Without the dashes. One that ends in a dot stands for all that begin with it.
+pub(crate) struct IgnoredFlag {
+    /// The name without leading dashes. A name that ends in a dot matches all flags with that
+    /// prefix.
     pub(crate) name: &'static str,
     kind: Kind,
-    /// Why, for a person.
+    /// The reason shown in the warning.
     pub(crate) why: &'static str,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// It has a value, which may be the next word.
+    /// Takes a value, which may be the next argument.
     Text,
-    /// It is on or off; the state in which Corten is may be asked for.
+    /// A boolean flag. The payload is the value that matches Corten's behaviour.
     Switch(bool),
 }
 
-const fn text(name: &'static str, why: &'static str) -> Unused {
+const fn text(name: &'static str, why: &'static str) -> IgnoredFlag {
     let kind = Kind::Text;
-    Unused { name, kind, why }
+    IgnoredFlag { name, kind, why }
 }
 
-const fn switch(state: bool, name: &'static str, why: &'static str) -> Unused {
+const fn switch(state: bool, name: &'static str, why: &'static str) -> IgnoredFlag {
     let kind = Kind::Switch(state);
-    Unused { name, kind, why }
+    IgnoredFlag { name, kind, why }
 }
 
 const CLUSTER_TLS: &str =
-    "gossip is not HTTP here; it is sealed with the key of --cluster.key-file";
-const GRAPHQL: &str = "there is no GraphQL API in this version";
+    "gossip does not use HTTP; it is encrypted with the key in --cluster.key-file";
+const GRAPHQL: &str = "Corten has no GraphQL API";
 
-/// A flag stands before the prefix that would cover it.
-const TABLE: &[Unused] = &[
+/// A flag must precede any prefix that also matches it.
+const TABLE: &[IgnoredFlag] = &[
     text(
         "cluster.discover-peers",
-        "clouds are not asked for members; name them by DNS or in a file, see --cluster.join-addresses",
+        "peer discovery through cloud APIs is not supported; use DNS or a file with \
+         --cluster.join-addresses",
     ),
     switch(false, "cluster.enable-tls", CLUSTER_TLS),
     text("cluster.tls-ca-path", CLUSTER_TLS),
@@ -51,23 +53,23 @@ const TABLE: &[Unused] = &[
     switch(
         false,
         "cluster.use-discovery-v1",
-        "members are found in one way only",
+        "Corten has only one peer discovery mechanism",
     ),
-    switch(true, "disable-reporting", "Corten reports to nobody"),
+    switch(true, "disable-reporting", "Corten sends no usage reports"),
     switch(
         false,
         "feature.community-components.enabled",
-        "no community components exist here",
+        "Corten has no community components",
     ),
     switch(
         true,
         "feature.prometheus.direct-fanout.enabled",
-        "fan-out is always direct here",
+        "fan-out is always direct",
     ),
     switch(
         false,
         "feature.prometheus.",
-        "Prometheus components have no such switch here",
+        "Corten's Prometheus components have no such feature flag",
     ),
     switch(false, "server.http.enable-graphql", GRAPHQL),
     switch(false, "server.http.enable-graphql-playground", GRAPHQL),
@@ -78,20 +80,20 @@ const TABLE: &[Unused] = &[
     ),
     text(
         "server.http.memory-addr",
-        "components reach each other without HTTP here",
+        "components communicate in-process, without HTTP",
     ),
-    text("windows.", "this program does not run on Windows"),
+    text("windows.", "Corten does not run on Windows"),
 ];
 
-/// The commands that take them.
+/// The commands that accept these flags.
 const COMMANDS: [&str; 2] = ["run", "validate"];
 
-/// All of them, to be described.
-pub(crate) fn flags() -> &'static [Unused] {
+/// Returns all ignored flags, for the reference.
+pub(crate) fn flags() -> &'static [IgnoredFlag] {
     TABLE
 }
 
-impl Unused {
+impl IgnoredFlag {
     fn is(&self, flag: &str) -> bool {
         match self.name.ends_with('.') {
             true => flag.starts_with(self.name),
@@ -99,7 +101,7 @@ impl Unused {
         }
     }
 
-    /// The state that may be asked for without a warning, if it is on or off.
+    /// For a boolean flag, returns the value that causes no warning.
     pub(crate) fn state(&self) -> Option<bool> {
         match self.kind {
             Kind::Switch(state) => Some(state),
@@ -107,8 +109,8 @@ impl Unused {
         }
     }
 
-    /// Whether the flag, with this value, asks for what is so anyway.
-    fn asks_for_nothing(&self, value: Option<&str>) -> bool {
+    /// Whether this value matches what Corten does anyway.
+    fn matches_behaviour(&self, value: Option<&str>) -> bool {
         let asked = match value {
             None => Some(true),
             Some("true" | "t" | "1" | "TRUE" | "True" | "T") => Some(true),
@@ -122,8 +124,8 @@ impl Unused {
     }
 }
 
-/// Takes those flags out, up to a `--`; the second list says of which there is something to say.
-pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
+/// Removes ignored flags that precede `--`. Returns the remaining arguments and the warnings.
+pub(super) fn remove_ignored(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     let mut warnings = Vec::new();
     let is_command = |word: &OsString| COMMANDS.iter().any(|command| word == command);
     if !arguments.get(1).is_some_and(is_command) {
@@ -153,16 +155,16 @@ pub(super) fn sift(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
         if unused.kind == Kind::Text && value.is_none() {
             arguments.next();
         }
-        if !unused.asks_for_nothing(value) {
+        if !unused.matches_behaviour(value) {
             warnings.push(format!("--{name} has no effect: {}", unused.why));
         }
     }
     (kept, warnings)
 }
 
-/// Takes out the flags that only `run` has, if this is a `validate`: it can be given the same command line then, and they
-/// say nothing of how a configuration is read.
-pub(super) fn sift_for_validate(arguments: Vec<OsString>, cli: &clap::Command) -> Vec<OsString> {
+/// For `validate`, removes the flags that only `run` has, so that both commands can share a command
+/// line. These flags do not affect how the configuration is loaded.
+pub(super) fn remove_run_flags(arguments: Vec<OsString>, cli: &clap::Command) -> Vec<OsString> {
     let flag = |command: &str, name: &str| {
         let mut flags = cli.find_subcommand(command)?.get_arguments();
         flags.find(|flag| {
@@ -208,15 +210,15 @@ pub(super) fn sift_for_validate(arguments: Vec<OsString>, cli: &clap::Command) -
 mod tests {
     use super::*;
 
-    fn sifted(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
+    fn filtered(command: &str, flags: &[&str]) -> (Vec<String>, Vec<String>) {
         let arguments = ["corten", command].into_iter().chain(flags.iter().copied());
-        let (kept, warnings) = sift(arguments.map(OsString::from).collect());
+        let (kept, warnings) = remove_ignored(arguments.map(OsString::from).collect());
         let text = |argument: &OsString| argument.to_string_lossy().into_owned();
         (kept.iter().skip(2).map(text).collect(), warnings)
     }
 
     #[test]
-    fn each_flag_of_alloy_is_taken_with_its_reason() {
+    fn ignored_alloy_flags_warn_with_a_reason() {
         for flag in [
             "cluster.discover-peers",
             "cluster.tls-ca-path",
@@ -232,7 +234,7 @@ mod tests {
                 vec![valued.as_str(), "a.alloy"],
                 vec![&flag, "-x", "a.alloy"],
             ] {
-                let (kept, warnings) = sifted("run", &flags);
+                let (kept, warnings) = filtered("run", &flags);
                 assert_eq!(kept, ["a.alloy"], "{flags:?}");
                 let expected = format!("{flag} has no effect: ");
                 assert!(warnings[0].starts_with(&expected), "{warnings:?}");
@@ -249,31 +251,31 @@ mod tests {
             "--server.http.enable-pprof=true",
         ] {
             for command in COMMANDS {
-                let (kept, warnings) = sifted(command, &[flag, "a.alloy"]);
+                let (kept, warnings) = filtered(command, &[flag, "a.alloy"]);
                 assert_eq!((kept.len(), warnings.len()), (1, 1), "{flag}");
             }
         }
     }
 
     #[test]
-    fn what_is_so_anyway_may_be_asked_for() {
+    fn values_matching_actual_behaviour_do_not_warn() {
         for flag in [
             "--cluster.discover-peers=",
             "--cluster.enable-tls=false",
             "--disable-reporting",
             "--server.http.enable-pprof=0",
         ] {
-            let (kept, warnings) = sifted("run", &[flag, "a.alloy"]);
+            let (kept, warnings) = filtered("run", &[flag, "a.alloy"]);
             assert_eq!((kept.len(), warnings.len()), (1, 0), "{flag}");
         }
     }
 
     #[test]
-    fn validate_takes_the_command_line_of_run() {
-        let sifted = |flags: &[&str]| {
+    fn validate_accepts_flags_of_run() {
+        let filtered = |flags: &[&str]| {
             let arguments = ["corten", "validate"].iter().chain(flags);
             let arguments = arguments.map(OsString::from).collect();
-            let kept = sift_for_validate(arguments, &super::super::command());
+            let kept = remove_run_flags(arguments, &super::super::command());
             let kept = kept.into_iter().skip(2).map(OsString::into_string);
             kept.collect::<Result<Vec<_>, _>>().unwrap()
         };
@@ -288,18 +290,18 @@ mod tests {
             "a.alloy",
         ];
         let expected = ["--stability.level=experimental", "--nonsense", "a.alloy"];
-        assert_eq!(sifted(&flags), expected);
-        assert_eq!(sifted(&["--", "--storage.path=a"]).len(), 2);
+        assert_eq!(filtered(&flags), expected);
+        assert_eq!(filtered(&["--", "--storage.path=a"]).len(), 2);
     }
 
     #[test]
-    fn all_else_is_left_alone() {
+    fn other_arguments_are_kept() {
         for flags in [
             &["a.alloy", "--storage.path=/tmp", "--nonsense"][..],
             &["--", "--cluster.enable-tls"],
         ] {
-            assert_eq!(sifted("run", flags).0, flags);
+            assert_eq!(filtered("run", flags).0, flags);
         }
-        assert_eq!(sifted("fmt", &["--cluster.enable-tls"]).0.len(), 1);
+        assert_eq!(filtered("fmt", &["--cluster.enable-tls"]).0.len(), 1);
     }
 }
