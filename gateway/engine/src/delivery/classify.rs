@@ -15,7 +15,7 @@ use http::{HeaderMap, StatusCode, header};
 use protos::{Signal, response::PartialSuccess, status};
 use tonic::Code;
 
-use super::{Refused, Verdict, letter::words};
+use super::{Refused, Verdict, dead_letter::words};
 use refusals::{Fault, Known, Rest, look_up};
 
 /// The longest that a backend can send us away for. Whoever says a year means "not now".
@@ -286,7 +286,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::delivery::letter::WORDS_BYTES_MAX;
+    use crate::delivery::dead_letter::WORDS_BYTES_MAX;
 
     fn name(verdict: &Verdict) -> &'static str {
         match verdict {

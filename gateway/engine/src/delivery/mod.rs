@@ -7,45 +7,35 @@
 //! ```
 
 mod arrivals;
-mod aside;
 mod backlog;
+mod bisect;
 pub mod classify;
-mod course;
-mod dead_letters;
+mod consumer;
+mod dead_letter;
 mod destination;
 mod endpoints;
-mod form;
-mod gathering;
 mod intake;
-mod job;
-mod lane;
-mod layout;
-mod letter;
-mod limit;
-mod named;
-mod order;
-mod pace;
 mod pair;
 mod pauses;
-mod progress;
+mod payload_format;
 mod record;
 mod repeat;
-mod request;
 pub mod search;
 mod sender;
 mod settings;
-mod suspects;
 #[cfg(test)]
 mod tests;
 
 pub use backlog::{Backlog, batch_of, body_of, record_of};
-pub use dead_letters::{DeadLetters, Kept, Moved, Selection};
+pub use dead_letter::{
+    Letter,
+    store::{DeadLetters, Kept, Moved, Selection},
+};
 pub use destination::{Destination, Refused, Request, SendFuture, Verdict, admit};
 pub use endpoints::{Endpoint, Endpoints, QueueName};
-pub use form::Family;
 pub use intake::{Accepted, Intake, in_own_buffer};
-pub use letter::Letter;
 pub use pauses::Pauses;
+pub use payload_format::Family;
 pub use record::describe;
 pub use sender::Sender;
 pub use settings::{Budget, CatchUp, OnFull, QueueSettings, QueueSize, Retry, Settings};

@@ -20,7 +20,7 @@ use std::{
 use tokio::sync::Notify;
 
 use super::{
-    form::{Form, Passing},
+    payload_format::{Passing, PayloadFormat},
     settings::{CatchUp, QueueSettings},
 };
 use crate::{
@@ -55,7 +55,7 @@ enum Role {
 pub(super) struct QueuePair {
     component: Arc<str>,
     key: QueueKey,
-    form: Form,
+    form: PayloadFormat,
     limits: wal::QueueLimits,
     catch_up: CatchUp,
     state: Mutex<State>,
@@ -120,7 +120,7 @@ impl QueuePair {
         log: &wal::Log,
         component: &Arc<str>,
         key: &QueueKey,
-        form: Form,
+        form: PayloadFormat,
         settings: Option<&QueueSettings>,
         opened: Arc<Notify>,
     ) -> Result<Self, wal::Error> {

@@ -68,7 +68,7 @@ struct StoredMerging {
 
 /// A record as the sender reads it.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     pub(super) frame: Frame,
     pub(super) items: u64,
     pub(super) accepted_at: SystemTime,

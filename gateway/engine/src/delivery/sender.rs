@@ -20,15 +20,16 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Destination, Family, QueueSettings, Refused, Request, Settings, Verdict,
     arrivals::Arrivals,
+    bisect::rate_limiter::BisectionRateLimiter,
+    consumer::{
+        QueueConsumer, concurrency::AdaptiveConcurrency, merged_request,
+        request_sender::RequestSender,
+    },
     endpoints::QueueName,
-    form::Form,
-    job::Context,
-    lane::QueueConsumer,
-    limit::AdaptiveConcurrency,
-    pace::BisectionRateLimiter,
     pair::{QueuePair, QueueSlot},
     pauses::Pauses,
-    record, request,
+    payload_format::PayloadFormat,
+    record,
 };
 use crate::{
     batch::{
@@ -182,10 +183,10 @@ impl Sender {
         key: &QueueKey,
         limit: &Arc<AdaptiveConcurrency>,
         (permits, pace): &(Arc<Semaphore>, Arc<BisectionRateLimiter>),
-    ) -> Context {
-        Context {
+    ) -> RequestSender {
+        RequestSender {
             component: self.name(),
-            form: Form::of(self.family, key.signal),
+            form: PayloadFormat::of(self.family, key.signal),
             limit: limit.clone(),
             key: key.clone(),
             destination: self.destination.clone(),
@@ -198,7 +199,7 @@ impl Sender {
 
     fn lane(
         &self,
-        context: Context,
+        context: RequestSender,
         queue: wal::Queue,
         post: QueueSlot,
         settings: &QueueSettings,
@@ -255,7 +256,7 @@ impl Sender {
             return Ok(pair.clone());
         }
         let log = self.ctx.services().log().clone();
-        let form = Form::of(self.family, key.signal);
+        let form = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
         // A new queue is a synced write.
@@ -370,7 +371,7 @@ impl Sender {
                     Payload::Otlp(otlp) => otlp.bytes(),
                     _ => frame.codec.decompress(&frame.bytes, frame.plain_length),
                 };
-                request::compress(plain.map_err(unreadable)?, self.settings.codec).await
+                merged_request::compress(plain.map_err(unreadable)?, self.settings.codec).await
             }
         };
         let tenant = batch.context.tenant.clone();

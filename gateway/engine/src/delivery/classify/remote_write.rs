@@ -16,7 +16,7 @@ use super::{
     refusals::{Fault, Known, Rest, is_about_exemplars, look_up},
     retry_after,
 };
-use crate::delivery::{Refused, Verdict, letter::words};
+use crate::delivery::{Refused, Verdict, dead_letter::words};
 
 /// The headers in which an endpoint that knows 2.0 says what it has written.
 const WRITTEN: [&str; 2] = [

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::layout::Layout;
+use super::item_order::ItemOrder;
 
 /// How long after its last refusal an origin is taken for what it was: longer than the intervals at which most
 /// things are measured, and short enough for a limit that was raised.
@@ -20,7 +20,7 @@ const SUSPECTS_MAX: usize = 100_000;
 
 /// The origins whose items were refused, and when that was found out.
 #[derive(Debug, Default)]
-pub(super) struct RecentlyRejected {
+pub(crate) struct RecentlyRejected {
     known: HashMap<u64, Instant>,
     /// Origins of which it was found out that they are not refused, and when: they are not asked about again when
     /// something beside them is.
@@ -35,51 +35,51 @@ pub(super) struct RecentlyRejected {
 
 impl RecentlyRejected {
     /// Whether there are none.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty() && self.cited().is_none()
     }
 
     /// Whether items of this origin are taken, as far as is known.
-    pub(super) fn has_cleared(&self, identity: u64) -> bool {
+    pub(crate) fn has_cleared(&self, identity: u64) -> bool {
         let found = self.good.get(&identity);
         found.is_some_and(|since| since.elapsed() < MEMORY)
     }
 
     /// Words that cite a rule: what breaks it is refused, and everything beside it.
-    pub(super) fn cited(&self) -> Option<&str> {
+    pub(crate) fn cited(&self) -> Option<&str> {
         let cited = self.cited.as_ref();
         let cited = cited.filter(|(_, since)| since.elapsed() < MEMORY);
         cited.map(|(words, _)| words.as_str())
     }
 
     /// Notes such words.
-    pub(super) fn cite(&mut self, words: &str) {
+    pub(crate) fn cite(&mut self, words: &str) {
         self.changes += u64::from(self.cited() != Some(words));
         self.cited = Some((words.to_owned(), Instant::now()));
     }
 
     /// A number that is another one after each change.
-    pub(super) fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
     /// Whether items of this origin are refused, as far as is known.
-    pub(super) fn has(&self, identity: u64) -> bool {
+    pub(crate) fn has(&self, identity: u64) -> bool {
         let found = self.known.get(&identity);
         found.is_some_and(|since| since.elapsed() < MEMORY)
     }
 
     /// Whether whatever comes of this origin is refused, as far as is known.
-    pub(super) fn is_refused(&self, identity: u64) -> bool {
+    pub(crate) fn is_refused(&self, identity: u64) -> bool {
         self.has(identity) && !self.late.contains(&identity)
     }
 
     /// Learns from a request in which something was refused, in these places, for its time or not, and others are not
     /// judged yet. An
     /// origin most of whose items were taken is none to suspect.
-    pub(super) fn learn<'r>(
+    pub(crate) fn learn<'r>(
         &mut self,
-        layout: &Layout,
+        layout: &ItemOrder,
         items: u64,
         refused: impl IntoIterator<Item = (&'r Range<u64>, bool)>,
         open: impl IntoIterator<Item = &'r Range<u64>>,
@@ -141,7 +141,7 @@ impl RecentlyRejected {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::layout::{Run, SplitBoundary},
+        super::item_order::{Run, SplitBoundary},
         *,
     };
 
@@ -152,7 +152,7 @@ mod tests {
             items,
             joint: SplitBoundary::Origin,
         };
-        let layout = Layout::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
+        let layout = ItemOrder::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
         let mut suspects = RecentlyRejected::default();
         // One line of ten, and the only one.
         suspects.learn(

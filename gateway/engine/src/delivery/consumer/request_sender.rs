@@ -14,21 +14,27 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Destination, Refused, Request, Verdict,
-    classify::refusals::{Fault, Rest},
-    course,
-    form::Form,
-    layout::{Layout, SplitBoundary},
-    letter::{Letter, words},
-    limit::AdaptiveConcurrency,
-    named::complaints,
-    pace::BisectionRateLimiter,
-    progress::{Progress, SubRequest},
-    request::{MergedRequest, within},
-    settings::Retry,
-    suspects::RecentlyRejected,
+    concurrency::AdaptiveConcurrency,
+    merged_request::{MergedRequest, within},
+    retry,
 };
-use crate::batch::{Codec, CodecError, Frame, QueueKey};
+use crate::{
+    batch::{Codec, CodecError, Frame, QueueKey},
+    delivery::{
+        Destination, Refused, Request, Verdict,
+        bisect::{
+            error_parser::complaints,
+            item_order::{ItemOrder, SplitBoundary},
+            progress::{Progress, SubRequest},
+            rate_limiter::BisectionRateLimiter,
+            recently_rejected::RecentlyRejected,
+        },
+        classify::refusals::{Fault, Rest},
+        dead_letter::{Letter, words},
+        payload_format::PayloadFormat,
+        settings::Retry,
+    },
+};
 
 /// How often a piece may come back before it is sent in smaller pieces: a request that takes longer
 /// than the time-out, or is above a rate limit's burst, never gets through in one.
@@ -49,22 +55,22 @@ const ITEMS_FOR_ONE_MORE: u64 = 64;
 
 /// Why a request has to wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct RetryableFailure {
+pub(crate) struct RetryableFailure {
     /// When the backend wants to hear of us again, if it said so.
-    pub(super) after: Option<std::time::Duration>,
+    pub(crate) after: Option<std::time::Duration>,
     /// Why only an operator can help, if that is so.
-    pub(super) fault: Option<String>,
+    pub(crate) fault: Option<String>,
     /// Whether the backend was not even asked, because something is missing here.
-    pub(super) unready: bool,
+    pub(crate) unready: bool,
     /// Whether it may be the request's own fault.
-    pub(super) suspect: bool,
+    pub(crate) suspect: bool,
     /// The backend's words.
-    pub(super) message: String,
+    pub(crate) message: String,
 }
 
 /// Why a request is not done.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     SetBack(RetryableFailure),
     /// What is left goes beside the lane.
     Aside,
@@ -74,25 +80,25 @@ pub(super) enum Stop {
 
 /// What a request needs to be sent.
 #[derive(Clone)]
-pub(super) struct Context {
-    pub(super) component: Arc<str>,
-    pub(super) key: QueueKey,
-    pub(super) form: Form,
-    pub(super) destination: Arc<dyn Destination>,
-    pub(super) codec: Codec,
+pub(crate) struct RequestSender {
+    pub(crate) component: Arc<str>,
+    pub(crate) key: QueueKey,
+    pub(crate) form: PayloadFormat,
+    pub(crate) destination: Arc<dyn Destination>,
+    pub(crate) codec: Codec,
     /// How many requests the destination may have at once, over all its lanes.
-    pub(super) permits: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
     /// How many of the lane's own it may have.
-    pub(super) limit: Arc<AdaptiveConcurrency>,
+    pub(crate) limit: Arc<AdaptiveConcurrency>,
     /// How many it may have beside the lanes.
-    pub(super) pace: Arc<BisectionRateLimiter>,
+    pub(crate) pace: Arc<BisectionRateLimiter>,
     /// Whose items were refused lately.
-    pub(super) suspects: Arc<Mutex<RecentlyRejected>>,
+    pub(crate) suspects: Arc<Mutex<RecentlyRejected>>,
 }
 
 /// What is known of a request when a piece of it is sent.
 struct AttemptOptions {
-    layout: Option<Arc<Layout>>,
+    layout: Option<Arc<ItemOrder>>,
     attempted: bool,
     bytes_max: Option<NonZeroU64>,
 }
@@ -122,14 +128,14 @@ impl AttemptOptions {
     }
 }
 
-impl Context {
-    pub(super) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
+impl RequestSender {
+    pub(crate) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
         // A panic elsewhere cannot leave it half changed.
         self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends the request, or what is left of it, but for what goes beside the lane.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         gathered: &MergedRequest,
         progress: &mut Progress,
@@ -154,7 +160,7 @@ impl Context {
     /// Sends what goes beside the lane: looks through what was refused until it is known what is bad, and sends
     /// what is good. Troubles are its own, but for those that only an operator can mend. When it is told to end,
     /// something may be left.
-    pub(super) async fn search(
+    pub(crate) async fn search(
         &self,
         gathered: &MergedRequest,
         progress: &mut Progress,
@@ -203,7 +209,7 @@ impl Context {
                     if let Some(reason) = retry.gives_up(progress.since) {
                         progress.give_up(gathered.items(), reason);
                     }
-                    pause = Some(Instant::now() + course::pause(&setback, retry, failures));
+                    pause = Some(Instant::now() + retry::pause(&setback, retry, failures));
                 }
             }
         }
@@ -218,7 +224,7 @@ impl Context {
     ///
     /// # Errors
     /// If a record cannot be decompressed.
-    pub(super) async fn letters(
+    pub(crate) async fn letters(
         &self,
         gathered: &MergedRequest,
         progress: &Progress,
@@ -525,7 +531,8 @@ impl Context {
         let is_all =
             piece.stored && piece.least() > SplitBoundary::Item && refused.stored == Some(0);
         let layout = (piece.items() > 1 && !is_all).then(|| lay_out(gathered, progress, &piece));
-        let cuttable = |layout: &Arc<Layout>| layout.middle(&piece.places, piece.least()).is_some();
+        let cuttable =
+            |layout: &Arc<ItemOrder>| layout.middle(&piece.places, piece.least()).is_some();
         let Some(mut layout) = layout.filter(cuttable) else {
             return match is_stale && again && !piece.stored {
                 true => progress.lost(&piece, "replayed", None),
@@ -614,7 +621,7 @@ impl Context {
     }
 }
 
-impl Context {
+impl RequestSender {
     /// Leaves out of what is stored the series of which it was found out lately that they are not refused.
     fn pass_cleared(&self, progress: &mut Progress, piece: &mut SubRequest) {
         let Some(layout) = &mut progress.layout else {
@@ -652,7 +659,11 @@ fn smaller(bytes: u64) -> u64 {
 }
 
 /// The order of a request's items, which it has from now on. What is done of it stays where it was.
-fn lay_out(gathered: &MergedRequest, progress: &mut Progress, piece: &SubRequest) -> Arc<Layout> {
+fn lay_out(
+    gathered: &MergedRequest,
+    progress: &mut Progress,
+    piece: &SubRequest,
+) -> Arc<ItemOrder> {
     if let Some(layout) = &progress.layout {
         return layout.clone();
     }

@@ -56,7 +56,7 @@ struct Labels {
 
 /// A limit that is found out.
 #[derive(Debug)]
-pub(super) struct AdaptiveConcurrency {
+pub(crate) struct AdaptiveConcurrency {
     ceiling: usize,
     state: Mutex<State>,
     /// What is shown of it, together with other limits of the same name.
@@ -100,7 +100,7 @@ struct Round {
 
 impl AdaptiveConcurrency {
     /// The limit of a signal and a tenant, shown under their names.
-    pub(super) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
+    pub(crate) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
         let family: Family<Labels, Gauge> = metrics.family(
             "corten_queue_concurrency_limit",
             "Requests that a queue may have under way at its destination, as found out from the \
@@ -134,12 +134,12 @@ impl AdaptiveConcurrency {
     }
 
     /// How many requests may be under way now.
-    pub(super) fn window(&self) -> usize {
+    pub(crate) fn window(&self) -> usize {
         self.lock().window()
     }
 
     /// Notes that so many requests are under way.
-    pub(super) fn in_use(&self, requests: usize) {
+    pub(crate) fn in_use(&self, requests: usize) {
         let mut state = self.lock();
         if requests >= state.window() {
             state.round.full = true;
@@ -147,7 +147,7 @@ impl AdaptiveConcurrency {
     }
 
     /// The backend has answered, and not with "not now", after this time.
-    pub(super) fn answered(&self, after: Duration) {
+    pub(crate) fn answered(&self, after: Duration) {
         let mut state = self.lock();
         state.round.seconds += after.as_secs_f64();
         state.round.answers += 1;
@@ -172,7 +172,7 @@ impl AdaptiveConcurrency {
     }
 
     /// A request went through, the first one after such an outage, if there was one.
-    pub(super) fn succeeded(&self, outage: Option<Duration>) {
+    pub(crate) fn succeeded(&self, outage: Option<Duration>) {
         let mut state = self.lock();
         let Some(ramp) = &mut state.ramp else {
             return;
@@ -193,7 +193,7 @@ impl AdaptiveConcurrency {
 
     /// A request came back. Only the first one of an outage says something about how much the
     /// backend bears; those after it are probes.
-    pub(super) fn set_back(&self, is_load: bool) {
+    pub(crate) fn set_back(&self, is_load: bool) {
         let mut state = self.lock();
         if is_load {
             state.limit = (state.limit * SETBACK_FACTOR).max(FLOOR as f64);

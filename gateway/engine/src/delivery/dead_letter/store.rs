@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use super::letter::Letter;
+use super::Letter;
 use crate::{
     batch::{QueueKey, QueuePlace, Signal, dead_letters_name, dead_letters_of},
     boxed,
@@ -104,7 +104,7 @@ impl DeadLetters {
     ///
     /// # Errors
     /// If the log does not take them; none is kept then.
-    pub(super) async fn write_dead_letters(
+    pub(crate) async fn write_dead_letters(
         &self,
         component: &str,
         letters: &[Letter],

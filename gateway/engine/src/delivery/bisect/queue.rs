@@ -18,10 +18,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    course::RetryState,
-    lane::{Job, Outgoing, QueueConsumer, Way},
-    order::Order,
+use crate::delivery::consumer::{
+    Job, Outgoing, QueueConsumer, Way, order::Order, retry::RetryState,
 };
 
 /// Requests that are looked through at once.
@@ -40,12 +38,12 @@ const PATIENCE_PART: u32 = 5;
 const EXPLAIN_MAX: Duration = Duration::from_secs(30);
 
 /// What is held beside a lane.
-pub(super) struct BisectionQueue {
+pub(crate) struct BisectionQueue {
     waiting: VecDeque<Outgoing>,
     /// What is stored, and others did not wait until it was found out what of it was refused; with when that was.
     /// Later ones may tell.
     unexplained: VecDeque<(Instant, Outgoing)>,
-    pub(super) running: FuturesUnordered<Job>,
+    pub(crate) running: FuturesUnordered<Job>,
     /// How the requests that are looked through are told to end, and whether they are stored.
     signals: Vec<(Signal, bool)>,
     /// Ends all of them.
@@ -56,8 +54,8 @@ pub(super) struct BisectionQueue {
 
 /// Tells a search to end before all is found out.
 #[derive(Clone, Debug)]
-pub(super) struct Signal {
-    pub(super) end: CancellationToken,
+pub(crate) struct Signal {
+    pub(crate) end: CancellationToken,
     /// Whether it is settled with what is known by then.
     explains: Arc<AtomicBool>,
 }
@@ -71,7 +69,7 @@ struct Patience {
 }
 
 impl BisectionQueue {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             waiting: VecDeque::new(),
             unexplained: VecDeque::new(),
@@ -88,24 +86,24 @@ impl BisectionQueue {
     }
 
     /// Holds a request.
-    pub(super) fn hold(&mut self, outgoing: Outgoing) {
+    pub(crate) fn hold(&mut self, outgoing: Outgoing) {
         self.bytes += outgoing.gathered.stored_bytes();
         self.waiting.push_back(outgoing);
     }
 
     /// A request is no longer looked through.
-    pub(super) fn ended(&mut self, outgoing: &Outgoing) {
+    pub(crate) fn ended(&mut self, outgoing: &Outgoing) {
         self.bytes -= outgoing.gathered.stored_bytes();
         self.signals.retain(|(signal, _)| !signal.is_of(outgoing));
     }
 
     /// Whether there is room for more.
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
     /// Begins to look through what waits, as far as its order allows it.
-    pub(super) fn start(&mut self, lane: &Arc<QueueConsumer>, order: &Order) {
+    pub(crate) fn start(&mut self, lane: &Arc<QueueConsumer>, order: &Order) {
         while self.running.len() < AT_ONCE {
             let may_go = |outgoing: &Outgoing| outgoing.is_first(order);
             let Some(next) = self.waiting.iter().position(may_go) else {
@@ -129,7 +127,7 @@ impl BisectionQueue {
     }
 
     /// Until when others wait, if some do, for what is only to be found out.
-    pub(super) fn patience(&mut self, is_blocked: bool) -> Option<Instant> {
+    pub(crate) fn patience(&mut self, is_blocked: bool) -> Option<Instant> {
         let goes_on =
             |(signal, is_stored): &(Signal, bool)| *is_stored && !signal.end.is_cancelled();
         let is_stored = self.signals.iter().any(goes_on) || self.waiting.iter().any(is_stored);
@@ -137,13 +135,13 @@ impl BisectionQueue {
     }
 
     /// Holds a request that is stored until others have told what of it was refused.
-    pub(super) fn explain_later(&mut self, outgoing: Outgoing) {
+    pub(crate) fn explain_later(&mut self, outgoing: Outgoing) {
         self.bytes += outgoing.gathered.stored_bytes();
         self.unexplained.push_back((Instant::now(), outgoing));
     }
 
     /// Settles what is stored with what is known, when no more is to be expected.
-    pub(super) fn explain(&mut self, lane: &Arc<QueueConsumer>, is_idle: bool) {
+    pub(crate) fn explain(&mut self, lane: &Arc<QueueConsumer>, is_idle: bool) {
         let is_idle = is_idle && self.running.is_empty() && self.waiting.is_empty();
         let is_due = |(since, _): &mut (Instant, Outgoing)| {
             is_idle || since.elapsed() >= EXPLAIN_MAX || self.bytes >= BYTES_MAX / 2
@@ -154,7 +152,7 @@ impl BisectionQueue {
     }
 
     /// Ends the searches in what is stored, because others wait for them.
-    pub(super) fn hurry(&mut self, lane: &Arc<QueueConsumer>) {
+    pub(crate) fn hurry(&mut self, lane: &Arc<QueueConsumer>) {
         while let Some(next) = self.waiting.iter().position(is_stored)
             && let Some(outgoing) = self.waiting.remove(next)
         {
@@ -167,7 +165,7 @@ impl BisectionQueue {
     }
 
     /// Ends everything, and notes how far it had come.
-    pub(super) fn end(&mut self, lane: &Arc<QueueConsumer>, course: &mut RetryState) {
+    pub(crate) fn end(&mut self, lane: &Arc<QueueConsumer>, course: &mut RetryState) {
         self.end.cancel();
         for (_, outgoing) in self.unexplained.drain(..) {
             self.running.push(lane.job(outgoing, Way::Explained));
@@ -190,7 +188,7 @@ fn is_stored(outgoing: &Outgoing) -> bool {
 
 impl Signal {
     /// Whether the search ends for good with what is known.
-    pub(super) fn explains(&self) -> bool {
+    pub(crate) fn explains(&self) -> bool {
         self.explains.load(Ordering::Relaxed)
     }
 

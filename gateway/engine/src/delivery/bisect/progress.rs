@@ -1,6 +1,6 @@
 //! How far a request has come: what of it is still to be sent, in which pieces, and what was lost.
 //!
-//! Pieces are ranges of the request's items, in the order of its [`Layout`] once it has one, so that all of this is
+//! Pieces are ranges of the request's items, in the order of its [`ItemOrder`] once it has one, so that all of this is
 //! kept while the bodies are forgotten, and a later attempt goes on where the one before ended.
 //!
 //! What is refused is cut in two again and again, until only the items are left that are refused by themselves.
@@ -12,12 +12,13 @@ use std::{borrow::Cow, collections::VecDeque, num::NonZeroU64, ops::Range, sync:
 use tokio::time::Instant;
 
 use super::{
-    Refused,
-    classify::refusals::Fault,
-    layout::{Layout, SplitBoundary},
-    suspects::RecentlyRejected,
+    item_order::{ItemOrder, SplitBoundary},
+    recently_rejected::RecentlyRejected,
 };
-use crate::ledger::DEAD_LETTERED;
+use crate::{
+    delivery::{Refused, classify::refusals::Fault},
+    ledger::DEAD_LETTERED,
+};
 
 /// How often a backend has to take other data and then fail over this again, before this is refused
 /// for good: one failure may be a coincidence.
@@ -31,22 +32,22 @@ const USUAL: u64 = 64;
 
 /// What a later attempt needs to go on and not start over.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// The last record in the request.
-    pub(super) last: Option<wal::Position>,
+    pub(crate) last: Option<wal::Position>,
     /// When the first attempt was made.
-    pub(super) since: Option<Instant>,
+    pub(crate) since: Option<Instant>,
     /// Whether the backend may have some of it from before this process, or this configuration.
-    pub(super) attempted: bool,
+    pub(crate) attempted: bool,
     /// Bytes that a piece may have, once the backend said that it is too large.
-    pub(super) bytes_max: Option<NonZeroU64>,
+    pub(crate) bytes_max: Option<NonZeroU64>,
     /// The order of the items, once something was refused.
-    pub(super) layout: Option<Arc<Layout>>,
+    pub(crate) layout: Option<Arc<ItemOrder>>,
     /// What is to be sent, in order; none before the first attempt.
     left: Option<VecDeque<SubRequest>>,
     losses: Vec<Loss>,
     /// What the backend said that refused all of it and cited a rule.
-    pub(super) cited: Option<Arc<Refused>>,
+    pub(crate) cited: Option<Arc<Refused>>,
     /// Items that were refused by the backend's count.
     rejected: u64,
     /// Items that were judged lately in the search for bad ones, and how many of them were bad.
@@ -58,51 +59,51 @@ pub(super) struct Progress {
 
 /// Items that go in one piece.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SubRequest {
-    pub(super) places: Range<u64>,
+pub(crate) struct SubRequest {
+    pub(crate) places: Range<u64>,
     /// Whether something in it is refused for sure.
-    pub(super) bad: bool,
+    pub(crate) bad: bool,
     /// Whether the backend may have some of it already.
-    pub(super) repeated: bool,
+    pub(crate) repeated: bool,
     /// Whether it goes beside the lane, which does not wait for it.
-    pub(super) aside: bool,
+    pub(crate) aside: bool,
     /// Whether it is of origins whose items were refused lately.
-    pub(super) apart: bool,
+    pub(crate) apart: bool,
     /// How something in it was refused.
-    pub(super) refused: Option<Arc<Refused>>,
+    pub(crate) refused: Option<Arc<Refused>>,
     /// Whether the backend has stored what is good in it, so that it is only to be found out what that is.
-    pub(super) stored: bool,
+    pub(crate) stored: bool,
     /// Whether it is of samples that are older than others in the request, and asked about as they are.
-    pub(super) late: bool,
+    pub(crate) late: bool,
     /// The end of the piece behind it, which is bad if this one is taken.
     tells: Option<u64>,
     /// Where the piece begins that was refused first.
     part: u64,
     /// How often in a row the backend has said "not now".
-    pub(super) setbacks: u32,
+    pub(crate) setbacks: u32,
 }
 
 /// Items that the destination will not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Loss {
-    pub(super) places: Range<u64>,
+pub(crate) struct Loss {
+    pub(crate) places: Range<u64>,
     /// Why, as it is counted.
-    pub(super) reason: &'static str,
+    pub(crate) reason: &'static str,
     /// The backend's words, if it refused these very items for good: they become a dead letter.
-    pub(super) words: Option<String>,
+    pub(crate) words: Option<String>,
 }
 
 impl Progress {
     /// Takes out the next piece of a request that has so many items. None when all is done, or what is left goes
     /// beside the lane.
-    pub(super) fn next(&mut self, items: u64) -> Option<SubRequest> {
+    pub(crate) fn next(&mut self, items: u64) -> Option<SubRequest> {
         let whole = || VecDeque::from([SubRequest::new(0..items)]);
         let left = self.left.get_or_insert_with(whole);
         left.pop_front_if(|piece| !piece.aside)
     }
 
     /// Takes out the next piece that goes beside the lane, and may go at the same time as these.
-    pub(super) fn next_aside(&mut self, under_way: &[SubRequest]) -> Option<SubRequest> {
+    pub(crate) fn next_aside(&mut self, under_way: &[SubRequest]) -> Option<SubRequest> {
         let layout = self.layout.clone()?;
         loop {
             let left = self.left.as_mut()?;
@@ -145,19 +146,19 @@ impl Progress {
     }
 
     /// Whether nothing is left to be sent.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.left.as_ref().is_some_and(VecDeque::is_empty)
     }
 
     /// Whether all that is left goes beside the lane.
-    pub(super) fn is_aside(&self) -> bool {
+    pub(crate) fn is_aside(&self) -> bool {
         self.left
             .as_ref()
             .is_some_and(|left| !left.is_empty() && left.iter().all(|piece| piece.aside))
     }
 
     /// The items in these places.
-    pub(super) fn items(&self, places: &Range<u64>) -> Vec<u64> {
+    pub(crate) fn items(&self, places: &Range<u64>) -> Vec<u64> {
         match &self.layout {
             Some(layout) => layout.items(places),
             None => places.clone().collect(),
@@ -165,30 +166,30 @@ impl Progress {
     }
 
     /// The places that are left, of what goes apart or of the rest.
-    pub(super) fn places_left(&self, apart: bool) -> impl Iterator<Item = &Range<u64>> {
+    pub(crate) fn places_left(&self, apart: bool) -> impl Iterator<Item = &Range<u64>> {
         let left = self.left.iter().flatten();
         left.filter(move |piece| piece.apart == apart)
             .map(|piece| &piece.places)
     }
 
     /// Whether the backend has stored what is good in all that is left, but for what goes apart.
-    pub(super) fn is_stored(&self) -> bool {
+    pub(crate) fn is_stored(&self) -> bool {
         let mut left = self.left.iter().flatten().filter(|piece| !piece.apart);
         left.clone().next().is_some() && left.all(|piece| piece.stored)
     }
 
     /// Items that are left.
-    pub(super) fn items_left(&self) -> u64 {
+    pub(crate) fn items_left(&self) -> u64 {
         self.left.iter().flatten().map(SubRequest::items).sum()
     }
 
     /// Forgets in which order it was to be sent.
-    pub(super) fn begin_anew(&mut self) {
+    pub(crate) fn begin_anew(&mut self) {
         (self.left, self.layout) = (None, None);
     }
 
     /// Sends what stands behind the others from this place on by itself.
-    pub(super) fn set_apart(&mut self, layout: Layout, items: u64, begins: u64) {
+    pub(crate) fn set_apart(&mut self, layout: ItemOrder, items: u64, begins: u64) {
         let apart = SubRequest {
             aside: true,
             apart: true,
@@ -200,7 +201,7 @@ impl Progress {
     }
 
     /// The backend has a piece.
-    pub(super) fn delivered(&mut self, piece: &SubRequest) {
+    pub(crate) fn delivered(&mut self, piece: &SubRequest) {
         self.note(piece, 0);
         let Some(end) = piece.tells else { return };
         let behind = piece.places.end..end;
@@ -211,13 +212,13 @@ impl Progress {
     }
 
     /// The backend has a piece but for some items; it does not say which, so they are counted at its end.
-    pub(super) fn partly(&mut self, piece: &SubRequest, rejected: u64, reason: &'static str) {
+    pub(crate) fn partly(&mut self, piece: &SubRequest, rejected: u64, reason: &'static str) {
         let Range { start, end } = piece.places;
         self.lose(end - rejected.min(end - start)..end, reason, None);
     }
 
     /// A piece will never arrive.
-    pub(super) fn lost(&mut self, piece: &SubRequest, reason: &'static str, words: Option<String>) {
+    pub(crate) fn lost(&mut self, piece: &SubRequest, reason: &'static str, words: Option<String>) {
         self.note(piece, piece.items());
         self.lose(piece.places.clone(), reason, words);
     }
@@ -233,7 +234,7 @@ impl Progress {
     }
 
     /// The backend does not take a piece now. Gives how often in a row that was so.
-    pub(super) fn came_back(&mut self, mut piece: SubRequest) -> u32 {
+    pub(crate) fn came_back(&mut self, mut piece: SubRequest) -> u32 {
         piece.setbacks = piece.setbacks.saturating_add(1);
         let setbacks = piece.setbacks;
         self.put_back(piece);
@@ -241,7 +242,7 @@ impl Progress {
     }
 
     /// Puts a piece back to its place.
-    pub(super) fn put_back(&mut self, piece: SubRequest) {
+    pub(crate) fn put_back(&mut self, piece: SubRequest) {
         let left = self.left.get_or_insert_default();
         let place = left.partition_point(|other| other.places.start < piece.places.start);
         left.insert(place, piece);
@@ -249,7 +250,7 @@ impl Progress {
 
     /// Something in a piece was refused, and nobody knows what: that is found out beside the lane. What stands
     /// behind it does not overtake it.
-    pub(super) fn look_through(&mut self, piece: SubRequest, refused: &Arc<Refused>) {
+    pub(crate) fn look_through(&mut self, piece: SubRequest, refused: &Arc<Refused>) {
         let part = match piece.refused {
             Some(_) => piece.part,
             None => piece.places.start,
@@ -266,19 +267,19 @@ impl Progress {
     }
 
     /// What is left goes beside the lane, so that nothing overtakes what stands before it.
-    pub(super) fn hold_back(&mut self) {
+    pub(crate) fn hold_back(&mut self) {
         for piece in self.left.iter_mut().flatten() {
             piece.aside = true;
         }
     }
 
     /// The backend has counted how many items it refused of a piece.
-    pub(super) fn count(&mut self, rejected: u64) {
+    pub(crate) fn count(&mut self, rejected: u64) {
         self.rejected += rejected;
     }
 
     /// What was refused by the backend's count, and was not found, is lost all the same.
-    pub(super) fn balance(&mut self, items: u64) {
+    pub(crate) fn balance(&mut self, items: u64) {
         let lost: u64 = self
             .losses
             .iter()
@@ -300,13 +301,13 @@ impl Progress {
     }
 
     /// The backend has taken other requests since it failed over this one.
-    pub(super) fn prove(&mut self) {
+    pub(crate) fn prove(&mut self) {
         self.proofs = self.proofs.saturating_add(1);
     }
 
     /// Whether it was proved often enough since the last time that the backend takes other data. A
     /// proof counts once, so a backend that goes away in the middle of a search costs nothing.
-    pub(super) fn is_proved(&mut self) -> bool {
+    pub(crate) fn is_proved(&mut self) -> bool {
         let is_proved = self.proofs >= PROOFS;
         if is_proved {
             self.proofs = 0;
@@ -315,7 +316,7 @@ impl Progress {
     }
 
     /// Nothing that is left of a request with so many items will arrive.
-    pub(super) fn give_up(&mut self, items: u64, reason: &'static str) {
+    pub(crate) fn give_up(&mut self, items: u64, reason: &'static str) {
         let whole = || VecDeque::from([SubRequest::new(0..items)]);
         for piece in std::mem::take(self.left.get_or_insert_with(whole)) {
             self.lose(piece.places, reason, None);
@@ -324,7 +325,7 @@ impl Progress {
 
     /// Ends a search in what the backend has stored, because others wait for it: refused is what is known to be,
     /// and in each piece of which no more is known than that something was, one item.
-    pub(super) fn explain(&mut self, suspects: &RecentlyRejected) {
+    pub(crate) fn explain(&mut self, suspects: &RecentlyRejected) {
         let Some(layout) = self.layout.clone() else {
             return;
         };
@@ -356,7 +357,7 @@ impl Progress {
     }
 
     /// Cuts a piece in two, to find out which of them is refused.
-    pub(super) fn halve(&mut self, piece: SubRequest, at: u64) {
+    pub(crate) fn halve(&mut self, piece: SubRequest, at: u64) {
         let half = |places| SubRequest {
             places,
             bad: false,
@@ -373,7 +374,7 @@ impl Progress {
     }
 
     /// Cuts a piece in these places, because it is too large.
-    pub(super) fn cut(&mut self, piece: &SubRequest, at: &[u64]) {
+    pub(crate) fn cut(&mut self, piece: &SubRequest, at: &[u64]) {
         let mut start = piece.places.start;
         for end in at.iter().copied().chain([piece.places.end]) {
             let places = start..end;
@@ -389,19 +390,19 @@ impl Progress {
     }
 
     /// What was lost.
-    pub(super) fn losses(&self) -> &[Loss] {
+    pub(crate) fn losses(&self) -> &[Loss] {
         &self.losses
     }
 
     /// Gives the dead letters up as well: there is no room for them.
-    pub(super) fn forget_letters(&mut self) {
+    pub(crate) fn forget_letters(&mut self) {
         for loss in &mut self.losses {
             loss.words = None;
         }
     }
 
     /// Notes that items will not arrive.
-    pub(super) fn lose(&mut self, places: Range<u64>, reason: &'static str, words: Option<String>) {
+    pub(crate) fn lose(&mut self, places: Range<u64>, reason: &'static str, words: Option<String>) {
         if places.is_empty() {
             return;
         }
@@ -437,19 +438,19 @@ impl SubRequest {
     }
 
     /// Whether it was refused because the backend has it, or something later, which is no loss.
-    pub(super) fn is_repetition(&self) -> bool {
+    pub(crate) fn is_repetition(&self) -> bool {
         let is_stale = |refused: &Arc<Refused>| refused.fault == Fault::Stale;
         self.repeated && self.refused.as_ref().is_some_and(is_stale)
     }
 
     /// Items in it.
-    pub(super) fn items(&self) -> u64 {
+    pub(crate) fn items(&self) -> u64 {
         self.places.end - self.places.start
     }
 
     /// Between what it may be cut. A series of which the newest sample is refused by its time, or by a limit, is
     /// refused as a whole.
-    pub(super) fn least(&self) -> SplitBoundary {
+    pub(crate) fn least(&self) -> SplitBoundary {
         let by_item = |refused: &Arc<Refused>| refused.fault == Fault::Item;
         match self.stored && !self.late && !self.refused.as_ref().is_some_and(by_item) {
             true => SplitBoundary::Origin,
@@ -460,7 +461,7 @@ impl SubRequest {
 
 impl Loss {
     /// What became of the items, as it is counted in the queue's account.
-    pub(super) fn outcome(&self) -> Cow<'static, str> {
+    pub(crate) fn outcome(&self) -> Cow<'static, str> {
         match self.words {
             Some(_) => format!("{DEAD_LETTERED}{}", self.reason).into(),
             None => self.reason.into(),
@@ -470,7 +471,7 @@ impl Loss {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::layout::Run, *};
+    use super::{super::item_order::Run, *};
 
     /// What is sent, and what is lost, by a judge of items.
     fn look_through(items: u64, bad: &[u64]) -> (Vec<Range<u64>>, Vec<Range<u64>>) {
@@ -483,7 +484,7 @@ mod tests {
         let mut progress = Progress::default();
         let mut sent = Vec::new();
         let whole = progress.next(items).unwrap();
-        progress.layout = Some(Arc::new(Layout::new([vec![run]], false)));
+        progress.layout = Some(Arc::new(ItemOrder::new([vec![run]], false)));
         let mut judge = |progress: &mut Progress, piece: SubRequest| {
             sent.push(piece.places.clone());
             match bad.iter().any(|item| piece.places.contains(item)) {

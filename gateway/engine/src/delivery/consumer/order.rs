@@ -5,23 +5,22 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::form::Form;
-use crate::batch::Frame;
+use crate::{batch::Frame, delivery::payload_format::PayloadFormat};
 
 /// The requests under way, by where they begin and what is in them.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(crate) struct Order {
     busy: Vec<(wal::Position, Contents)>,
 }
 
 /// What is in a request that must arrive in order, as numbers. A request is looked through when there is
 /// another one under way, and not before: mostly there is none.
 #[derive(Clone, Debug)]
-pub(super) struct Contents(Arc<Inner>);
+pub(crate) struct Contents(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    form: Form,
+    form: PayloadFormat,
     frames: Vec<Frame>,
     /// Sorted.
     numbers: OnceLock<Vec<u64>>,
@@ -29,23 +28,23 @@ struct Inner {
 
 impl Order {
     /// Whether nothing of this is under way.
-    pub(super) fn is_free(&self, contents: &Contents) -> bool {
+    pub(crate) fn is_free(&self, contents: &Contents) -> bool {
         !self.busy.iter().any(|(_, busy)| busy.meets(contents))
     }
 
     /// Whether nothing of this is under way that came before the request that begins here.
-    pub(super) fn is_first(&self, position: wal::Position, contents: &Contents) -> bool {
+    pub(crate) fn is_first(&self, position: wal::Position, contents: &Contents) -> bool {
         let mut before = self.busy.iter().filter(|(other, _)| *other < position);
         !before.any(|(_, busy)| busy.meets(contents))
     }
 
     /// This is under way from now on, in the request that begins here.
-    pub(super) fn enter(&mut self, position: wal::Position, contents: &Contents) {
+    pub(crate) fn enter(&mut self, position: wal::Position, contents: &Contents) {
         self.busy.push((position, contents.clone()));
     }
 
     /// This has arrived, or came back.
-    pub(super) fn leave(&mut self, contents: &Contents) {
+    pub(crate) fn leave(&mut self, contents: &Contents) {
         self.busy
             .retain(|(_, busy)| !Arc::ptr_eq(&busy.0, &contents.0));
     }
@@ -53,7 +52,7 @@ impl Order {
 
 impl Contents {
     /// What is in the request that these are put together to.
-    pub(super) fn new(form: Form, frames: Vec<Frame>) -> Self {
+    pub(crate) fn new(form: PayloadFormat, frames: Vec<Frame>) -> Self {
         let numbers = OnceLock::new();
         Self(Arc::new(Inner {
             form,
@@ -63,7 +62,7 @@ impl Contents {
     }
 
     /// What is in it, where that is known already.
-    pub(super) fn known(form: Form, numbers: impl IntoIterator<Item = u64>) -> Self {
+    pub(crate) fn known(form: PayloadFormat, numbers: impl IntoIterator<Item = u64>) -> Self {
         let mut numbers: Vec<u64> = numbers.into_iter().collect();
         numbers.sort_unstable();
         numbers.dedup();
@@ -109,7 +108,7 @@ mod tests {
     use super::*;
     use crate::batch::Codec;
 
-    fn contents(form: Form, streams: &[&str]) -> Contents {
+    fn contents(form: PayloadFormat, streams: &[&str]) -> Contents {
         let frames = streams.iter().map(|stream| {
             let mut writer = Writer::default();
             writer.entry(1, "line", std::iter::empty());
@@ -130,7 +129,7 @@ mod tests {
 
     #[test]
     fn what_has_nothing_in_common_may_be_under_way_at_once() {
-        let of = |streams| contents(Form::Loki, streams);
+        let of = |streams| contents(PayloadFormat::Loki, streams);
         let mut order = Order::default();
         let first = of(&["{a}", "{b}", "{b}"]);
         order.enter(at(1), &first);
@@ -147,7 +146,7 @@ mod tests {
 
     #[test]
     fn where_order_is_of_no_importance_all_may_be_under_way() {
-        let form = Form::Otlp(Signal::Logs);
+        let form = PayloadFormat::Otlp(Signal::Logs);
         let mut order = Order::default();
         order.enter(at(1), &contents(form, &["{a}"]));
         assert!(order.is_free(&contents(form, &["{a}"])));

@@ -1,5 +1,7 @@
 //! A dead letter: what a destination refused for good, with why, as a record of the log and back.
 
+pub(super) mod store;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;

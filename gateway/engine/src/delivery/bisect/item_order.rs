@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::HashMap, ops::Range};
 
 /// How much speaks for a cut between two items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SplitBoundary {
+pub(crate) enum SplitBoundary {
     /// They have everything in common.
     Item,
     /// They are of two scopes.
@@ -22,17 +22,17 @@ pub(super) enum SplitBoundary {
 
 /// Items behind each other that have one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(crate) struct Run {
     /// The same for the same resource, series or stream.
-    pub(super) identity: u64,
-    pub(super) items: u64,
+    pub(crate) identity: u64,
+    pub(crate) items: u64,
     /// What speaks for a cut before it.
-    pub(super) joint: SplitBoundary,
+    pub(crate) joint: SplitBoundary,
 }
 
 /// The order in which the items of a request are looked through. A place is where an item stands in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Layout {
+pub(crate) struct ItemOrder {
     /// The item at each place.
     items: Vec<u32>,
     /// The run that each item is in.
@@ -52,9 +52,9 @@ struct Placed {
     first: u32,
 }
 
-impl Layout {
+impl ItemOrder {
     /// The items of these records as they are.
-    pub(super) fn new(records: impl IntoIterator<Item = Vec<Run>>, by_series: bool) -> Self {
+    pub(crate) fn new(records: impl IntoIterator<Item = Vec<Run>>, by_series: bool) -> Self {
         let (mut runs, mut runs_of) = (Vec::new(), Vec::new());
         let mut firsts = HashMap::new();
         for (record, found) in records.into_iter().enumerate() {
@@ -79,7 +79,7 @@ impl Layout {
     }
 
     /// Puts the items in these places in order: those that are apart behind the others. Gives where they begin.
-    pub(super) fn arrange(&mut self, places: &Range<u64>, apart: impl Fn(u64, u64) -> bool) -> u64 {
+    pub(crate) fn arrange(&mut self, places: &Range<u64>, apart: impl Fn(u64, u64) -> bool) -> u64 {
         let is_apart = |item: u32| apart(u64::from(item), self.run(item).identity);
         let mut keyed: Vec<(bool, u32, u32)> = self.items[range(places)]
             .iter()
@@ -102,7 +102,7 @@ impl Layout {
 
     /// Where to cut these places in two: between what has least in common, as near to the middle as may be. None
     /// if they cannot be cut between two that have no more than this in common.
-    pub(super) fn middle(&self, places: &Range<u64>, least: SplitBoundary) -> Option<u64> {
+    pub(crate) fn middle(&self, places: &Range<u64>, least: SplitBoundary) -> Option<u64> {
         let middle = places.start + (places.end - places.start) / 2;
         (places.start + 1..places.end)
             .map(|place| (self.joint(place), Reverse(place.abs_diff(middle)), place))
@@ -112,7 +112,7 @@ impl Layout {
     }
 
     /// The items in these places, in their own order.
-    pub(super) fn items(&self, places: &Range<u64>) -> Vec<u64> {
+    pub(crate) fn items(&self, places: &Range<u64>) -> Vec<u64> {
         let mut items: Vec<u64> = self.items[range(places)]
             .iter()
             .map(|item| u64::from(*item))
@@ -122,7 +122,7 @@ impl Layout {
     }
 
     /// The last item of each series in these places, in their own order.
-    pub(super) fn newest(&self, places: &Range<u64>) -> Vec<u64> {
+    pub(crate) fn newest(&self, places: &Range<u64>) -> Vec<u64> {
         let is_last =
             |place: &u64| *place + 1 == places.end || self.joint(*place + 1) > SplitBoundary::Item;
         let newest = places.clone().filter(is_last);
@@ -134,13 +134,13 @@ impl Layout {
     }
 
     /// The identity of each item in these places.
-    pub(super) fn origins(&self, places: &Range<u64>) -> impl Iterator<Item = u64> {
+    pub(crate) fn origins(&self, places: &Range<u64>) -> impl Iterator<Item = u64> {
         let items = self.items[range(places)].iter();
         items.map(|item| self.run(*item).identity)
     }
 
     /// Whether two parts of the request end and begin with the same series, so that they must not go at once.
-    pub(super) fn share_series(&self, one: &Range<u64>, other: &Range<u64>) -> bool {
+    pub(crate) fn share_series(&self, one: &Range<u64>, other: &Range<u64>) -> bool {
         let (first, second) = if one.start < other.start {
             (one, other)
         } else {
@@ -151,7 +151,7 @@ impl Layout {
     }
 
     /// Whether the items of each series stand together.
-    pub(super) fn is_by_series(&self) -> bool {
+    pub(crate) fn is_by_series(&self) -> bool {
         self.by_series
     }
 
@@ -218,7 +218,7 @@ mod tests {
                 });
                 runs.collect()
             });
-            let layout = Layout::new(records.collect::<Vec<_>>(), false);
+            let layout = ItemOrder::new(records.collect::<Vec<_>>(), false);
             let places = 0..layout.items.len() as u64;
             assert_eq!(layout.middle(&places, SplitBoundary::Item), expected);
         }
@@ -232,7 +232,7 @@ mod tests {
                 .map(|series| run(series, 1, SplitBoundary::Origin))
                 .collect()
         };
-        let mut layout = Layout::new([scrape(), scrape()], true);
+        let mut layout = ItemOrder::new([scrape(), scrape()], true);
         let all = 0..6;
         let begins = layout.arrange(&all, |_, identity| identity == 2);
         assert_eq!(begins, 4);

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 16;
 
 /// The pace at which a destination is asked about what it refused.
 #[derive(Debug)]
-pub(super) struct BisectionRateLimiter {
+pub(crate) struct BisectionRateLimiter {
     places: Semaphore,
     /// When the next request may go.
     next: Mutex<Instant>,
@@ -37,7 +37,7 @@ impl Default for BisectionRateLimiter {
 
 impl BisectionRateLimiter {
     /// Waits for the turn of a request, which lasts for as long as this is held.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         // Closed only when the process ends.
         let permit = self.places.acquire().await.ok();
         let turn = {

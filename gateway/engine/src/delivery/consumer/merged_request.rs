@@ -9,21 +9,25 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{
-    form::Form,
-    layout::{Layout, Run, SplitBoundary},
-    named::Rules,
-    order::Contents,
-    progress::Progress,
-    record::{self, Stored},
+use super::order::Contents;
+use crate::{
+    batch::{Codec, CodecError, Frame, Merging, offload},
+    delivery::{
+        bisect::{
+            error_parser::Rules,
+            item_order::{ItemOrder, Run, SplitBoundary},
+            progress::Progress,
+        },
+        payload_format::PayloadFormat,
+        record::{self, Stored},
+    },
 };
-use crate::batch::{Codec, CodecError, Frame, Merging, offload};
 
 /// Neighbouring records on their way into one request.
 #[derive(Debug)]
-pub(super) struct MergedRequest {
-    pub(super) form: Form,
-    pub(super) entries: Vec<(wal::Position, u64)>,
+pub(crate) struct MergedRequest {
+    pub(crate) form: PayloadFormat,
+    pub(crate) entries: Vec<(wal::Position, u64)>,
     records: Vec<Stored>,
     items: u64,
     plain_bytes: u64,
@@ -32,7 +36,11 @@ pub(super) struct MergedRequest {
 
 impl MergedRequest {
     /// Starts with a record. Others are added as long as there are no more bytes than this.
-    pub(super) fn new(form: Form, bytes_max: u64, entry: &wal::Entry) -> Result<Self, String> {
+    pub(crate) fn new(
+        form: PayloadFormat,
+        bytes_max: u64,
+        entry: &wal::Entry,
+    ) -> Result<Self, String> {
         let stored = record::decode(&entry.record)?;
         let (items, plain_bytes) = (stored.items, stored.frame.plain_length);
         let entries = vec![(entry.position, items)];
@@ -47,34 +55,34 @@ impl MergedRequest {
     }
 
     /// What must arrive in order, of what is in it.
-    pub(super) fn contents(&self) -> Contents {
+    pub(crate) fn contents(&self) -> Contents {
         let frames = self.records.iter().map(|record| record.frame.clone());
         Contents::new(self.form, frames.collect())
     }
 
     /// Items in all records.
-    pub(super) fn items(&self) -> u64 {
+    pub(crate) fn items(&self) -> u64 {
         self.items
     }
 
     /// Bytes of all records, without compression.
-    pub(super) fn plain_bytes(&self) -> u64 {
+    pub(crate) fn plain_bytes(&self) -> u64 {
         self.plain_bytes
     }
 
     /// Bytes of all records, as stored.
-    pub(super) fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         let bytes = self.records.iter().map(|record| record.frame.bytes.len());
         bytes.sum::<usize>() as u64
     }
 
     /// The first record, whose wishes count for all.
-    pub(super) fn first(&self) -> &Stored {
+    pub(crate) fn first(&self) -> &Stored {
         &self.records[0]
     }
 
     /// Whether the request should not wait for more, which goes in a codec.
-    pub(super) fn is_full(&self, codec: Codec, fallback: Option<Merging>) -> bool {
+    pub(crate) fn is_full(&self, codec: Codec, fallback: Option<Merging>) -> bool {
         let first = self.first();
         let is_enough = match first.merging.or(fallback) {
             Some(merging) => self.items >= merging.items,
@@ -84,7 +92,7 @@ impl MergedRequest {
     }
 
     /// Adds the next record if it may go into the same request.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         entry: &wal::Entry,
         codec: Codec,
@@ -112,7 +120,7 @@ impl MergedRequest {
     ///
     /// # Errors
     /// As [`record::decode`].
-    pub(super) fn append(&mut self, entry: &wal::Entry) -> Result<(), String> {
+    pub(crate) fn append(&mut self, entry: &wal::Entry) -> Result<(), String> {
         let next = record::decode(&entry.record)?;
         self.push(entry, next);
         Ok(())
@@ -135,7 +143,7 @@ impl MergedRequest {
     }
 
     /// The body of some of the items.
-    pub(super) fn body(&self, items: &Range<u64>) -> Result<Bytes, CodecError> {
+    pub(crate) fn body(&self, items: &Range<u64>) -> Result<Bytes, CodecError> {
         match *items == (0..self.items) {
             true => self.plain(),
             false => self.select(&items.clone().collect::<Vec<_>>()),
@@ -143,7 +151,7 @@ impl MergedRequest {
     }
 
     /// The body of these items, which are in order.
-    pub(super) fn select(&self, items: &[u64]) -> Result<Bytes, CodecError> {
+    pub(crate) fn select(&self, items: &[u64]) -> Result<Bytes, CodecError> {
         let mut bodies = Vec::new();
         for (record, span) in self.spans() {
             let own = within(items, &span);
@@ -161,7 +169,7 @@ impl MergedRequest {
     }
 
     /// These items in a codec.
-    pub(super) async fn frame_with(
+    pub(crate) async fn frame_with(
         &self,
         items: &[u64],
         codec: Codec,
@@ -176,7 +184,7 @@ impl MergedRequest {
 
     /// The body of some of the items in a codec; of a whole record, the very frame that it holds if
     /// that is in the codec.
-    pub(super) async fn frame_of(
+    pub(crate) async fn frame_of(
         &self,
         items: &Range<u64>,
         codec: Codec,
@@ -193,7 +201,7 @@ impl MergedRequest {
     }
 
     /// Who is in it. What cannot be read is of nobody.
-    pub(super) fn layout(&self) -> Layout {
+    pub(crate) fn layout(&self) -> ItemOrder {
         let runs = |record: &Stored| {
             let runs = record.plain().map(|plain| self.form.runs(&plain));
             let is_whole = |runs: &Vec<Run>| {
@@ -208,11 +216,11 @@ impl MergedRequest {
                 }]
             })
         };
-        Layout::new(self.records.iter().map(runs), self.form.has_series())
+        ItemOrder::new(self.records.iter().map(runs), self.form.has_series())
     }
 
     /// The items of which a backend's words speak.
-    pub(super) fn named(&self, words: &str) -> HashSet<u64> {
+    pub(crate) fn named(&self, words: &str) -> HashSet<u64> {
         let rules = Rules::read(self.form, words);
         let mut named = HashSet::new();
         if rules.is_empty() {
@@ -228,7 +236,7 @@ impl MergedRequest {
 
     /// The items that are older than one before them of the same series, or differ from it and are of the same time:
     /// most backends refuse these.
-    pub(super) fn late(&self) -> HashSet<u64> {
+    pub(crate) fn late(&self) -> HashSet<u64> {
         let (mut late, mut newest) = (HashSet::new(), HashMap::new());
         for (record, span) in self.spans() {
             let Ok(plain) = record.plain() else { continue };
@@ -245,7 +253,7 @@ impl MergedRequest {
     }
 
     /// What became of the items of each record, if not all of them were delivered.
-    pub(super) fn outcomes(&self, progress: &Progress) -> Vec<Vec<(String, u64)>> {
+    pub(crate) fn outcomes(&self, progress: &Progress) -> Vec<Vec<(String, u64)>> {
         let mut outcomes: Vec<Vec<(String, u64)>> = vec![Vec::new(); self.records.len()];
         let ends: Vec<u64> = self.spans().map(|(_, span)| span.end).collect();
         for loss in progress.losses() {
@@ -262,7 +270,7 @@ impl MergedRequest {
     }
 
     /// The bodies of all records but the last, and that, if behind each other they are the request without compression.
-    pub(super) fn parts(&self) -> Option<(Vec<Bytes>, Frame)> {
+    pub(crate) fn parts(&self) -> Option<(Vec<Bytes>, Frame)> {
         let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
         let (last, others) = self.records.split_last()?;
         let others = others.iter().map(|record| record.frame.bytes.clone());
@@ -288,7 +296,7 @@ impl MergedRequest {
     }
 
     /// Where to cut some of the items so that no piece has more bytes, as far as that is possible.
-    pub(super) fn joints(
+    pub(crate) fn joints(
         &self,
         items: &Range<u64>,
         body: &Bytes,
@@ -299,7 +307,7 @@ impl MergedRequest {
     }
 
     /// The records, and which items of the request are theirs.
-    pub(super) fn spans(&self) -> impl Iterator<Item = (&Stored, Range<u64>)> {
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (&Stored, Range<u64>)> {
         let mut start = 0;
         self.records.iter().map(move |record| {
             let span = start..start + record.items;
@@ -309,25 +317,25 @@ impl MergedRequest {
     }
 
     /// Where the first record is.
-    pub(super) fn first_position(&self) -> wal::Position {
+    pub(crate) fn first_position(&self) -> wal::Position {
         self.entries[0].0
     }
 
     /// Where the last record is.
-    pub(super) fn last(&self) -> wal::Position {
+    pub(crate) fn last(&self) -> wal::Position {
         self.entries[self.entries.len() - 1].0
     }
 }
 
 /// Those of some items, which are in order, that are in a range.
-pub(super) fn within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
+pub(crate) fn within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
     let place = |bound| items.partition_point(|item| *item < bound);
     &items[place(range.start)..place(range.end)]
 }
 
 /// What a task that did not end leaves to do: pass its panic on, or wait for the end of the process,
 /// which alone cancels it. The data stays in the log.
-pub(super) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
+pub(crate) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
     match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => std::future::pending().await,
@@ -335,7 +343,7 @@ pub(super) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
 }
 
 /// A plain body in a codec.
-pub(super) async fn compress(plain: Bytes, codec: Codec) -> Frame {
+pub(crate) async fn compress(plain: Bytes, codec: Codec) -> Frame {
     let plain_length = plain.len() as u64;
     let bytes = match codec {
         Codec::Identity => plain,

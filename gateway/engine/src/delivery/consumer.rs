@@ -8,6 +8,13 @@
 //!
 //! A request in which something is refused is taken aside, and the lane goes on.
 
+pub(super) mod concurrency;
+pub(super) mod merged_request;
+pub(super) mod order;
+mod request_builder;
+pub(super) mod request_sender;
+pub(super) mod retry;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, MutexGuard},
@@ -21,20 +28,24 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{
-    aside::{BisectionQueue, Signal},
-    classify::refusals::OUT_OF_ORDER,
-    course::RetryState,
-    dead_letters::DeadLetters,
-    gathering::{READ_WAIT, ReadError, RequestBuilder},
-    job::{Context, RetryableFailure, Stop},
+use self::{
+    merged_request::{MergedRequest, interrupted},
     order::{Contents, Order},
+    request_builder::{READ_WAIT, ReadError, RequestBuilder},
+    request_sender::{RequestSender, RetryableFailure, Stop},
+    retry::RetryState,
+};
+use super::{
+    bisect::{
+        progress::Progress,
+        queue::{BisectionQueue, Signal},
+        recently_rejected::RecentlyRejected,
+    },
+    classify::refusals::OUT_OF_ORDER,
+    dead_letter::store::DeadLetters,
     pair::QueueSlot,
     pauses::Pauses,
-    progress::Progress,
-    request::{MergedRequest, interrupted},
     settings::{QueueSettings, Retry},
-    suspects::RecentlyRejected,
 };
 use crate::{
     batch::QueueKey,
@@ -66,18 +77,18 @@ const ASIDE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often a lane looks whether fresh data should pass what it sends, or whether it may go on.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-pub(super) struct QueueConsumer {
+pub(crate) struct QueueConsumer {
     pub(super) ctx: ComponentContext,
     pub(super) queue: wal::Queue,
     pub(super) post: QueueSlot,
-    pub(super) context: Context,
+    pub(super) context: RequestSender,
     pub(super) settings: QueueSettings,
     pub(super) retry: Retry,
     pub(super) pauses: Arc<Pauses>,
 }
 
 /// A request on its way.
-pub(super) struct Outgoing {
+pub(crate) struct Outgoing {
     pub(super) gathered: MergedRequest,
     pub(super) progress: Progress,
     /// What of it must arrive in order.
@@ -91,7 +102,7 @@ pub(super) struct Outgoing {
 }
 
 /// Which way a request goes.
-pub(super) enum Way {
+pub(crate) enum Way {
     /// Ahead, in its turn.
     Ahead(Option<OwnedSemaphorePermit>),
     /// Beside the lane.
@@ -101,12 +112,12 @@ pub(super) enum Way {
 }
 
 /// A request that came back, or is done.
-pub(super) struct Ended {
+pub(crate) struct Ended {
     outgoing: Outgoing,
     stop: Option<Stop>,
 }
 
-pub(super) type Job = BoxFuture<'static, Ended>;
+pub(crate) type Job = BoxFuture<'static, Ended>;
 
 /// Why a delivery ended.
 enum End {

@@ -6,11 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use protos::{Signal, Span, loki, prometheus};
 
-use super::{classify::refusals::look_up, form::Form};
+use crate::delivery::{classify::refusals::look_up, payload_format::PayloadFormat};
 
 /// What the words say of the items that were refused.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Rules<'w> {
+pub(crate) struct Rules<'w> {
     rules: Vec<Rule<'w>>,
 }
 
@@ -39,7 +39,7 @@ enum Rule<'w> {
 
 impl<'w> Rules<'w> {
     /// What these words say.
-    pub(super) fn read(form: Form, words: &'w str) -> Self {
+    pub(crate) fn read(form: PayloadFormat, words: &'w str) -> Self {
         let mut rules = Vec::new();
         match form.signal() {
             Signal::Traces => {
@@ -72,12 +72,12 @@ impl<'w> Rules<'w> {
     }
 
     /// Whether they say nothing of use.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
     /// The items of a request of which they speak.
-    pub(super) fn of(&self, form: Form, body: &Bytes) -> Vec<u64> {
+    pub(crate) fn of(&self, form: PayloadFormat, body: &Bytes) -> Vec<u64> {
         let any = |fits: &dyn Fn(&Rule<'w>) -> bool| self.rules.iter().any(fits);
         let mut items = Vec::new();
         let mut item = 0;
@@ -88,7 +88,7 @@ impl<'w> Rules<'w> {
             item += 1;
         };
         match form {
-            Form::Otlp(Signal::Traces) => {
+            PayloadFormat::Otlp(Signal::Traces) => {
                 let resources = protos::resources(body);
                 let scopes = resources.flat_map(|resource| resource.scopes());
                 for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
@@ -99,7 +99,7 @@ impl<'w> Rules<'w> {
                     }));
                 }
             }
-            Form::Loki => {
+            PayloadFormat::Loki => {
                 for stream in loki::streams(body) {
                     let is_this = |labels: &str| stream.labels() == labels.as_bytes();
                     for entry in stream.entries() {
@@ -117,7 +117,7 @@ impl<'w> Rules<'w> {
                     }
                 }
             }
-            Form::Prometheus => {
+            PayloadFormat::Prometheus => {
                 for series in prometheus::series(body) {
                     // As Go writes labels, with the name before the braces or within.
                     let mut shown: Option<[String; 2]> = None;
@@ -143,7 +143,7 @@ impl<'w> Rules<'w> {
                     (0..histograms).for_each(|_| judge(false));
                 }
             }
-            Form::Otlp(_) | Form::Profile => {}
+            PayloadFormat::Otlp(_) | PayloadFormat::Profile => {}
         }
         items
     }
@@ -154,7 +154,7 @@ impl<'w> Rules<'w> {
 const LIKE: &str = " errors like: ";
 
 /// What an answer says, apart by what it is about: the name for counting that, and the words.
-pub(super) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
+pub(crate) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
     let Some((_, mut rest)) = words.split_once(LIKE) else {
         return vec![(look_up(signal, words).reason, words.to_owned())];
     };
@@ -326,8 +326,8 @@ mod tests {
             ),
             ("entry too far behind, oldest is\nnow", &[]),
         ] {
-            let rules = Rules::read(Form::Loki, words);
-            assert_eq!(rules.of(Form::Loki, &body), expected, "{words}");
+            let rules = Rules::read(PayloadFormat::Loki, words);
+            assert_eq!(rules.of(PayloadFormat::Loki, &body), expected, "{words}");
         }
     }
 
@@ -371,8 +371,8 @@ mod tests {
                  tsdbHeadMaxTimestamp=1970-01-02T00:00:00Z, series=",
             ] {
                 let words = format!("{words}{series}");
-                let rules = Rules::read(Form::Prometheus, &words);
-                assert_eq!(rules.of(Form::Prometheus, &body), [3], "{words}");
+                let rules = Rules::read(PayloadFormat::Prometheus, &words);
+                assert_eq!(rules.of(PayloadFormat::Prometheus, &body), [3], "{words}");
             }
         }
     }
@@ -406,7 +406,7 @@ mod tests {
         let body: Bytes = ExportTraceServiceRequest { resource_spans }
             .encode_to_vec()
             .into();
-        let form = Form::Otlp(Signal::Traces);
+        let form = PayloadFormat::Otlp(Signal::Traces);
         for (words, expected) in [
             ("trace ids must be 128 bit, received 64 bits", &[1, 4][..]),
             (

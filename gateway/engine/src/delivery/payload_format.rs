@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protos::{Grain, Metric, Signal, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::layout::{Run, SplitBoundary};
+use super::bisect::item_order::{Run, SplitBoundary};
 use crate::batch;
 
 /// The families of payloads that are delivered.
@@ -28,7 +28,7 @@ pub enum Family {
 
 /// The family of a queue's payloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum PayloadFormat {
     /// OTLP requests of a signal, encoded.
     Otlp(Signal),
     /// Write requests as Corten keeps them.
@@ -60,7 +60,7 @@ const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 /// same reason.
 const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
-impl Form {
+impl PayloadFormat {
     /// The form of what a queue for this signal holds.
     pub(super) fn of(family: Family, signal: batch::Signal) -> Self {
         match (family, signal.otlp()) {
@@ -243,7 +243,7 @@ mod tests {
 
     use super::*;
 
-    const FORM: Form = Form::Otlp(Signal::Logs);
+    const FORM: PayloadFormat = PayloadFormat::Otlp(Signal::Logs);
 
     /// Records in scopes in resources: how many in each.
     fn logs(resources: &[&[u64]]) -> Bytes {
@@ -287,7 +287,7 @@ mod tests {
             (Family::Otlp, Signal::Metrics, Passing::Never),
             (Family::Prometheus, Signal::Metrics, Passing::Never),
         ] {
-            let form = Form::of(family, signal.into());
+            let form = PayloadFormat::of(family, signal.into());
             assert_eq!(form.passing(), expected, "{form:?}");
             assert!(!form.is_ordered() || expected == Passing::Never);
         }

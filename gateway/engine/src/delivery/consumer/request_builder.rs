@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-use super::{course::RetryState, lane::QueueConsumer, progress::Progress, request::MergedRequest};
+use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
+use crate::delivery::bisect::progress::Progress;
 
 /// How soon a request follows another if it may still grow. Where there are hundreds of small ones a second, a
 /// few go as one, which costs the backend and this process a fraction; nobody waits for their delivery.
@@ -12,10 +13,10 @@ const PACE: Duration = Duration::from_millis(10);
 
 /// How long to wait for a record of a failed request to come from the disk. It is there, unless it
 /// was dropped to make room.
-pub(super) const READ_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const READ_WAIT: Duration = Duration::from_secs(5);
 
 /// Why a lane cannot read on.
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     Log(wal::Error),
     /// A record has something that this version does not know.
     Newer(String),
@@ -37,7 +38,7 @@ struct Pending {
 }
 
 /// Where the lane reads, and what it has read but not sent.
-pub(super) struct RequestBuilder {
+pub(crate) struct RequestBuilder {
     reader: wal::Reader,
     pending: Option<Pending>,
     /// A record that did not go into the request before it.
@@ -47,7 +48,7 @@ pub(super) struct RequestBuilder {
 }
 
 impl RequestBuilder {
-    pub(super) fn new(reader: wal::Reader) -> Self {
+    pub(crate) fn new(reader: wal::Reader) -> Self {
         Self {
             reader,
             pending: None,
@@ -58,7 +59,7 @@ impl RequestBuilder {
 
     /// Reads the next request and how far it had come, and waits for its turn. May be cancelled at any await; what
     /// was read stays here.
-    pub(super) async fn gather(
+    pub(crate) async fn gather(
         &mut self,
         lane: &QueueConsumer,
         course: &mut RetryState,

@@ -8,9 +8,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{
-    job::RetryableFailure, limit::AdaptiveConcurrency, progress::Progress, settings::Retry,
-};
+use super::{concurrency::AdaptiveConcurrency, request_sender::RetryableFailure};
+use crate::delivery::{bisect::progress::Progress, settings::Retry};
 
 /// How often a destination that refuses our credentials or our path is asked again: an operator
 /// who mends them should see it work within a minute, and the backend should not mind.
@@ -35,16 +34,16 @@ const ASKED_JITTER: f64 = 0.1;
 
 /// The state of a lane's way.
 #[derive(Debug)]
-pub(super) struct RetryState {
+pub(crate) struct RetryState {
     /// Requests to send again with the bounds that they had, by their first record.
-    pub(super) again: BTreeMap<wal::Position, Progress>,
+    pub(crate) again: BTreeMap<wal::Position, Progress>,
     /// Requests over which the backend fails again and again, by their first record, while it is
     /// asked whether it takes others.
     suspects: BTreeSet<wal::Position>,
     /// Requests that went past them.
     passed: u32,
     /// What stands before this may have been under way when the lane before this one ended.
-    pub(super) handed_out: wal::Position,
+    pub(crate) handed_out: wal::Position,
     limit: Arc<AdaptiveConcurrency>,
     /// Failures in a row.
     failures: u32,
@@ -54,7 +53,7 @@ pub(super) struct RetryState {
 
 impl RetryState {
     /// A way without troubles so far.
-    pub(super) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
+    pub(crate) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
         Self {
             again: BTreeMap::new(),
             suspects: BTreeSet::new(),
@@ -68,7 +67,7 @@ impl RetryState {
 
     /// How far the request that begins with this record had come. What began before it is gone
     /// from the queue, and forgotten.
-    pub(super) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
+    pub(crate) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
         let later = self.again.split_off(&first);
         self.again.retain(|first, _| self.suspects.contains(first));
         self.again.extend(later);
@@ -77,7 +76,7 @@ impl RetryState {
 
     /// Notes that the backend has failed over a request once more. When there are too many of those,
     /// it is not theirs.
-    pub(super) fn suspect(&mut self, first: wal::Position) {
+    pub(crate) fn suspect(&mut self, first: wal::Position) {
         self.suspects.insert(first);
         if self.suspects.len() > SUSPECTS_MAX {
             self.suspects.clear();
@@ -85,13 +84,13 @@ impl RetryState {
     }
 
     /// Whether a request stands aside while others are tried.
-    pub(super) fn stands_aside(&self, first: wal::Position) -> bool {
+    pub(crate) fn stands_aside(&self, first: wal::Position) -> bool {
         self.suspects.contains(&first)
     }
 
     /// A request went past those that stand aside. Gives whether enough did: then it is proved that
     /// the backend takes data, and they are tried once more.
-    pub(super) fn went_past(&mut self) -> bool {
+    pub(crate) fn went_past(&mut self) -> bool {
         if self.suspects.is_empty() {
             return false;
         }
@@ -110,18 +109,18 @@ impl RetryState {
 
     /// Nothing came that could go past those that stand aside: they are tried once more without a
     /// proof.
-    pub(super) fn clear_poison_candidates(&mut self) {
+    pub(crate) fn clear_poison_candidates(&mut self) {
         self.passed = 0;
         self.suspects.clear();
     }
 
     /// Whether any request stands aside.
-    pub(super) fn has_aside(&self) -> bool {
+    pub(crate) fn has_aside(&self) -> bool {
         !self.suspects.is_empty()
     }
 
     /// A request went through. Returns for how long nothing had.
-    pub(super) fn succeeded(&mut self) -> Option<Duration> {
+    pub(crate) fn succeeded(&mut self) -> Option<Duration> {
         self.failures = 0;
         let outage = self.failing_since.take().map(|since| since.elapsed());
         self.limit.succeeded(outage);
@@ -129,7 +128,7 @@ impl RetryState {
     }
 
     /// Requests came back. Returns how long to wait, and for how long nothing has gone through.
-    pub(super) fn failed(
+    pub(crate) fn failed(
         &mut self,
         setback: &RetryableFailure,
         retry: &Retry,
@@ -148,7 +147,7 @@ impl RetryState {
     }
 
     /// Nobody tried to deliver for a while, which is no failure to.
-    pub(super) fn rested(&mut self) {
+    pub(crate) fn rested(&mut self) {
         self.failing_since = None;
         self.again
             .values_mut()
@@ -157,7 +156,7 @@ impl RetryState {
 
     /// Takes out, with their first records and why, the requests that have failed for longer than the operator
     /// allows.
-    pub(super) fn expired(
+    pub(crate) fn expired(
         &mut self,
         retry: &Retry,
     ) -> Vec<(wal::Position, Progress, &'static str)> {
@@ -172,7 +171,7 @@ impl RetryState {
 }
 
 /// How long to wait after so many failures in a row.
-pub(super) fn pause(setback: &RetryableFailure, retry: &Retry, failures: u32) -> Duration {
+pub(crate) fn pause(setback: &RetryableFailure, retry: &Retry, failures: u32) -> Duration {
     let usual = || retry.pause(failures, rand::random());
     let pause = match setback {
         // "At once" is no pause: who says so to everybody is stormed.
