@@ -231,6 +231,19 @@ impl Book {
         }
     }
 
+    /// The progress of the queues that have acknowledgements above their cursors, including those.
+    /// It takes time proportional to the windows, so it is written only at shutdown.
+    pub(crate) fn closing_notes(&self, notes: &mut Vec<(Key, Vec<u8>)>) {
+        for (id, queue) in &self.queues {
+            let mut progress = queue.progress();
+            progress.acked = queue.acked_ranges();
+            if !progress.acked.is_empty() {
+                notes.retain(|(key, _)| *key != Key::Progress(*id));
+                notes.push((Key::Progress(*id), progress.encode()));
+            }
+        }
+    }
+
     /// The notes that define a stream and tell its end.
     pub(crate) fn stream_notes(&self, id: u32, head: Head, notes: &mut Vec<(Key, Vec<u8>)>) {
         if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {

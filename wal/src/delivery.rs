@@ -53,7 +53,8 @@ impl Book {
         let known = queue.window.known(sequence);
         let lost = queue.read(stored, known);
         let replayed = sequence < queue.handed_before;
-        if replayed && known == Known::New {
+        let acked = queue.acked_before(sequence).cloned();
+        if replayed && known == Known::New && acked.is_none() {
             queue.replayed += stored.counts.items;
         }
         if lost.records > 0 {
@@ -71,6 +72,12 @@ impl Book {
             );
         }
         if known == Known::Done {
+            return None;
+        }
+        if let Some(range) = acked {
+            let dropped = range.dropped.iter();
+            let dropped: Vec<_> = dropped.map(|(reason, items)| (&**reason, *items)).collect();
+            self.settle(id, sequence, Outcome::Mixed { dropped: &dropped });
             return None;
         }
         let first = sequence >= queue.handed;

@@ -6,6 +6,7 @@
 use crate::counts::Counts;
 use crate::fields::{Reader, Writer};
 use crate::ledger::Ledger;
+use crate::window::AckedRange;
 
 /// The format of everything on disk. Raised when an older program could misread what a newer one
 /// wrote.
@@ -128,6 +129,9 @@ pub(crate) struct Progress {
     pub(crate) ledger: Ledger,
     /// For each stream, what lies below the cursor.
     pub(crate) below: Vec<(u32, Counts)>,
+    /// Records acknowledged above the cursor; written only at a clean shutdown. The field is last
+    /// and optional, so versions that do not know it ignore it and redeliver those records.
+    pub(crate) acked: Vec<AckedRange>,
 }
 
 impl Clock {
@@ -176,6 +180,13 @@ impl Progress {
         for (stream, counts) in &self.below {
             writer.u32(*stream).counts(*counts);
         }
+        for range in &self.acked {
+            writer.u64(range.first).u64(range.last);
+            writer.u32(range.dropped.len() as u32);
+            for (reason, items) in &range.dropped {
+                writer.bytes(reason.as_bytes()).u64(*items);
+            }
+        }
         writer.0
     }
 
@@ -194,6 +205,18 @@ impl Progress {
         }
         for _ in 0..reader.u32()? {
             progress.below.push((reader.u32()?, reader.counts()?));
+        }
+        while !reader.0.is_empty() {
+            let (first, last) = (reader.u64()?, reader.u64()?);
+            let mut dropped = Vec::new();
+            for _ in 0..reader.u32()? {
+                dropped.push((reader.text()?.into(), reader.u64()?));
+            }
+            progress.acked.push(AckedRange {
+                first,
+                last,
+                dropped,
+            });
         }
         Some(progress)
     }
@@ -252,6 +275,7 @@ mod tests {
             handed: 8,
             ledger,
             below: vec![(1, counts)],
+            acked: Vec::new(),
         };
         let bytes = progress.encode();
         assert_eq!(Progress::decode(&bytes), Some(progress));

@@ -173,6 +173,28 @@ impl Queue {
         queue.map_or(Position::default(), |queue| Position(queue.handed))
     }
 
+    /// Records that nothing from `position` on has reached the destination although it was handed
+    /// out, for example because the connection was refused. This lowers [`Queue::handed_out`], also
+    /// across a restart. Does nothing while the queue has a reader.
+    pub async fn retract_handed_out(&self, position: Position) {
+        {
+            let mut book = self.shared.book();
+            let Some(queue) = book.queues.get_mut(&self.id) else {
+                return;
+            };
+            if queue.reader || queue.handed <= position.0 {
+                return;
+            }
+            queue.handed = position.0;
+            queue.handed_before = queue.handed_before.min(position.0);
+            book.dirty.insert(self.id);
+        }
+        self.shared.nudge();
+        let (shared, id) = (self.shared.clone(), self.id);
+        // It does not panic, and is cancelled only when the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || shared.handed.note(id, position.0)).await;
+    }
+
     /// When the oldest record that the queue owes was accepted, or a little earlier.
     pub fn oldest(&self) -> Option<SystemTime> {
         let book = self.shared.book();

@@ -11,7 +11,7 @@ use crate::notes::Progress;
 use crate::options::QueueLimits;
 use crate::record::Stored;
 use crate::tail::Tail;
-use crate::window::{DAMAGED, Known, Slot, Window};
+use crate::window::{AckedRange, DAMAGED, Known, Slot, Window};
 
 /// How much of a stream a queue has behind it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +49,9 @@ pub(crate) struct QueueState {
     /// Bytes delivered since the log was opened, as stored.
     pub(crate) delivered_bytes: u64,
     pub(crate) window: Window,
+    /// Records that were acknowledged above the cursor before a clean restart, in order. They are
+    /// acknowledged again when the reader reaches them, without being handed out.
+    acked_before: Vec<AckedRange>,
     pub(crate) tail: Tail,
     /// Below the cursor, as it is persisted.
     pub(crate) kept: Ledger,
@@ -76,6 +79,7 @@ impl QueueState {
             replayed: 0,
             delivered_bytes: 0,
             window: Window::default(),
+            acked_before: Vec::new(),
             tail,
             kept: Ledger::default(),
             live: Ledger::default(),
@@ -84,6 +88,10 @@ impl QueueState {
 
     /// Takes up where the queue was left; its tail is off until a reader has caught up.
     pub(crate) fn restore(&mut self, progress: Progress) {
+        // Sequences beyond the end of the WAL were lost to corruption and may be assigned again.
+        let end = self.next;
+        self.acked_before = progress.acked;
+        self.acked_before.retain(|range| range.last < end);
         self.next = progress.cursor;
         self.was_handed(progress.handed);
         self.live = progress.ledger.clone();
@@ -195,11 +203,33 @@ impl QueueState {
         bytes
     }
 
+    /// The outcome with which a record was acknowledged before a clean restart, if it was.
+    pub(crate) fn acked_before(&self, sequence: u64) -> Option<&AckedRange> {
+        let ranges = &self.acked_before;
+        let range = ranges.get(ranges.partition_point(|range| range.last < sequence))?;
+        (range.first <= sequence).then_some(range)
+    }
+
+    /// All acknowledgements above the cursor, including restored ones that were not reached yet.
+    pub(crate) fn acked_ranges(&self) -> Vec<AckedRange> {
+        let unread = self.window.last().map_or(self.next, |last| last + 1);
+        let restored = self
+            .acked_before
+            .iter()
+            .filter(|range| range.last >= unread);
+        let mut ranges = self.window.acked_ranges();
+        ranges.extend(restored.map(|range| AckedRange {
+            first: range.first.max(unread),
+            ..range.clone()
+        }));
+        ranges
+    }
+
     pub(crate) fn progress(&self) -> Progress {
-        let handed = self.window.last().map_or(0, |last| last + 1).max(self.next);
         Progress {
             cursor: self.cursor(),
-            handed: handed.max(self.handed),
+            handed: self.handed,
+            acked: Vec::new(),
             ledger: self.kept.clone(),
             below: self
                 .below

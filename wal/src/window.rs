@@ -1,8 +1,8 @@
 //! The records of one queue that were handed out and are not yet below its cursor, in order.
 //!
-//! A destination may settle them in any order; the cursor can only stand before the first that is
-//! not settled. What is settled above it is known in memory only, and is delivered once more after
-//! a crash. The window is as long as what a sender keeps in flight.
+//! A destination may acknowledge them in any order, and the cursor stays before the first that is
+//! unacknowledged. Acknowledgements above the cursor are persisted at a clean shutdown, as
+//! [`AckedRange`]s. After a crash those records are delivered again.
 
 use std::collections::VecDeque;
 
@@ -37,6 +37,15 @@ pub(crate) struct Settled {
     pub(crate) lost: u64,
     /// Bytes of what was delivered, as stored.
     pub(crate) bytes: u64,
+}
+
+/// Consecutive records of a queue above its cursor, all acknowledged with the same outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AckedRange {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    /// The items of each record that were not delivered.
+    pub(crate) dropped: Dropped,
 }
 
 /// What is known about a sequence.
@@ -167,6 +176,27 @@ impl Window {
         let slot = self.slots.pop_front()?;
         self.above -= slot.counts + slot.lost;
         Some((slot, settled))
+    }
+
+    /// The acknowledged records above the cursor, in order.
+    pub(crate) fn acked_ranges(&self) -> Vec<AckedRange> {
+        let mut ranges: Vec<AckedRange> = Vec::new();
+        let mut is_adjacent = false;
+        for slot in &self.slots {
+            match (&slot.settled, ranges.last_mut()) {
+                (None, _) => {}
+                (Some(settled), Some(range)) if is_adjacent && range.dropped == settled.dropped => {
+                    range.last = slot.sequence;
+                }
+                (Some(settled), _) => ranges.push(AckedRange {
+                    first: slot.sequence,
+                    last: slot.sequence,
+                    dropped: settled.dropped.clone(),
+                }),
+            }
+            is_adjacent = slot.settled.is_some();
+        }
+        ranges
     }
 
     fn find(&self, sequence: u64) -> Result<usize, usize> {

@@ -80,6 +80,7 @@ pub(crate) struct Writer {
     pub(crate) appender: Appender,
     pub(crate) once: Once,
     pub(crate) space: Space,
+    is_closing: bool,
     pub(crate) mark: Mark,
     pub(crate) trimmer: Trimmer,
     pub(crate) revival: Option<Revival>,
@@ -105,6 +106,7 @@ impl Writer {
             appender,
             once,
             space,
+            is_closing: false,
             mark,
             trimmer,
             revival: None,
@@ -371,6 +373,9 @@ impl Writer {
             return;
         }
         let mut changes = self.changes(None);
+        if self.is_closing {
+            self.shared.book().closing_notes(&mut changes.notes);
+        }
         let nothing = changes.notes.is_empty() && changes.trims.is_empty();
         if nothing && changes.keys_below.is_none() && !sync {
             return;
@@ -389,6 +394,7 @@ impl Writer {
             self.revive();
         }
         self.trimmer.hurry();
+        self.is_closing = true;
         self.write_progress(true);
         // One that has failed is made by the next life.
         let _ = self.appender.await_checkpoint();

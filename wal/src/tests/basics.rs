@@ -62,16 +62,57 @@ async fn what_was_not_settled_comes_again_after_a_restart() {
     let entry = next(&mut reader).await;
     assert_eq!((number(&entry), entry.replayed), (4, true));
     let entry = next(&mut reader).await;
-    assert_eq!(
-        (number(&entry), entry.replayed),
-        (5, true),
-        "settled above the cursor"
-    );
-    let entry = next(&mut reader).await;
     assert_eq!((number(&entry), entry.replayed), (6, false));
     let stats = a.stats().unwrap();
     assert!(stats.balances(), "{stats:?}");
-    assert_eq!(stats.replayed, 5 + 6, "the items of records 4 and 5");
+    assert_eq!(stats.replayed, 5, "the items of record 4");
+}
+
+#[tokio::test]
+async fn acks_above_the_cursor_survive_clean_restarts() {
+    let folder = folder();
+    let log = open(folder.path());
+    let a = queue(&log, "a");
+    fill(&log, &[&a], 0..6, 100).await;
+    let mut reader = a.reader().unwrap();
+    for n in 0..6 {
+        let position = next(&mut reader).await.position;
+        match n {
+            0 | 4 => {}
+            2 => assert!(a.settle(position, Outcome::Dropped { reason: "bad" })),
+            _ => assert!(a.settle(position, Outcome::Delivered)),
+        }
+    }
+    drop(reader);
+    log.close();
+    // A run that reads nothing must not lose them.
+    open(folder.path()).close();
+
+    let log = open(folder.path());
+    let a = queue(&log, "a");
+    assert_eq!(drain(&a).await, [0, 4]);
+    let stats = a.stats().unwrap();
+    assert_eq!((stats.delivered, stats.dropped["bad"]), (18, 3));
+}
+
+#[tokio::test]
+async fn retracted_records_are_not_replayed_after_a_restart() {
+    let folder = folder();
+    let log = open(folder.path());
+    let a = queue(&log, "a");
+    fill(&log, &[&a], 0..2, 100).await;
+    let mut reader = a.reader().unwrap();
+    next(&mut reader).await;
+    let second = next(&mut reader).await.position;
+    reader.note().await;
+    drop(reader);
+    a.retract_handed_out(second).await;
+    log.close();
+
+    let log = open(folder.path());
+    let mut reader = queue(&log, "a").reader().unwrap();
+    assert!(next(&mut reader).await.replayed);
+    assert!(!next(&mut reader).await.replayed);
 }
 
 #[tokio::test]

@@ -215,8 +215,6 @@ impl History {
             Step::Restart => {
                 self.stop();
                 self.start();
-                self.check_restart();
-                self.forget();
             }
             Step::Kill => self.crash(None),
             Step::PowerCut(kept, torn) => self.crash(Some((kept, torn))),
@@ -265,6 +263,10 @@ impl History {
             "queue {index} left out {next} and gave {found}"
         );
         assert!(
+            self.lives > 0 || found == next,
+            "queue {index} repeated {found} without a crash"
+        );
+        assert!(
             expected.given.contains(&found),
             "queue {index} was never given {found}"
         );
@@ -307,34 +309,6 @@ impl History {
                 "everything acknowledged is accounted for"
             );
             assert!(stats.records >= (expected.given.len() - expected.settled.len()) as u64);
-        }
-    }
-
-    /// A proper restart repeats nothing below the first record that was not settled. (After a crash
-    /// more may come again: progress is not synced by itself.)
-    fn check_restart(&self) {
-        if self.lives > 0 {
-            return;
-        }
-        for (queue, expected) in self.queues.iter().zip(&self.expected) {
-            let first = expected
-                .given
-                .iter()
-                .position(|given| !expected.settled.contains(given));
-            let owed = first.map_or(0, |first| expected.given.len() - first);
-            assert_eq!(queue.stats().unwrap().records, owed as u64);
-        }
-    }
-
-    /// What was settled above a record that was not comes again after a restart, and is owed anew.
-    fn forget(&mut self) {
-        for expected in &mut self.expected {
-            let given = expected.given.iter();
-            let below = given
-                .take_while(|given| expected.settled.contains(given))
-                .copied()
-                .collect();
-            expected.settled = below;
         }
     }
 
