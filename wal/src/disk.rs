@@ -81,6 +81,11 @@ impl Space {
         self.free
     }
 
+    /// Bytes that were free above the reserve at the last check.
+    pub(crate) fn available(&self) -> u64 {
+        self.free.saturating_sub(self.reserve)
+    }
+
     /// Counts what was written since the last look.
     pub(crate) fn wrote(&mut self, bytes: u64) {
         self.free = self.free.saturating_sub(bytes);

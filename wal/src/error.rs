@@ -59,7 +59,7 @@ pub enum CommitError {
         /// The queue's name.
         queue: String,
     },
-    /// The budget of the whole log is used up.
+    /// The budget of the WAL, or a queue's fair share of it, is used up.
     LogFull,
     /// The file system has less free space than the reserve, or none.
     DiskFull,
@@ -92,7 +92,7 @@ impl fmt::Display for CommitError {
                 "the queue {queue:?} is full; it has room again when its destination takes data"
             ),
             Self::LogFull => f.write_str(
-                "the WAL is full; it has room again when the slowest destination takes data",
+                "the WAL is full for this destination or tenant; retry when the backend has accepted queued data",
             ),
             Self::DiskFull => f.write_str(
                 "the disk of the WAL is full; free some space, writing resumes by itself",

@@ -12,10 +12,11 @@ use tokio::sync::{Notify, oneshot};
 use crate::book::Book;
 use crate::counts::Counts;
 use crate::error::CommitError;
+use crate::fair_share::{Pool, Usage};
 use crate::notes::Head;
 use crate::once::{Committed, RequestKey};
 use crate::options::{Options, Policy, QueueLimits};
-use crate::queue::{Queue, QueueSet};
+use crate::queue::{Admission, Queue, QueueSet};
 use crate::record::{Draft, Place, Stored};
 use crate::share::Share;
 use crate::tally::Tally;
@@ -36,6 +37,12 @@ pub(crate) struct Submission {
 pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 
 impl Submission {
+    /// Bytes of the commit as stored.
+    pub(crate) fn bytes(&self) -> u64 {
+        let drafts = self.appends.iter();
+        drafts.map(|(_, draft)| draft.counts().bytes).sum()
+    }
+
     /// The refusal of a commit to a queue that was removed.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
         let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
@@ -60,8 +67,13 @@ pub(crate) struct Group {
     /// Keys of its commits.
     pub(crate) keys: Vec<u128>,
     pub(crate) bytes: u64,
-    /// Bytes owed in the whole log, this group included.
+    /// Pending bytes of the whole WAL, including this group. Exact if there is a budget, and an
+    /// upper bound otherwise.
     live_bytes: u64,
+    budget_bytes: Option<u64>,
+    /// Free disk space above the reserve, before this group is written.
+    disk_bytes: u64,
+    pub(crate) usage: Option<Usage>,
 }
 
 /// Why a commit does not fit.
@@ -75,20 +87,48 @@ pub(crate) enum Refusal {
     Queue { id: u32, over: Counts },
     /// The log is over its budget by so many bytes.
     Log { over: u64 },
+    /// A queue's fair share has no space for the commit.
+    Share { id: u32 },
 }
 
 impl Group {
-    pub(crate) fn new(book: &Book, options: &Options) -> Self {
-        let mut group = Self::default();
-        group.measure(book, options);
-        group
+    /// Starts a group. `live_bytes_max` is the previous group's upper bound; it saves visiting every
+    /// stream while there is no budget and the disk has plenty of space.
+    pub(crate) fn new(
+        book: &Book,
+        options: &Options,
+        disk_bytes: u64,
+        live_bytes_max: Option<u64>,
+    ) -> Self {
+        let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
+        let known = live_bytes_max.filter(is_enough);
+        Self {
+            live_bytes: known.unwrap_or_else(|| book.live_bytes()),
+            budget_bytes: options.budget_bytes,
+            disk_bytes,
+            ..Self::default()
+        }
     }
 
-    /// Looks at what the log owes, if it has a budget for that.
-    pub(crate) fn measure(&mut self, book: &Book, options: &Options) {
-        if options.budget_bytes.is_some() {
-            self.live_bytes = book.live_bytes() + self.bytes;
-        }
+    /// Measures the WAL again after records were dropped.
+    pub(crate) fn measure(&mut self, book: &Book) {
+        self.live_bytes = book.live_bytes() + self.bytes;
+        self.usage = None;
+    }
+
+    pub(crate) fn live_bytes_max(&self) -> u64 {
+        self.live_bytes
+    }
+
+    /// Bytes that both the budget and the disk have space for after this group.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let budget = self.budget_bytes.unwrap_or(u64::MAX);
+        let disk = self.disk_bytes.saturating_sub(self.bytes);
+        disk.min(budget.saturating_sub(self.live_bytes))
+    }
+
+    pub(crate) fn added_to(&self, id: u32) -> Counts {
+        self.added.get(&id).copied().unwrap_or_default()
     }
 
     /// The records to write in a frame, and by stream those that are written as a file: there are many
@@ -126,21 +166,25 @@ impl Group {
 }
 
 impl Book {
-    /// Whether a commit fits beside what is in the group.
+    /// Checks whether a commit fits in addition to the group. The shares of the queues in
+    /// `compensated` are not checked, because older records were dropped in exchange.
     pub(crate) fn admit(
         &self,
-        group: &Group,
+        group: &mut Group,
         submission: &Submission,
-        options: &Options,
+        compensated: &[u32],
         now_ms: u64,
     ) -> Result<(), Refusal> {
-        let (appends, mut bytes) = (&submission.appends, 0);
+        let (appends, bytes) = (&submission.appends, submission.bytes());
         let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
+        // A share is always within the budget, so the budget only applies to queues without one.
+        let mut needs_budget = false;
         for (queues, draft) in appends {
-            bytes += draft.counts().bytes;
-            for &Queue { id, is_limited, .. } in queues.queues() {
-                match (is_limited, appends.len()) {
-                    (false, _) if self.queues.contains_key(&id) => {}
+            for &Queue { id, admission, .. } in queues.queues() {
+                let queue = self.queues.get(&id).ok_or(Refusal::Removed { id })?;
+                needs_budget |= queue.pool.is_none();
+                match (admission, appends.len()) {
+                    (Admission::Unlimited, _) => {}
                     // The usual commit has nothing to add up.
                     (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
                     _ => *wanted.entry(id).or_default() += draft.counts(),
@@ -150,7 +194,13 @@ impl Book {
         for (id, wanted) in wanted {
             self.admit_queue(id, wanted, group, now_ms)?;
         }
-        let Some(budget) = options.budget_bytes else {
+        for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
+            let is_exempt = admission == Admission::Unlimited || compensated.contains(&id);
+            if !is_exempt && !self.fits_share(id, bytes, admission == Admission::Transfer, group) {
+                return Err(Refusal::Share { id });
+            }
+        }
+        let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
             return Ok(());
         };
         if bytes > budget {
@@ -162,11 +212,12 @@ impl Book {
         }
     }
 
+    /// Checks the limits that were configured for a queue.
     fn admit_queue(
         &self,
         id: u32,
         wanted: Counts,
-        group: &Group,
+        group: &mut Group,
         now_ms: u64,
     ) -> Result<(), Refusal> {
         let Some(queue) = self.queues.get(&id) else {
@@ -176,28 +227,34 @@ impl Book {
         if *limits == QueueLimits::default() {
             return Ok(());
         }
-        let added = |id| group.added.get(id).copied().unwrap_or_default();
         let beside = self.beside(queue);
-        let mut sum = self.owed(queue) + added(&id) + wanted;
-        if let Some((other, state)) = &beside {
-            sum += self.owed(state) + added(other);
-        }
+        let pending = match &queue.pool {
+            Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
+                self.usage(group).of(pool).pending
+            }
+            _ => {
+                let of = |(id, queue)| self.owed(queue) + group.added_to(id);
+                of((id, queue)) + beside.map(of).unwrap_or_default()
+            }
+        };
         let mut over = Counts::default();
-        for (limit, wanted, sum, over) in [
-            (limits.bytes, wanted.bytes, sum.bytes, &mut over.bytes),
+        for (limit, wanted, pending, over) in [
+            (limits.bytes, wanted.bytes, pending.bytes, &mut over.bytes),
             (
                 limits.records,
                 wanted.records,
-                sum.records,
+                pending.records,
                 &mut over.records,
             ),
-            (limits.items, wanted.items, sum.items, &mut over.items),
+            (limits.items, wanted.items, pending.items, &mut over.items),
         ] {
             let Some(limit) = limit else { continue };
-            if wanted > limit {
-                return Err(Refusal::Final(CommitError::TooLarge { limit }));
-            }
-            *over = sum.saturating_sub(limit);
+            *over = match wanted {
+                wanted if wanted <= limit => (pending + wanted).saturating_sub(limit),
+                // Waiting for an empty queue instead would starve it behind smaller commits.
+                _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
+                _ => return Err(Refusal::Final(CommitError::TooLarge { limit })),
+            };
         }
         if over != Counts::default() {
             return Err(Refusal::Queue { id, over });
@@ -239,6 +296,11 @@ impl Book {
             group.records.push(stored);
             for id in queues.ids() {
                 *group.added.entry(*id).or_default() += counts;
+                if let Some(usage) = &mut group.usage
+                    && let Some(pool) = self.queues.get(id).and_then(|queue| queue.pool.as_ref())
+                {
+                    usage.add(pool, counts);
+                }
             }
             group.bytes += counts.bytes;
             group.live_bytes += counts.bytes;

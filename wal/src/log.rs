@@ -18,7 +18,7 @@ use crate::keeper::Keeper;
 use crate::lock::Lock;
 use crate::once::{Committed, RequestKey};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
-use crate::queue::{Queue, QueueSet};
+use crate::queue::{Admission, Queue, QueueSet};
 use crate::record::{Draft, HEADER, LARGE, Record};
 use crate::recovery::{self, Opened, Recovery};
 use crate::segment;
@@ -150,13 +150,14 @@ impl Log {
         };
         queue.limits = limits;
         queue.opened = true;
+        queue.is_orphaned = false;
         let (name, wake) = (queue.name.clone(), queue.wake.clone());
         Ok(Queue {
             shared: shared.clone(),
             id,
             name,
             wake,
-            is_limited: true,
+            admission: Admission::Normal,
         })
     }
 
@@ -171,7 +172,7 @@ impl Log {
             id,
             name: queue.name.clone(),
             wake: queue.wake.clone(),
-            is_limited: true,
+            admission: Admission::Normal,
         })
     }
 

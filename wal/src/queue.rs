@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use crate::delivery::Reading;
 use crate::error::Error;
+use crate::fair_share::Pool;
 use crate::fetch;
 use crate::ledger::Outcome;
 use crate::options::QueueLimits;
@@ -41,8 +42,17 @@ pub struct Queue {
     pub(crate) id: u32,
     pub(crate) name: Arc<str>,
     pub(crate) wake: Arc<Notify>,
-    /// Whether what is committed by this handle is held to the queue's limits.
-    pub(crate) is_limited: bool,
+    pub(crate) admission: Admission,
+}
+
+/// Which limits apply to commits through a [`Queue`] handle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Normal,
+    /// See [`Queue::for_transfer`].
+    Transfer,
+    /// See [`Queue::unlimited`].
+    Unlimited,
 }
 
 impl Queue {
@@ -56,9 +66,46 @@ impl Queue {
     #[must_use]
     pub fn unlimited(&self) -> Self {
         Self {
-            is_limited: false,
+            admission: Admission::Unlimited,
             ..self.clone()
         }
+    }
+
+    /// Returns a handle for records that move here from another queue of the same WAL. If this
+    /// queue is in a pool and empty, such a commit is admitted even when the WAL is full.
+    #[must_use]
+    pub fn for_transfer(mut self) -> Self {
+        if self.admission == Admission::Normal {
+            self.admission = Admission::Transfer;
+        }
+        self
+    }
+
+    /// Limits the queue to a fair share of the WAL, until the WAL is closed.
+    ///
+    /// A commit that exceeds the share fails with [`crate::CommitError::LogFull`], and commits to
+    /// other queues are still admitted. No commit is too large for a limit of a queue in a pool:
+    /// the queue exceeds its limit by at most one commit. With [`crate::Policy::DropOldest`], the
+    /// limits apply to all queues of a destination together, and the largest queue drops first.
+    pub fn join_pool(&self, pool: Pool) -> Result<(), Error> {
+        let mut book = self.shared.book();
+        let queue = book.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
+        queue.pool = Some(pool);
+        Ok(())
+    }
+
+    /// Marks the queue as having no consumer, or removes the mark. When space runs out, the oldest
+    /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit is
+    /// refused. Opening the queue removes the mark.
+    pub fn set_orphaned(&self, is_orphaned: bool) {
+        if let Some(queue) = self.shared.book().queues.get_mut(&self.id) {
+            queue.is_orphaned = is_orphaned;
+        }
+    }
+
+    /// Whether the queue has been removed from the WAL.
+    pub fn is_removed(&self) -> bool {
+        !self.shared.book().queues.contains_key(&self.id)
     }
 
     /// Takes the queue's only reader, which begins with the oldest record that is not settled.

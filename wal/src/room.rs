@@ -4,8 +4,14 @@
 //! Only records that nobody was handed are dropped. One that a sender holds may be delivered this
 //! very moment, and would be counted twice.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::book::Book;
 use crate::counts::Counts;
 use crate::error::CommitError;
+use crate::fair_share::Pool;
 use crate::fetch;
 use crate::group::{Group, Refusal, Submission};
 use crate::ledger::Outcome;
@@ -31,6 +37,12 @@ const BUDGET_LOG: &str = "budget_log";
 
 /// The reason under which records are dropped that are older than their queue allows.
 const BUDGET_AGE: &str = "budget_age";
+
+/// The reason under which records of an orphaned queue are dropped.
+const ORPHANED: &str = "orphaned";
+
+/// How often the eviction of orphaned queues is logged.
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How much room is to be made, and why.
 #[derive(Clone, Copy)]
@@ -72,6 +84,21 @@ impl Room {
     }
 }
 
+impl Book {
+    /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
+    fn victims(&self, id: u32) -> Vec<u32> {
+        let queue = self.queues.get(&id);
+        match queue.filter(|queue| queue.limits.policy == Policy::DropOldest) {
+            None => Vec::new(),
+            Some(QueueState {
+                pool: Some(pool @ Pool::Destination(_)),
+                ..
+            }) => self.largest_first(pool),
+            Some(_) => self.oldest_first(id),
+        }
+    }
+}
+
 impl Writer {
     /// Admits a commit, after dropping what has to go to make room for it.
     pub(crate) fn admit(
@@ -80,41 +107,120 @@ impl Writer {
         submission: &Submission,
     ) -> Result<(), CommitError> {
         let now_ms = to_millis(std::time::SystemTime::now());
+        let (bytes, mut compensated) = (submission.bytes(), Vec::new());
         loop {
-            let book = self.shared.book();
-            let refusal = match book.admit(group, submission, &self.shared.options, now_ms) {
+            let refusal = match self
+                .shared
+                .book()
+                .admit(group, submission, &compensated, now_ms)
+            {
                 Ok(()) => return Ok(()),
                 Err(refusal) => refusal,
             };
-            let (ids, room, policy, error) = match refusal {
+            match refusal {
                 Refusal::Final(error) => return Err(error),
                 Refusal::Removed { id } => return Err(submission.removed(id)),
-                Refusal::Queue { id, over } => {
-                    let Some(queue) = book.queues.get(&id) else {
-                        continue;
-                    };
-                    let error = CommitError::QueueFull {
-                        queue: queue.name.to_string(),
-                    };
-                    let room = Room::of_queue(over, queue.limits);
-                    (book.oldest_first(id), room, queue.limits.policy, error)
+                Refusal::Queue { id, over } => self.evict_for_limits(id, over)?,
+                Refusal::Log { over } => self.evict_for_budget(over)?,
+                // The file system reports freed space late, so the commit replaces the dropped
+                // records instead of being checked again, which would drop far too much.
+                Refusal::Share { id } => {
+                    self.evict_for_share(id, bytes)?;
+                    compensated.push(id);
                 }
-                Refusal::Log { over } => {
-                    let room = Room::of_log(over);
-                    let Some(id) = book.slowest_queue() else {
-                        return Err(CommitError::LogFull);
-                    };
-                    let policy = self.shared.options.policy;
-                    (vec![id], room, policy, CommitError::LogFull)
-                }
-            };
-            drop(book);
-            let refuses = policy == Policy::Refuse;
-            if refuses || !ids.into_iter().any(|id| self.drop_oldest(id, room)) {
-                return Err(error);
             }
-            group.measure(&self.shared.book(), &self.shared.options);
+            group.measure(&self.shared.book());
         }
+    }
+
+    /// Makes space in a queue that is over its configured limits, if its policy allows that.
+    fn evict_for_limits(&self, id: u32, over: Counts) -> Result<(), CommitError> {
+        let book = self.shared.book();
+        let Some(queue) = book.queues.get(&id) else {
+            return Ok(());
+        };
+        let (name, room) = (queue.name.to_string(), Room::of_queue(over, queue.limits));
+        let victims = book.victims(id);
+        drop(book);
+        if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+            Ok(())
+        } else {
+            Err(CommitError::QueueFull { queue: name })
+        }
+    }
+
+    /// Makes space in a WAL that is over its budget.
+    fn evict_for_budget(&mut self, over: u64) -> Result<(), CommitError> {
+        if self.evict_orphan(over) {
+            return Ok(());
+        }
+        let may_drop = self.shared.options.policy == Policy::DropOldest;
+        let slowest = may_drop.then(|| self.shared.book().slowest_queue());
+        match slowest.flatten() {
+            Some(id) if self.drop_oldest(id, Room::of_log(over)) => Ok(()),
+            _ => Err(CommitError::LogFull),
+        }
+    }
+
+    /// Drops at least `bytes` for a queue whose share is used up: from an orphaned queue, or from
+    /// the queue's own destination if its policy allows that.
+    fn evict_for_share(&mut self, id: u32, bytes: u64) -> Result<(), CommitError> {
+        if self.evict_orphan(bytes) {
+            return Ok(());
+        }
+        let book = self.shared.book();
+        let held = book
+            .queues
+            .get(&id)
+            .map_or(0, |queue| book.owed(queue).bytes);
+        let victims = book.victims(id);
+        drop(book);
+        let mut room = Room::of_log(bytes);
+        room.wanted.bytes = bytes.max(DROP_BYTES.min(held / DROP_PART));
+        if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
+            Ok(())
+        } else {
+            Err(CommitError::LogFull)
+        }
+    }
+
+    /// Drops the oldest records of an orphaned queue. Returns whether that freed `bytes`.
+    pub(crate) fn evict_orphan(&mut self, bytes: u64) -> bool {
+        let mut freed = 0;
+        while freed < bytes.max(1) {
+            let book = self.shared.book();
+            let Some(id) = book.evictable_orphan() else {
+                return false;
+            };
+            let (name, before) = (book.queues[&id].name.clone(), book.live_bytes());
+            drop(book);
+            let room = Room {
+                reason: ORPHANED,
+                ..Room::of_log(bytes)
+            };
+            if !self.drop_oldest(id, room) {
+                return false;
+            }
+            self.shared.nudge();
+            freed += before.saturating_sub(self.shared.book().live_bytes());
+            if self
+                .eviction_logged
+                .is_none_or(|last| last.elapsed() >= WARN_INTERVAL)
+            {
+                self.eviction_logged = Some(Instant::now());
+                tracing::warn!(
+                    queue = &*name,
+                    "the WAL is out of space; dropping the oldest data of a queue whose component \
+                     is not in the configuration (reason=orphaned)"
+                );
+            }
+            // Another orphan or a request in flight still holds these records. The next commit
+            // goes on, so that one admission does not read a whole backlog.
+            if freed == 0 {
+                return false;
+            }
+        }
+        true
     }
 
     /// Drops what a queue has that is older than that and was not handed out.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::counts::Counts;
+use crate::fair_share::Pool;
 use crate::ledger::{Ledger, Outcome};
 use crate::notes::Progress;
 use crate::options::QueueLimits;
@@ -26,6 +27,10 @@ pub(crate) struct StreamPlace {
 pub(crate) struct QueueState {
     pub(crate) name: Arc<str>,
     pub(crate) limits: QueueLimits,
+    /// The pool whose share of the WAL it uses.
+    pub(crate) pool: Option<Pool>,
+    /// Whether its records are evicted first when space runs out.
+    pub(crate) is_orphaned: bool,
     /// The queue with which it shares its budget.
     pub(crate) beside: Option<u32>,
     /// Whether somebody asked for it since the log was opened.
@@ -64,6 +69,8 @@ impl QueueState {
         Self {
             name: name.into(),
             limits: QueueLimits::default(),
+            pool: None,
+            is_orphaned: false,
             beside: None,
             opened: false,
             reader: false,

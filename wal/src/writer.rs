@@ -77,6 +77,10 @@ pub(crate) struct Writer {
     progress_written: Option<Instant>,
     /// Whom the next group waits for.
     linger: Option<Linger>,
+    /// An upper bound of the pending bytes after the last group.
+    live_bytes_max: Option<u64>,
+    /// When the eviction of an orphaned queue was last logged.
+    pub(crate) eviction_logged: Option<Instant>,
     pub(crate) appender: Appender,
     pub(crate) once: Once,
     pub(crate) space: Space,
@@ -102,6 +106,8 @@ impl Writer {
             progress_due: None,
             progress_written: None,
             linger: None,
+            live_bytes_max: None,
+            eviction_logged: None,
             appender,
             once,
             space,
@@ -229,12 +235,21 @@ impl Writer {
 
     fn commit(&mut self, submissions: Vec<Submission>) {
         if let Err(error) = self.ready() {
+            if error == CommitError::DiskFull {
+                self.evict_orphan(0);
+            }
             for submission in submissions {
                 let _ = submission.reply.send(Err(error.clone()));
             }
             return;
         }
-        let mut group = Group::new(&self.shared.book(), &self.shared.options);
+        let (options, disk_bytes) = (&self.shared.options, self.space.available());
+        let mut group = Group::new(
+            &self.shared.book(),
+            options,
+            disk_bytes,
+            self.live_bytes_max,
+        );
         self.once.forget(to_millis(SystemTime::now()));
         for submission in submissions {
             if submission.key.is_some_and(|key| self.once.knows(key)) {
@@ -251,6 +266,7 @@ impl Writer {
                 Err(error) => drop(submission.reply.send(Err(error))),
             }
         }
+        self.live_bytes_max = Some(group.live_bytes_max());
         let replies = std::mem::take(&mut group.replies);
         let result = if group.records.is_empty() {
             self.once.take_back(&group.keys);

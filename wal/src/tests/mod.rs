@@ -5,6 +5,7 @@ mod behind;
 mod budgets;
 mod bulk;
 mod damage;
+mod fair_share;
 mod faults;
 mod formats;
 mod harm;

@@ -1,0 +1,178 @@
+//! Fair shares: a backlog causes backpressure only for the commits that would add to it.
+
+use tempfile::TempDir;
+
+use super::{append, drain, folder, options};
+use crate::{CommitError, Log, Policy, Pool, Queue, QueueLimits};
+
+const BUDGET: u64 = 1 << 20;
+const RECORD: usize = 4000;
+
+fn open() -> (TempDir, Log) {
+    let folder = folder();
+    let mut options = options(folder.path());
+    options.budget_bytes = Some(BUDGET);
+    let log = Log::open(options).unwrap();
+    (folder, log)
+}
+
+fn pooled(log: &Log, name: &str, pool: Pool, limits: QueueLimits) -> Queue {
+    let queue = log.queue(name, limits).unwrap();
+    queue.join_pool(pool).unwrap();
+    queue
+}
+
+fn tenant(log: &Log, destination: &str, tenant: &str) -> Queue {
+    let (name, pool) = (
+        format!("{destination}/{tenant}"),
+        Pool::Destination(destination.into()),
+    );
+    pooled(log, &name, pool, QueueLimits::default())
+}
+
+async fn offer(log: &Log, queue: &Queue, size: usize) -> Result<(), CommitError> {
+    log.commit(vec![append(&[queue], 0, size)]).await
+}
+
+/// Commits until the WAL refuses, and returns the percentage of the budget that the queue holds.
+async fn saturate(log: &Log, queue: &Queue) -> u64 {
+    for _ in 0..1000 {
+        if let Err(error) = offer(log, queue, RECORD).await {
+            assert_eq!(error, CommitError::LogFull);
+            return queue.stats().unwrap().bytes * 100 / BUDGET;
+        }
+    }
+    panic!("{queue:?} was never refused");
+}
+
+#[tokio::test]
+async fn only_queue_uses_nearly_the_whole_budget() {
+    let (_folder, log) = open();
+    assert_eq!(saturate(&log, &tenant(&log, "tempo", "a")).await, 93);
+    assert_eq!(
+        offer(&log, &tenant(&log, "tempo", "new"), RECORD).await,
+        Ok(())
+    );
+}
+
+#[tokio::test]
+async fn dead_destination_with_many_tenants_leaves_space_for_another() {
+    let (_folder, log) = open();
+    let healthy = tenant(&log, "mimir", "a");
+    for name in 0..40 {
+        saturate(&log, &tenant(&log, "tempo", &name.to_string())).await;
+    }
+    let share = saturate(&log, &healthy).await;
+    assert!(share >= 15, "{share} %");
+    assert!(log.room().0 <= BUDGET);
+}
+
+#[tokio::test]
+async fn quiet_tenant_is_admitted_after_its_destination_lost_space_to_another() {
+    let (_folder, log) = open();
+    let (quiet, other) = (tenant(&log, "loki", "quiet"), tenant(&log, "tempo", "a"));
+    saturate(&log, &tenant(&log, "loki", "noisy")).await;
+    saturate(&log, &other).await;
+    assert_eq!(offer(&log, &quiet, 1000).await, Ok(()));
+    assert_eq!(offer(&log, &quiet, 1000).await, Ok(()));
+}
+
+#[tokio::test]
+async fn staging_queues_together_take_half_of_the_budget() {
+    let (_folder, log) = open();
+    for name in ["a", "b", "c"] {
+        saturate(
+            &log,
+            &pooled(&log, name, Pool::Staging, QueueLimits::default()),
+        )
+        .await;
+    }
+    let percent = log.room().0 * 100 / BUDGET;
+    assert!((45..=55).contains(&percent), "{percent} %");
+}
+
+#[tokio::test]
+async fn transfer_to_an_empty_queue_is_admitted_when_the_wal_is_full() {
+    let (_folder, log) = open();
+    let (busy, empty) = (tenant(&log, "tempo", "a"), tenant(&log, "tempo", "b"));
+    offer(&log, &busy, RECORD).await.unwrap();
+    saturate(&log, &log.queue("no pool", QueueLimits::default()).unwrap()).await;
+    assert_eq!(offer(&log, &empty, RECORD).await, Err(CommitError::LogFull));
+    let transfer = empty.for_transfer();
+    assert_eq!(offer(&log, &transfer, RECORD).await, Ok(()));
+    assert_eq!(
+        offer(&log, &transfer, RECORD).await,
+        Err(CommitError::LogFull)
+    );
+}
+
+#[tokio::test]
+async fn commit_above_a_limit_or_the_budget_waits_instead_of_failing_permanently() {
+    let (_folder, log) = open();
+    let limits = QueueLimits {
+        bytes: Some(5000),
+        ..QueueLimits::default()
+    };
+    let queue = pooled(&log, "loki/a", Pool::Destination("loki".into()), limits);
+    for size in [6000, 2 * BUDGET as usize] {
+        assert_eq!(offer(&log, &queue, size).await, Ok(()));
+        assert!(offer(&log, &queue, size).await.unwrap_err().is_retryable());
+        assert_eq!(drain(&queue).await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn drop_oldest_bounds_the_destination_and_drops_from_its_largest_queue() {
+    let (_folder, log) = open();
+    let limits = QueueLimits {
+        bytes: Some(100_000),
+        policy: Policy::DropOldest,
+        ..QueueLimits::default()
+    };
+    let [quiet, a, b] = ["quiet", "a", "b"]
+        .map(|name| pooled(&log, name, Pool::Destination("tempo".into()), limits));
+    offer(&log, &quiet, RECORD).await.unwrap();
+    for _ in 0..100 {
+        offer(&log, &a, RECORD).await.unwrap();
+        offer(&log, &b, RECORD).await.unwrap();
+    }
+    assert!(log.room().0 <= 100_000, "{:?}", log.room());
+    assert_eq!(quiet.stats().unwrap().records, 1);
+    assert!(log.queues().iter().all(crate::QueueStats::balances));
+}
+
+#[tokio::test]
+async fn drop_oldest_also_applies_when_the_share_is_used_up() {
+    let (_folder, log) = open();
+    let limits = QueueLimits {
+        policy: Policy::DropOldest,
+        ..QueueLimits::default()
+    };
+    let queue = pooled(&log, "a", Pool::Destination("tempo".into()), limits);
+    for _ in 0..600 {
+        offer(&log, &queue, RECORD).await.unwrap();
+    }
+    let stats = queue.stats().unwrap();
+    assert!(
+        stats.bytes > BUDGET / 2 && stats.bytes <= BUDGET,
+        "{stats:?}"
+    );
+    assert!(stats.dropped["budget_log"] > 0);
+}
+
+#[tokio::test]
+async fn orphaned_queue_is_evicted_only_when_space_runs_out() {
+    let (_folder, log) = open();
+    let (orphan, live) = (tenant(&log, "gone", "a"), tenant(&log, "tempo", "a"));
+    saturate(&log, &orphan).await;
+    orphan.set_orphaned(true);
+    offer(&log, &live, RECORD).await.unwrap();
+    assert!(orphan.stats().unwrap().dropped.is_empty());
+
+    assert!(saturate(&log, &live).await >= 65);
+    let stats = orphan.stats().unwrap();
+    assert_eq!(
+        (stats.items, stats.dropped["orphaned"]),
+        (0, stats.accepted)
+    );
+}
