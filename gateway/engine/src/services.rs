@@ -1,6 +1,8 @@
 //! What the process offers to all components: the log, the memory budget, the listeners, metrics.
 
 mod beside;
+mod queue_registry;
+mod shutdown;
 
 use std::{
     path::{Path, PathBuf},
@@ -8,6 +10,8 @@ use std::{
 };
 
 pub use beside::{Beside, BesideHold, RunBeside, Running};
+pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
+pub use shutdown::Shutdown;
 
 use crate::{
     batch::MemoryBudget,
@@ -36,6 +40,8 @@ struct Shared {
     gate: Gate,
     beside: Beside,
     ledger: Ledger,
+    queues: QueueRegistry,
+    shutdown: Shutdown,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
     /// Of the process, also for those whose own metrics nobody wants to see.
@@ -60,6 +66,8 @@ impl Services {
             gate: Gate::default(),
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),
+            queues: QueueRegistry::default(),
+            shutdown: Shutdown::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
@@ -170,6 +178,16 @@ impl Services {
     /// What was accepted, refused, delivered and dropped.
     pub fn ledger(&self) -> &Ledger {
         &self.shared.ledger
+    }
+
+    /// The running destinations and the locks of their queues.
+    pub fn queues(&self) -> &QueueRegistry {
+        &self.shared.queues
+    }
+
+    /// The drain state of the process.
+    pub fn shutdown(&self) -> &Shutdown {
+        &self.shared.shutdown
     }
 
     /// Whether people may watch what flows.

@@ -1,0 +1,112 @@
+//! Tracks which destinations are running and who may read each queue.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use futures::FutureExt;
+use tokio::sync::{Notify, OwnedMutexGuard};
+
+/// Lets an operator's command take a queue from its consumer, and find the running destinations.
+#[derive(Debug, Default)]
+pub struct QueueRegistry {
+    locks: Mutex<HashMap<String, Weak<QueueLock>>>,
+    /// For each destination, the signals that make its senders look for new queues. There are two
+    /// senders while a reload replaces one.
+    destinations: Mutex<BTreeMap<Arc<str>, Vec<Weak<Notify>>>>,
+}
+
+/// The right to read one queue.
+#[derive(Debug, Default)]
+pub struct QueueLock {
+    reader: Arc<tokio::sync::Mutex<()>>,
+    preempted: Notify,
+}
+
+/// Holds a [`QueueLock`] until it is dropped.
+pub struct QueueGuard {
+    _guard: OwnedMutexGuard<()>,
+    _lock: Arc<QueueLock>,
+}
+
+impl QueueLock {
+    /// Waits until the queue is free.
+    pub async fn acquire(self: &Arc<Self>) -> QueueGuard {
+        QueueGuard {
+            _guard: self.reader.clone().lock_owned().await,
+            _lock: self.clone(),
+        }
+    }
+
+    /// Makes the queue's consumer stop, and holds the queue before the consumer can restart.
+    pub async fn preempt(self: &Arc<Self>) -> QueueGuard {
+        let mut acquired = Box::pin(self.acquire());
+        // The first poll takes a place in the mutex's queue, ahead of the restarting consumer.
+        if let Some(guard) = (&mut acquired).now_or_never() {
+            return guard;
+        }
+        self.preempted.notify_one();
+        acquired.await
+    }
+
+    /// Completes when the holder should release the queue.
+    pub async fn preempted(&self) {
+        self.preempted.notified().await;
+    }
+}
+
+impl QueueRegistry {
+    /// The lock of the queue with this name.
+    pub fn lock_of(&self, queue: &str) -> Arc<QueueLock> {
+        let mut locks = lock(&self.locks);
+        if let Some(found) = locks.get(queue).and_then(Weak::upgrade) {
+            return found;
+        }
+        // Pruning only before the table grows keeps the cost per insertion constant.
+        if locks.len() == locks.capacity() {
+            locks.retain(|_, lock| lock.strong_count() > 0);
+        }
+        let new = Arc::default();
+        locks.insert(queue.to_owned(), Arc::downgrade(&new));
+        new
+    }
+
+    /// Registers a destination as running until the result is dropped. The result is notified when
+    /// the destination should look for new queues.
+    pub fn register(&self, destination: Arc<str>) -> Arc<Notify> {
+        let rescan = Arc::default();
+        let mut destinations = self.running_senders();
+        destinations
+            .entry(destination)
+            .or_default()
+            .push(Arc::downgrade(&rescan));
+        rescan
+    }
+
+    /// The names of the running destinations, sorted.
+    pub fn destinations(&self) -> Vec<Arc<str>> {
+        self.running_senders().keys().cloned().collect()
+    }
+
+    /// Makes all destinations look for queues that were created for them.
+    pub fn rescan(&self) {
+        let destinations = self.running_senders();
+        for sender in destinations.values().flatten().filter_map(Weak::upgrade) {
+            sender.notify_one();
+        }
+    }
+
+    fn running_senders(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Vec<Weak<Notify>>>> {
+        let mut destinations = lock(&self.destinations);
+        destinations.retain(|_, senders| {
+            senders.retain(|sender| sender.strong_count() > 0);
+            !senders.is_empty()
+        });
+        destinations
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,61 @@
+//! Coordinates the flush of queued data when the process shuts down.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio_util::sync::CancellationToken;
+
+/// How long a stateful component's input must be quiet during a drain before it flushes.
+const FLUSH_DELAY: Duration = Duration::from_millis(100);
+
+/// The drain state of the process.
+#[derive(Debug, Default)]
+pub struct Shutdown {
+    draining: CancellationToken,
+    timeouts: Mutex<HashMap<Arc<str>, Duration>>,
+}
+
+impl Shutdown {
+    /// Starts the drain: exporters cancel their backoff and batch waits, and stateful components
+    /// flush.
+    pub fn begin_drain(&self) {
+        self.draining.cancel();
+    }
+
+    /// Whether the drain has started.
+    pub fn is_draining(&self) -> bool {
+        self.draining.is_cancelled()
+    }
+
+    /// Completes when the drain has started.
+    pub async fn draining(&self) {
+        self.draining.cancelled().await;
+    }
+
+    /// Completes shortly after the drain has started. As a branch of a worker's `select!` loop, it
+    /// completes once the worker has read all of its input.
+    pub async fn flush_due(&self) {
+        self.draining().await;
+        tokio::time::sleep(FLUSH_DELAY).await;
+    }
+
+    /// Overrides the drain timeout for one component. `None` removes the override.
+    pub fn set_timeout(&self, component: &Arc<str>, timeout: Option<Duration>) {
+        match timeout {
+            Some(timeout) => self.timeouts().insert(component.clone(), timeout),
+            None => self.timeouts().remove(component),
+        };
+    }
+
+    /// The drain timeout that a component's arguments set.
+    pub fn timeout_of(&self, component: &str) -> Option<Duration> {
+        self.timeouts().get(component).copied()
+    }
+
+    fn timeouts(&self) -> MutexGuard<'_, HashMap<Arc<str>, Duration>> {
+        self.timeouts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
