@@ -23,7 +23,7 @@ use std::{
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    sync::{OwnedSemaphorePermit, watch},
+    sync::watch,
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -48,6 +48,7 @@ use super::{
     settings::{QueueSettings, Retry},
 };
 use crate::{
+    delivery::permits::RequestPermit,
     batch::QueueKey,
     graph::ComponentContext,
     ledger::{self, Halted},
@@ -104,7 +105,7 @@ pub(crate) struct Outgoing {
 /// Which way a request goes.
 pub(crate) enum Way {
     /// Ahead, in its turn.
-    Ahead(Option<OwnedSemaphorePermit>),
+    Ahead(RequestPermit),
     /// Beside the lane.
     Beside,
     /// Nowhere: it is stored, and settled with what is known of what was refused.
@@ -194,7 +195,7 @@ impl QueueConsumer {
             order: Order::default(),
         };
         let mut end: Option<Result<End, ReadError>> = None;
-        let mut ready: Option<(Outgoing, Option<OwnedSemaphorePermit>)> = None;
+        let mut ready: Option<(Outgoing, RequestPermit)> = None;
         let mut looked: Option<Instant> = None;
         let is_ordered = self.context.form.is_ordered();
         // When the last request began, and whether the one before was answered at once.
@@ -363,7 +364,7 @@ impl QueueConsumer {
     fn set_out(
         self: &Arc<Self>,
         outgoing: Outgoing,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: RequestPermit,
         traffic: &mut Traffic,
     ) {
         let position = outgoing.gathered.first_position();

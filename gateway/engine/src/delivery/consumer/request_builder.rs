@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tokio::time::Instant;
+use crate::delivery::permits::RequestPermit;
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::delivery::bisect::progress::Progress;
@@ -63,7 +64,7 @@ impl RequestBuilder {
         &mut self,
         lane: &QueueConsumer,
         course: &mut RetryState,
-    ) -> Result<(MergedRequest, Progress, Option<OwnedSemaphorePermit>), ReadError> {
+    ) -> Result<(MergedRequest, Progress, RequestPermit), ReadError> {
         let (merging, codec) = (lane.settings.merging, lane.context.codec);
         if self.pending.is_none() {
             let first = match self.next.take() {
@@ -111,7 +112,7 @@ impl RequestBuilder {
         }
         self.reader.note().await;
         // Closed only when the process ends.
-        let permit = lane.context.permits.clone().acquire_owned().await.ok();
+        let permit = lane.context.permits.acquire().await;
         self.due = Instant::now() + PACE;
         let Some(Pending {
             gathered, again, ..

@@ -10,7 +10,8 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
+use crate::delivery::permits::QueuePermits;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -87,7 +88,7 @@ pub(crate) struct RequestSender {
     pub(crate) destination: Arc<dyn Destination>,
     pub(crate) codec: Codec,
     /// How many requests the destination may have at once, over all its lanes.
-    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) permits: QueuePermits,
     /// How many of the lane's own it may have.
     pub(crate) limit: Arc<AdaptiveConcurrency>,
     /// How many it may have beside the lanes.
