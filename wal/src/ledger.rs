@@ -19,6 +19,10 @@ pub const REASON_BYTES_MAX: usize = 64;
 /// The reason under which further reasons are counted.
 const OTHER: &str = "other";
 
+/// The reason for records that were appended again to their own queue. They were accepted a second
+/// time, so [`crate::QueueStats`] subtracts them instead of reporting them as dropped.
+pub(crate) const REQUEUED: &str = "requeued";
+
 /// What became of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome<'a> {

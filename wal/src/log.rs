@@ -78,6 +78,7 @@ impl Log {
             lock,
         } = recovery::open(&options)?;
         let path = options.path.clone();
+        recovery::restrict_access(&path);
         let (inbox, jobs) = mpsc::channel();
         let shared = Arc::new(Shared::new(options, book, store, handed, inbox));
         let failed = |error: std::io::Error| OpenError::Failed {

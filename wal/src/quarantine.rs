@@ -1,6 +1,7 @@
 //! Keeping damaged files. RocksDB deletes its log files once it has recovered from them, also when
 //! it could not read them to the end; a link to each is kept until the log is known to be whole.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -36,7 +37,7 @@ pub(crate) fn put_aside(path: &Path) -> io::Result<PathBuf> {
         {
             continue;
         }
-        fs::create_dir_all(&aside)?;
+        create_private(&aside)?;
         match fs::hard_link(entry.path(), aside.join(entry.file_name())) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -50,7 +51,7 @@ pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Damage]) {
     let files = damage.iter().filter_map(|damage| damage.file.as_deref());
     for name in files.filter_map(|file| file.strip_prefix(segment::FOLDER).ok()) {
         let file = path.join(segment::FOLDER).join(name);
-        match fs::create_dir_all(aside).and_then(|()| fs::hard_link(file, aside.join(name))) {
+        match create_private(aside).and_then(|()| fs::hard_link(file, aside.join(name))) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                 tracing::warn!(%error, "cannot keep a damaged segment");
             }
@@ -83,7 +84,7 @@ pub(crate) fn keep(path: &Path, aside: &Path, lost: Option<(u64, u64)>) -> Optio
         .map(|number: u32| quarantine.join(format!("damage-{number}")))
         .find(|kept| !kept.exists())?;
     let keep = || -> io::Result<()> {
-        fs::create_dir_all(&quarantine)?;
+        create_private(&quarantine)?;
         if aside.exists() {
             fs::rename(aside, &kept)?;
         } else {
@@ -127,4 +128,12 @@ pub(crate) fn kept(path: &Path) -> Vec<PathBuf> {
 /// Notes that what could be got out of a folder was.
 pub(crate) fn settle(kept: &Path) -> io::Result<()> {
     fs::rename(kept.join(LOST), kept.join("salvaged"))
+}
+
+/// Creates a directory and its parents, accessible to their owner only.
+pub(crate) fn create_private(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
 }

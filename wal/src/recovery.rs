@@ -10,6 +10,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -315,7 +316,7 @@ fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result
 fn repair(path: &Path, options: &Options) -> Result<Store, String> {
     let aside = path.with_extension("rescue");
     let link = || -> io::Result<()> {
-        fs::create_dir_all(&aside)?;
+        crate::quarantine::create_private(&aside)?;
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if entry
@@ -409,6 +410,17 @@ fn inspect(store: &Store, book: &mut Book, damage: &mut Vec<Damage>) -> Result<u
         }
     }
     Ok(broken)
+}
+
+/// Makes the directories with records accessible to their owner only: records hold payloads and
+/// forwarded headers. The storage directory itself may be a mount point that others manage.
+pub(crate) fn restrict_access(path: &Path) {
+    for directory in [store_path(path), path.join(crate::segment::FOLDER)] {
+        if let Err(error) = fs::set_permissions(&directory, fs::Permissions::from_mode(0o700)) {
+            let directory = directory.display();
+            tracing::warn!(%directory, %error, "failed to restrict access to the WAL to its owner");
+        }
+    }
 }
 
 fn create_directory(path: &Path) -> io::Result<()> {

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use crate::book::Book;
 use crate::damage::Damage;
+use crate::ledger::REQUEUED;
 use crate::meters::Latency;
 use crate::options::QueueLimits;
 use crate::record::from_millis;
@@ -129,7 +130,12 @@ impl LogStats {
 
 pub(crate) fn of_queue(book: &Book, queue: &QueueState) -> QueueStats {
     let owed = book.owed(queue);
-    let dropped = queue.live.dropped.iter();
+    let requeued = queue.live.dropped.get(REQUEUED).copied().unwrap_or(0);
+    let dropped = queue
+        .live
+        .dropped
+        .iter()
+        .filter(|(reason, _)| &***reason != REQUEUED);
     QueueStats {
         name: queue.name.to_string(),
         opened: queue.opened,
@@ -138,7 +144,7 @@ pub(crate) fn of_queue(book: &Book, queue: &QueueState) -> QueueStats {
         items: owed.items,
         bytes: owed.bytes,
         oldest: book.oldest_ms(queue).map(from_millis),
-        accepted: queue.kept.accepted,
+        accepted: queue.kept.accepted.saturating_sub(requeued),
         delivered: queue.live.delivered,
         dropped: dropped
             .map(|(reason, items)| (reason.to_string(), *items))

@@ -5,15 +5,17 @@
 //! it ended, however often, and whatever either log has done in between. At the end the other log's queues
 //! are removed, so that nobody delivers the same once more.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait};
 use crate::counts::Counts;
 use crate::damage::Damage;
+use crate::delivery::Reading;
 use crate::error::Error;
 use crate::fetch;
+use crate::ledger::{Outcome, REQUEUED};
 use crate::log::{Append, Log};
 use crate::options::{Options, QueueLimits, READ_CHUNK_BYTES};
 use crate::queue::Queue;
@@ -53,6 +55,20 @@ pub fn adopt_telling(
     from: &Path,
     tell: &dyn Fn(u64, u64),
 ) -> Result<Adopted, OfflineError> {
+    adopt_in_order(path, from, &|_| false, tell)
+}
+
+/// Like [`adopt_telling`], but the queues whose names `is_ordered` accepts end up sorted by the
+/// time of acceptance: their own pending records are written again between the adopted ones.
+///
+/// # Errors
+/// As [`adopt`].
+pub fn adopt_in_order(
+    path: &Path,
+    from: &Path,
+    is_ordered: &dyn Fn(&str) -> bool,
+    tell: &dyn Fn(u64, u64),
+) -> Result<Adopted, OfflineError> {
     let folder = |path: &Path| path.canonicalize().ok();
     if folder(path).is_some_and(|here| Some(here) == folder(from)) {
         let reason = format!("{} cannot take itself over", path.display());
@@ -67,7 +83,7 @@ pub fn adopt_telling(
     options.disk_reserve_bytes = 0;
     let (source, identity) = identified(&options)?;
     let log = Log::open(Options::new(path))?;
-    take_over(&log, &source, identity, &mut adopted, tell)?;
+    take_over(&log, &source, identity, is_ordered, &mut adopted, tell)?;
     for queue in source.queues() {
         source
             .remove_queue(&queue.name)
@@ -103,44 +119,132 @@ fn take_over(
     log: &Log,
     source: &Log,
     identity: u64,
+    is_ordered: &dyn Fn(&str) -> bool,
     adopted: &mut Adopted,
     tell: &dyn Fn(u64, u64),
 ) -> Result<(), OfflineError> {
-    let doing = "take over what the other WAL has queued";
-    let progress = log.tally(&format!("adopted {identity:016x}"));
-    let progress = progress.map_err(|error| refused(doing, &error))?;
-    let mut heirs = Heirs::of(source, log);
-    let mut done = progress.get();
-    let mut reading = source.owed_reading(READ_CHUNK_BYTES);
-    reading.from = reading.from.max(done);
-    let first = reading.from;
-    while reading.from < reading.to {
-        tell(reading.from - first, reading.to - first);
-        let store = source.shared().store();
-        let store = store.map_err(|error| refused(doing, &error))?;
-        let chunk = fetch::merge(&store, &reading, &mut adopted.damage);
-        let chunk = chunk.map_err(|error| OfflineError::Failed {
-            reason: format!("cannot read the other log: {}", error.message),
-        })?;
-        let (mut appends, mut taken) = (Vec::new(), Counts::default());
-        for stored in &chunk.records {
-            if let Some(append) = heirs.append(stored)? {
-                appends.push(append);
+    let doing = "adopt the other WAL's queued data";
+    let counter = |name: String| log.tally(&name).map_err(|error| refused(doing, &error));
+    let progress = counter(format!("adopted {identity:016x}"))?;
+    let mut foreign = Pending::of(source, log, &|_| true);
+    foreign.reading.from = foreign.reading.from.max(progress.get());
+
+    let has_backlog = source
+        .queues()
+        .into_iter()
+        .filter(|queue| queue.records > 0);
+    let merged: HashSet<_> = has_backlog
+        .map(|queue| queue.name)
+        .filter(|name| is_ordered(name))
+        .collect();
+    let mut own = Pending::of(log, log, &|name| merged.contains(name));
+    // An interrupted run must not take the records that it has already merged for unmerged ones.
+    let boundary = counter(format!("adopted {identity:016x} before"))?;
+    let mut new_boundary = own.reading.to;
+    if boundary.get() > 0 {
+        (own.reading.to, new_boundary) = (boundary.get(), 0);
+    }
+
+    let first = foreign.reading.from;
+    loop {
+        tell(
+            foreign.reading.from - first,
+            foreign.reading.to.saturating_sub(first),
+        );
+        let (mut appends, mut taken, mut bytes) = (Vec::new(), Counts::default(), 0);
+        let (mut requeued, mut done) = (Vec::new(), progress.get());
+        while bytes < READ_CHUNK_BYTES as u64 {
+            let times = (
+                own.next_time(&mut adopted.damage)?,
+                foreign.next_time(&mut adopted.damage)?,
+            );
+            let is_own = match times {
+                (Some(own), Some(foreign)) => own < foreign,
+                (own, _) => own.is_some(),
+            };
+            let side = if is_own { &mut own } else { &mut foreign };
+            let Some(stored) = side.records.pop_front() else {
+                break;
+            };
+            let Some(append) = side.heirs.append(&stored)? else {
+                continue;
+            };
+            bytes += stored.counts.bytes;
+            if is_own {
+                requeued.push((append.queues.clone(), stored));
+            } else {
                 taken += stored.counts;
+                done = stored.place.sequence + 1;
             }
+            appends.push(append);
         }
-        reading.from = chunk.end;
         if appends.is_empty() {
-            continue;
+            return Ok(());
         }
-        let counted = vec![(progress.clone(), chunk.end - done)];
+        let counted = vec![
+            (progress.clone(), done - progress.get()),
+            (boundary.clone(), std::mem::take(&mut new_boundary)),
+        ];
         wait(log.submit(None, appends, counted)).map_err(|error| OfflineError::Failed {
             reason: format!("cannot {doing}: {error}"),
         })?;
-        done = chunk.end;
         adopted.taken += taken;
+        let mut book = log.shared().book();
+        for (queues, stored) in requeued {
+            for &id in queues.ids() {
+                book.hand_out(id, &stored);
+                book.settle(
+                    id,
+                    stored.place.sequence,
+                    Outcome::Dropped { reason: REQUEUED },
+                );
+            }
+        }
     }
-    Ok(())
+}
+
+/// The pending records of one WAL, in the order of their sequence numbers.
+struct Pending<'a> {
+    wal: &'a Log,
+    reading: Reading,
+    records: VecDeque<Stored>,
+    heirs: Heirs<'a>,
+}
+
+impl<'a> Pending<'a> {
+    /// The records of the queues of `wal` that `is_wanted` accepts, to be appended to `target`.
+    fn of(wal: &'a Log, target: &'a Log, is_wanted: &dyn Fn(&str) -> bool) -> Self {
+        let mut heirs = Heirs::of(wal, target);
+        heirs.queues.retain(|_, (name, _)| is_wanted(name));
+        let mut reading = wal.owed_reading(READ_CHUNK_BYTES);
+        let has_wanted =
+            |members: &Vec<u32>| members.iter().any(|id| heirs.queues.contains_key(id));
+        reading
+            .streams
+            .retain(|stream| heirs.streams.get(stream).is_some_and(has_wanted));
+        Self {
+            wal,
+            reading,
+            records: VecDeque::new(),
+            heirs,
+        }
+    }
+
+    /// When the next record was accepted, or `None` at the end.
+    fn next_time(&mut self, damage: &mut Vec<Damage>) -> Result<Option<u64>, OfflineError> {
+        let reading = &mut self.reading;
+        while self.records.is_empty() && reading.from < reading.to && !reading.streams.is_empty() {
+            let store = self.wal.shared().store();
+            let store = store.map_err(|error| refused("read queued data", &error))?;
+            let chunk = fetch::merge(&store, reading, damage);
+            let chunk = chunk.map_err(|error| OfflineError::Failed {
+                reason: format!("cannot read queued data: {}", error.message),
+            })?;
+            reading.from = chunk.end;
+            self.records = chunk.records;
+        }
+        Ok(self.records.front().map(|stored| stored.accepted_ms))
+    }
 }
 
 /// The queues of the other log, each with the one of the same name that takes over what it owes.

@@ -317,3 +317,15 @@ async fn a_queue_is_not_unused_while_a_commit_is_on_its_way_or_it_has_a_reader()
     let late = log.commit(vec![append(&[&a], 1, 100)]).await;
     assert!(matches!(late, Err(crate::CommitError::QueueRemoved { .. })));
 }
+
+#[test]
+fn directories_with_records_are_private_to_their_owner() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let folder = folder();
+    let _log = open(folder.path());
+    for directory in ["store", crate::segment::FOLDER] {
+        let metadata = std::fs::metadata(folder.path().join(directory)).unwrap();
+        assert_eq!(metadata.permissions().mode() & 0o777, 0o700, "{directory}");
+    }
+}

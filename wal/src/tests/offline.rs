@@ -314,6 +314,36 @@ async fn a_log_is_taken_over_once_however_often_it_is_tried() {
 }
 
 #[tokio::test]
+async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
+    let folder = folder();
+    let (here, there) = (folder.path().join("here"), folder.path().join("there"));
+    for (path, numbers) in [(&here, [1, 4, 5]), (&there, [0, 2, 3])] {
+        let log = open(path);
+        let queues = [&queue(&log, "ordered"), &queue(&log, "other")];
+        for number in numbers {
+            let mut append = super::append(&queues, number, 100);
+            append.record.accepted_at =
+                std::time::UNIX_EPOCH + std::time::Duration::from_secs(number + 1);
+            log.commit(vec![append]).await.unwrap();
+        }
+        log.close();
+    }
+    let adopted = offline::adopt_in_order(&here, &there, &|name| name == "ordered", &|_, _| {});
+    assert_eq!(adopted.unwrap().taken.records, 3);
+
+    let log = open(&here);
+    let (ordered, other) = (queue(&log, "ordered"), queue(&log, "other"));
+    assert_eq!(drain(&ordered).await, [0, 1, 2, 3, 4, 5]);
+    assert_eq!(drain(&other).await, [1, 4, 5, 0, 2, 3]);
+    let (ordered, other) = (ordered.stats().unwrap(), other.stats().unwrap());
+    assert_eq!(
+        (ordered.accepted, ordered.delivered),
+        (other.accepted, other.accepted)
+    );
+    assert!(ordered.dropped.is_empty());
+}
+
+#[tokio::test]
 async fn a_log_that_another_process_has_open_is_not_taken_over() {
     let folder = folder();
     let (here, there) = (folder.path().join("here"), folder.path().join("there"));
