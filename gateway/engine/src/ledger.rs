@@ -208,6 +208,27 @@ impl Ledger {
         Some(tallies.entry(key).or_insert(tally).clone())
     }
 
+    /// Removes a queue unless it has pending data or a reader, and keeps its counts, so that the
+    /// destination's counters do not reset. Returns whether the queue was removed.
+    pub async fn retire_queue(&self, name: &str) -> bool {
+        let (Some(log), Some((component, key))) = (self.shared.log.get(), QueueKey::parse(name))
+        else {
+            return false;
+        };
+        let (wal, queue) = (log.clone(), name.to_owned());
+        let removed = tokio::task::spawn_blocking(move || wal.remove_unused_queue(&queue)).await;
+        let Ok(Ok(Some(stats))) = removed else {
+            return false;
+        };
+        let prefix = format!("{component}/{}/{}", key.signal, self.named(&key.tenant));
+        for (outcome, reason, items) in outcomes(&stats).filter(|(.., items)| *items > 0) {
+            if let Ok(tally) = log.tally(&format!("{prefix}/{outcome}/{reason}")) {
+                tally.add(items);
+            }
+        }
+        true
+    }
+
     /// The tenant as it is named in metrics.
     fn named(&self, tenant: &Tenant) -> Tenant {
         if tenant.as_str().is_empty() {
@@ -228,6 +249,23 @@ impl Ledger {
         tenants.insert(tenant.clone());
         tenant.clone()
     }
+}
+
+/// A queue's counts, each with the values of the labels `outcome` and `reason`.
+fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str, u64)> {
+    let totals = [
+        ("accepted", "", stats.accepted),
+        ("delivered", "", stats.delivered),
+    ];
+    let dropped =
+        stats
+            .dropped
+            .iter()
+            .map(|(reason, items)| match reason.strip_prefix(DEAD_LETTERED) {
+                Some(reason) => ("dead_lettered", reason, *items),
+                None => ("dropped", reason.as_str(), *items),
+            });
+    totals.into_iter().chain(dropped)
 }
 
 /// What a tally counts, by its name.
@@ -255,7 +293,7 @@ impl Shared {
             }
         }
         for (labels, stats) in queues {
-            let mut add = |outcome: &str, reason: &str, items| {
+            for (outcome, reason, items) in outcomes(stats) {
                 let QueueLabels {
                     component,
                     signal,
@@ -270,14 +308,6 @@ impl Shared {
                     reason,
                 };
                 *rows.entry(labels).or_default() += items;
-            };
-            add("accepted", "", stats.accepted);
-            add("delivered", "", stats.delivered);
-            for (reason, items) in &stats.dropped {
-                match reason.strip_prefix(DEAD_LETTERED) {
-                    Some(reason) => add("dead_lettered", reason, *items),
-                    None => add("dropped", reason, *items),
-                }
             }
         }
         rows

@@ -27,7 +27,7 @@ pub use offload::offload;
 pub use otlp::{Frame, Otlp};
 pub use prometheus::Prometheus;
 pub use pyroscope::{Content, Profile, Pyroscope};
-pub use queue_key::{QueueKey, QueuePlace, dead_letters_name, dead_letters_of};
+pub use queue_key::{QueueKey, QueuePlace, component_of, dead_letters_name, dead_letters_of};
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, Metadata, Tenant};
 

@@ -65,6 +65,13 @@ impl QueueKey {
     }
 }
 
+/// The component ID in a destination's name, without the endpoint.
+pub fn component_of(destination: &str) -> &str {
+    destination
+        .split_once('#')
+        .map_or(destination, |(component, _)| component)
+}
+
 /// What the names of queues for dead letters begin with.
 const DEAD_LETTERS: &str = "dead-letters/";
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     record,
-    sender::{LANES_MAX, LOOK_AGAIN},
+    sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL},
 };
 use crate::{
     batch::{
@@ -22,10 +22,6 @@ use crate::{
     boxed,
     graph::ComponentContext,
 };
-
-/// The part of the log that such a queue may take up. What waits in it leaves it through the log, so there
-/// must always be room beside it.
-const LOG_PART: u64 = 2;
 
 /// What a component keeps in the log. As a consumer it takes OTLP, and it is the log's as soon as the
 /// source has committed it.
@@ -76,7 +72,7 @@ impl Backlog {
                 }
                 () = stop.cancelled() => break,
                 // A predecessor may have opened a queue with its last breath.
-                () = sleep(LOOK_AGAIN) => self.open_leftovers().await?,
+                () = sleep(RESCAN_INTERVAL) => self.open_leftovers().await?,
             }
         }
         while let Some(ended) = workers.join_next().await {
@@ -85,12 +81,20 @@ impl Backlog {
         Ok(())
     }
 
-    /// Opens the queues that an earlier run has filled.
+    /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
+    /// tenants that are gone do not count against the limit.
     async fn open_leftovers(&self) -> Result<(), String> {
-        for stats in self.ctx.services().log().queues() {
-            if let Some((component, key)) = QueueKey::parse(&stats.name)
-                && component == &**self.ctx.id()
-            {
+        let queues = self.ctx.services().log().queues();
+        let own = queues.iter().filter_map(|stats| {
+            let (component, key) = QueueKey::parse(&stats.name)?;
+            (component == &**self.ctx.id()).then_some((key, stats))
+        });
+        let own: Vec<_> = own.collect();
+        let is_crowded = own.len() > CROWDED_QUEUES;
+        for (key, stats) in own {
+            if is_crowded && !stats.opened && stats.records == 0 {
+                self.ctx.services().ledger().retire_queue(&stats.name).await;
+            } else {
                 self.queue(&key).await?;
             }
         }
@@ -106,12 +110,8 @@ impl Backlog {
         let name = key.queue_name(self.ctx.id(), QueuePlace::First);
         // A new queue is a synced write.
         let opened = tokio::task::spawn_blocking(move || {
-            let (owed, room) = log.room();
-            let limits = wal::QueueLimits {
-                bytes: room.map(|room| (owed + room) / LOG_PART),
-                ..wal::QueueLimits::default()
-            };
-            log.queue(&name, limits)
+            let queue = log.queue(&name, wal::QueueLimits::default())?;
+            queue.join_pool(wal::Pool::Staging).map(|()| queue)
         });
         let queue = opened.await.map_err(|error| error.to_string())?;
         let queue = queue.map_err(|error| error.to_string())?;
@@ -168,10 +168,10 @@ impl Backlog {
         };
         let is_crowded = {
             let queues = self.lock();
-            queues.len() >= LANES_MAX && !queues.contains_key(&key)
+            queues.len() >= QUEUES_MAX && !queues.contains_key(&key)
         };
         if is_crowded {
-            let message = format!("{} has {LANES_MAX} tenants already", self.ctx.id());
+            let message = format!("{} has {QUEUES_MAX} tenants already", self.ctx.id());
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let queue = self.queue(&key).await;

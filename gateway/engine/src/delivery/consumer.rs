@@ -22,10 +22,7 @@ use std::{
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::{
-    sync::watch,
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
@@ -48,8 +45,8 @@ use super::{
     settings::{QueueSettings, Retry},
 };
 use crate::{
-    delivery::permits::RequestPermit,
     batch::QueueKey,
+    delivery::permits::RequestPermit,
     graph::ComponentContext,
     ledger::{self, Halted},
 };
@@ -361,12 +358,7 @@ impl QueueConsumer {
     }
 
     /// Sends a request, or holds it if all of it goes beside the lane.
-    fn set_out(
-        self: &Arc<Self>,
-        outgoing: Outgoing,
-        permit: RequestPermit,
-        traffic: &mut Traffic,
-    ) {
+    fn set_out(self: &Arc<Self>, outgoing: Outgoing, permit: RequestPermit, traffic: &mut Traffic) {
         let position = outgoing.gathered.first_position();
         for contents in [Some(&outgoing.contents), outgoing.apart.as_ref()] {
             contents

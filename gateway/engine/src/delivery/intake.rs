@@ -1,6 +1,7 @@
 //! The head of every pipeline: a source hands a batch in and hears when it is safe.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -38,6 +39,17 @@ pub struct Accepted {
     pub message: Option<String>,
 }
 
+/// How a source reacts when a destination's share of the WAL is used up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Backpressure {
+    /// The batch is refused as a whole, and the source or its client retries.
+    Retry,
+    /// The same, but the data is in the WAL already, so an empty queue always admits it.
+    Transfer,
+    /// The source cannot wait, so only the full destination misses the batch.
+    Skip,
+}
+
 /// A source's way into the pipeline.
 #[derive(Clone, Debug)]
 pub struct Intake {
@@ -47,6 +59,7 @@ pub struct Intake {
     counts_in_ledger: bool,
     /// Whether each large body that comes has its memory to itself.
     has_own_buffers: bool,
+    backpressure: Backpressure,
     /// When it was last said that a destination misses something.
     warned: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
@@ -59,6 +72,7 @@ impl Intake {
             services: ctx.services().clone(),
             counts_in_ledger: true,
             has_own_buffers: false,
+            backpressure: Backpressure::Retry,
             warned: Arc::default(),
         }
     }
@@ -79,7 +93,28 @@ impl Intake {
         let counts_in_ledger = false;
         Self {
             counts_in_ledger,
-            ..Self::new(ctx)
+            ..Self::new(ctx).transferring()
+        }
+    }
+
+    /// For a component whose output replaces data in its own queue. A full WAL does not stop it.
+    #[must_use]
+    pub fn transferring(self) -> Self {
+        let backpressure = Backpressure::Transfer;
+        Self {
+            backpressure,
+            ..self
+        }
+    }
+
+    /// For a source that cannot wait, such as a scrape or a UDP listener. A destination whose share
+    /// of the WAL is used up misses the batch, which is counted, and the others receive it.
+    #[must_use]
+    pub fn without_backpressure(self) -> Self {
+        let backpressure = Backpressure::Skip;
+        Self {
+            backpressure,
+            ..self
         }
     }
 
@@ -239,6 +274,11 @@ impl Intake {
             }
             return Ok((accepted, wal::Committed::Appended));
         }
+        if self.backpressure == Backpressure::Transfer {
+            for (queue, _) in &mut staged.appends {
+                *queue = queue.clone().for_transfer();
+            }
+        }
         // Queues that are full, and the items that they miss.
         let mut missing: Vec<(String, u64)> = Vec::new();
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
@@ -257,32 +297,73 @@ impl Intake {
                 {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
                 }
-                Ok(wal::Committed::Appended) => {
-                    missing
-                        .iter()
-                        .for_each(|(queue, items)| self.miss(queue, *items));
-                    return Ok((accepted, wal::Committed::Appended));
+                Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {
+                    self.commit_separately(&staged.appends, counts)
+                        .await
+                        .map_err(refusal)?;
+                    break;
                 }
+                Ok(wal::Committed::Appended) => break,
                 result => return result.map(|how| (accepted, how)).map_err(refusal),
             }
         }
+        for (queue, items) in missing {
+            self.miss(&queue, "queue_full", items);
+        }
+        Ok((accepted, wal::Committed::Appended))
+    }
+
+    /// Commits the records of each queue on their own, and counts those that are refused as missed.
+    /// Fails if no queue admits its records.
+    async fn commit_separately(
+        &self,
+        staged: &[(wal::Queue, wal::Record)],
+        mut counts: Vec<(wal::Tally, u64)>,
+    ) -> Result<(), wal::CommitError> {
+        let mut by_queue: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for append in staged {
+            by_queue
+                .entry(append.0.name())
+                .or_default()
+                .push(append.clone());
+        }
+        let (queues, mut missed) = (by_queue.len(), Vec::new());
+        for (queue, appends) in by_queue {
+            match self
+                .write(None, combine(&appends), counts.clone(), false)
+                .await
+            {
+                // The source's counts go with the first commit that succeeds.
+                Ok(_) => counts.clear(),
+                Err(error) => {
+                    let items = appends.iter().map(|(_, record)| record.items).sum();
+                    missed.push((queue, refusal(error).reason, items));
+                }
+            }
+        }
+        if missed.len() == queues {
+            return Err(wal::CommitError::LogFull);
+        }
+        for (queue, reason, items) in missed {
+            self.miss(queue, reason, items);
+        }
+        Ok(())
     }
 
     /// Counts what a destination misses whose queue is full, and says so.
-    fn miss(&self, queue: &str, items: u64) {
+    fn miss(&self, queue: &str, reason: &'static str, items: u64) {
         let Some((owner, key)) = QueueKey::parse(queue) else {
             return;
         };
         let (owner, ledger) = (owner.into(), self.services.ledger());
-        ledger.give_up(&owner, key.signal, &key.tenant, "queue_full", items);
+        ledger.give_up(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {
             *warned = Some(now);
             tracing::error!(
-                component = &*owner, signal = %key.signal, tenant = %key.tenant, items,
-                "the queue is full, and this destination misses what others get; it is counted as \
-                 dropped (queue_full)"
+                component = &*owner, signal = %key.signal, tenant = %key.tenant, items, reason,
+                "queue is full; dropping data for this destination only"
             );
         }
     }

@@ -15,9 +15,11 @@ mod dead_letter;
 mod destination;
 mod endpoints;
 mod intake;
+mod operations;
 mod pair;
 mod pauses;
 mod payload_format;
+mod permits;
 mod record;
 mod repeat;
 pub mod search;
@@ -34,6 +36,9 @@ pub use dead_letter::{
 pub use destination::{Destination, Refused, Request, SendFuture, Verdict, admit};
 pub use endpoints::{Endpoint, Endpoints, QueueName};
 pub use intake::{Accepted, Intake, in_own_buffer};
+pub use operations::{
+    QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector, exporter_type,
+};
 pub use pauses::Pauses;
 pub use payload_format::Family;
 pub use record::describe;

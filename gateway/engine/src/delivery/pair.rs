@@ -125,7 +125,7 @@ impl QueuePair {
         opened: Arc<Notify>,
     ) -> Result<Self, wal::Error> {
         let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
-        let open = |place| log.queue(&key.queue_name(component, place), limits);
+        let open = |place| open_queue(log, component, key, place, limits);
         let first = open(QueuePlace::First)?;
         let name = key.queue_name(component, QueuePlace::Second);
         let second = log.find_queue(&name).map(|_| open(QueuePlace::Second));
@@ -163,7 +163,15 @@ impl QueuePair {
         }
     }
 
-    fn is_empty(&self) -> bool {
+    /// Items that the queues have ever accepted, or `None` if one of them was removed.
+    pub(super) fn accepted(&self) -> Option<u64> {
+        let queues = self.queues().into_iter();
+        queues
+            .map(|(_, queue)| Some(queue.stats().ok()?.accepted))
+            .sum()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
         self.queues()
             .iter()
             .all(|(_, queue)| queue.owed_records() == 0)
@@ -240,8 +248,13 @@ impl QueuePair {
     fn split(&self, log: &wal::Log, place: QueuePlace) -> Result<(), wal::Error> {
         let mut made = None;
         if place.other() == QueuePlace::Second && self.lock().second.is_none() {
-            let name = self.key.queue_name(&self.component, QueuePlace::Second);
-            made = Some(log.queue(&name, self.limits)?);
+            made = Some(open_queue(
+                log,
+                &self.component,
+                &self.key,
+                QueuePlace::Second,
+                self.limits,
+            )?);
         }
         let mut state = self.lock();
         if let Some(second) = made {
@@ -265,6 +278,19 @@ impl State {
             QueuePlace::Second => self.second.as_ref(),
         }
     }
+}
+
+/// Opens a queue within its destination's share of the WAL.
+fn open_queue(
+    log: &wal::Log,
+    destination: &Arc<str>,
+    key: &QueueKey,
+    place: QueuePlace,
+    limits: wal::QueueLimits,
+) -> Result<wal::Queue, wal::Error> {
+    let queue = log.queue(&key.queue_name(destination, place), limits)?;
+    queue.join_pool(wal::Pool::Destination(destination.clone()))?;
+    Ok(queue)
 }
 
 /// How old the oldest data in a queue is.

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use base64::Engine;
 use prost::Message;
 
-use crate::batch::{Codec, CodecError, Context, Frame, Merging, Metadata};
+use crate::batch::{Codec, CodecError, Context, Frame, Merging, Metadata, Tenant};
 
 /// What the log keeps beside a body. Fields are only ever added.
 #[derive(Clone, PartialEq, Message)]
@@ -115,6 +115,28 @@ impl Attributes {
             own: false,
         }
     }
+}
+
+/// Returns the record with every header that names the tenant `from` changed to `to`.
+///
+/// # Errors
+/// As [`decode`].
+pub(super) fn retag(
+    record: &wal::Record,
+    from: &Tenant,
+    to: &Tenant,
+) -> Result<wal::Record, String> {
+    let mut attributes = attributes(record)?;
+    for header in &mut attributes.metadata {
+        let names_tenant = !header.value.is_empty() && header.value == from.as_str();
+        if names_tenant || header.name.eq_ignore_ascii_case("x-scope-orgid") {
+            to.as_str().clone_into(&mut header.value);
+        }
+    }
+    Ok(wal::Record {
+        attributes: attributes.encode_to_vec().into(),
+        ..record.clone()
+    })
 }
 
 /// Reads a record back.

@@ -1,22 +1,19 @@
 //! Everything between an exporter's input and its backend, but the attempt itself.
 
+mod supervisor;
+
 use std::{
-    collections::{HashMap, HashSet},
-    panic::AssertUnwindSafe,
+    collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
-
-use tokio::{
-    sync::{Notify, Semaphore},
-    task::JoinSet,
-    time::sleep,
-};
+use tokio::{sync::Notify, time::sleep};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::supervisor::CROWDED_QUEUES;
+use self::supervisor::Supervisor;
 use super::{
     Destination, Family, QueueSettings, Refused, Request, Settings, Verdict,
     arrivals::Arrivals,
@@ -29,6 +26,7 @@ use super::{
     pair::{QueuePair, QueueSlot},
     pauses::Pauses,
     payload_format::PayloadFormat,
+    permits::QueuePermits,
     record,
 };
 use crate::{
@@ -40,15 +38,12 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// Queues that one destination may have: a signal and a tenant each, so a thousand tenants. Every
-/// queue costs a task, a cursor and rows on `/metrics`, and tenants are named by clients.
-pub(super) const LANES_MAX: usize = 3000;
+/// The most queues that one component may have. Each costs a task and series on `/metrics`, and
+/// clients choose the tenant names. Idle queues are removed long before this limit is reached.
+pub(super) const QUEUES_MAX: usize = 12_000;
 
-/// How often queues that somebody else opened are looked for.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(30);
-
-/// How long a lane that panicked rests: what made it panic is still at its cursor.
-const PANIC_PAUSE: Duration = Duration::from_secs(30);
+/// How often a component looks for queues that another instance of it has opened.
+pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The first and the longest pause before is looked again whether the destination is ready.
 const READY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
@@ -115,48 +110,10 @@ impl Sender {
     /// If the log cannot give out a queue; it can be run again then.
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), String> {
-        // Without a queue of its own there may still be one that an earlier configuration filled.
-        let settings = self.settings.queue.clone().unwrap_or_default();
+        let rescan = self.ctx.services().queues().register(self.name());
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
-        let shared = (
-            Arc::new(Semaphore::new(settings.consumers.max(1))),
-            Arc::default(),
-        );
-        let name = self.name();
-        let mut running = HashSet::new();
-        // The two queues of a signal and a tenant have one backend, and so one limit.
-        let mut limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>> = HashMap::new();
-        let metrics = self.ctx.services().metrics();
-        let mut lanes = JoinSet::new();
-        loop {
-            for ((owner, key), pair) in lock(&self.queues).iter() {
-                for (place, queue) in pair.queues() {
-                    if running.insert((owner.clone(), key.clone(), place)) {
-                        let post = QueueSlot {
-                            pair: pair.clone(),
-                            place,
-                        };
-                        let limit = limits.entry(key.clone()).or_insert_with(|| {
-                            let limit =
-                                AdaptiveConcurrency::of(metrics, &name, key, settings.consumers);
-                            Arc::new(limit)
-                        });
-                        let context = self.context(key, limit, &shared);
-                        let lane = self.lane(context, queue, post, &settings);
-                        lanes.spawn(keep_running(Arc::new(lane), stop.clone()));
-                    }
-                }
-            }
-            tokio::select! {
-                () = self.opened.notified() => {}
-                () = stop.cancelled() => break,
-                // A predecessor may have opened a queue with its last breath.
-                () = sleep(LOOK_AGAIN) => self.open_leftovers().await?,
-            }
-        }
-        while lanes.join_next().await.is_some() {}
-        Ok(())
+        Supervisor::new(self, &stop).run(&rescan).await
     }
 
     /// Waits for the destination, or until told to stop.
@@ -182,7 +139,8 @@ impl Sender {
         &self,
         key: &QueueKey,
         limit: &Arc<AdaptiveConcurrency>,
-        (permits, pace): &(Arc<Semaphore>, Arc<BisectionRateLimiter>),
+        permits: QueuePermits,
+        pace: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
         RequestSender {
             component: self.name(),
@@ -191,7 +149,7 @@ impl Sender {
             key: key.clone(),
             destination: self.destination.clone(),
             codec: self.settings.codec,
-            permits: permits.clone(),
+            permits,
             pace: pace.clone(),
             suspects: Arc::default(),
         }
@@ -281,7 +239,7 @@ impl Sender {
         let Some(pair) = queues.values().next().cloned() else {
             return;
         };
-        for number in 0..LANES_MAX {
+        for number in 0..QUEUES_MAX {
             let tenant = Tenant::new(&format!("{tenant}-{number}")).unwrap_or_default();
             let signal = Signal::Logs;
             let key = QueueKey { signal, tenant };
@@ -292,7 +250,7 @@ impl Sender {
     /// Whether a client names a tenant for whom there is no queue, and no room for one.
     fn is_crowded(&self, key: &QueueKey) -> bool {
         let queues = lock(&self.queues);
-        queues.len() >= LANES_MAX && !queues.contains_key(&(self.name(), key.clone()))
+        queues.len() >= QUEUES_MAX && !queues.contains_key(&(self.name(), key.clone()))
     }
 
     /// What the log is to keep of a batch.
@@ -344,7 +302,7 @@ impl Sender {
     async fn stage_record(&self, key: QueueKey, record: wal::Record) -> Result<Staged, Refusal> {
         if self.is_crowded(&key) {
             let message = format!(
-                "{} has queues for {LANES_MAX} tenants and signals, and takes no new ones",
+                "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",
                 self.ctx.id()
             );
             return Err(Refusal::unavailable("too_many_tenants", message));
@@ -477,27 +435,6 @@ fn plain(body: Bytes) -> Frame {
         codec: Codec::Identity,
         plain_length: body.len() as u64,
         bytes: body,
-    }
-}
-
-/// Runs a lane; one that panics is its own tenant's trouble, and starts again after a pause.
-async fn keep_running(lane: Arc<QueueConsumer>, stop: CancellationToken) {
-    while !stop.is_cancelled() {
-        let run = AssertUnwindSafe(lane.clone().run(stop.clone()));
-        if run.catch_unwind().await.is_ok() {
-            return;
-        }
-        let (component, key) = (lane.ctx.id(), &lane.context.key);
-        tracing::error!(
-            %component, signal = %key.signal, tenant = %key.tenant, retry_in = ?PANIC_PAUSE,
-            "delivery panicked"
-        );
-        let reason = format!("delivery of {} panicked, see the log", key.signal);
-        lane.pauses.begin(&lane.ctx, lane.queue.name(), reason);
-        tokio::select! {
-            () = sleep(PANIC_PAUSE) => {}
-            () = stop.cancelled() => {}
-        }
     }
 }
 

@@ -8,6 +8,8 @@ use std::{
 use futures::FutureExt;
 use tokio::sync::{Notify, OwnedMutexGuard};
 
+use crate::batch::{QueueKey, component_of};
+
 /// Lets an operator's command take a queue from its consumer, and find the running destinations.
 #[derive(Debug, Default)]
 pub struct QueueRegistry {
@@ -87,6 +89,27 @@ impl QueueRegistry {
     /// The names of the running destinations, sorted.
     pub fn destinations(&self) -> Vec<Arc<str>> {
         self.running_senders().keys().cloned().collect()
+    }
+
+    /// Whether a queue belongs to an endpoint that was removed from a running component, and no other
+    /// endpoint has taken it over. Only an operator can get its data delivered.
+    pub fn is_stranded(&self, queue: &str) -> bool {
+        let Some((owner, _)) = QueueKey::parse(queue) else {
+            return false;
+        };
+        let (component, running) = (component_of(owner), self.destinations());
+        // The load balancer reads the queues of removed backends itself.
+        let reroutes = component
+            .rsplit('/')
+            .next()
+            .is_some_and(|name| name.starts_with("otelcol."));
+        let has_consumer = lock(&self.locks)
+            .get(queue)
+            .is_some_and(|lock| lock.strong_count() > 0);
+        !reroutes
+            && !has_consumer
+            && running.iter().all(|name| **name != *owner)
+            && running.iter().any(|name| component_of(name) == component)
     }
 
     /// Makes all destinations look for queues that were created for them.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use crate::delivery::permits::RequestPermit;
+use tokio::time::Instant;
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
 use crate::delivery::bisect::progress::Progress;

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use crate::delivery::permits::QueuePermits;
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
-use crate::delivery::permits::QueuePermits;
 use tokio_util::sync::CancellationToken;
 
 use super::{

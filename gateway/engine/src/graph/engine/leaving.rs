@@ -15,7 +15,11 @@ use tokio_util::{
 };
 
 use super::Nodes;
-use crate::{batch::QueueKey, graph::node::Node, services::Services};
+use crate::{
+    batch::{QueueKey, component_of},
+    graph::node::Node,
+    services::Services,
+};
 
 /// How long a component stays at most that was taken out: as long as an outage that a backend comes back from. The
 /// rest stays in the log, and is delivered when a component has that name again.
@@ -63,14 +67,16 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
 }
 
 /// The destinations of a component to which the log owes something.
-pub(super) fn owed(services: &Services, component: &str) -> Vec<String> {
+pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
     let queues = services.opened_log().map(wal::Log::queues);
-    let owed = queues.iter().flatten().filter(|queue| queue.items > 0);
-    let owners = owed.filter_map(|queue| Some(QueueKey::parse(&queue.name)?.0.to_owned()));
-    // What stands behind a # is an endpoint of the component.
-    owners
-        .filter(|owner| owner.split('#').next() == Some(component))
-        .collect()
+    let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
+    let deliverable = pending.filter_map(|queue| {
+        let (owner, _) = QueueKey::parse(&queue.name)?;
+        let counts =
+            component_of(owner) == component && !services.queues().is_stranded(&queue.name);
+        counts.then(|| (owner.to_owned(), queue.items))
+    });
+    deliverable.collect()
 }
 
 /// A component that was taken out; nothing once it stops.

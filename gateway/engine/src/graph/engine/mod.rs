@@ -68,6 +68,8 @@ pub struct Engine {
     stop_deadline: Duration,
     /// How long components that owe something go on sending it when everything stops.
     drain_timeout: Duration,
+    /// How long the drain waits for a component that delivers nothing.
+    stall_timeout: Option<Duration>,
     meters: Meters,
     publisher: Publisher,
     published: Mutex<mpsc::UnboundedReceiver<Published>>,
@@ -114,6 +116,7 @@ impl Engine {
             leaving: TaskTracker::new(),
             stop_deadline: STOP_DEADLINE,
             drain_timeout: Duration::ZERO,
+            stall_timeout: None,
             meters,
             publisher,
             published: Mutex::new(published),
@@ -131,6 +134,7 @@ impl Engine {
         beside
             .stopping_within(self.stop_deadline)
             .draining_for(self.drain_timeout)
+            .with_stall_timeout(self.stall_timeout)
     }
 
     /// The same for a graph that is only tried out.
@@ -152,6 +156,13 @@ impl Engine {
     #[must_use]
     pub fn draining_for(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
+        self
+    }
+
+    /// Ends a component's drain early if it has delivered nothing for this long.
+    #[must_use]
+    pub fn with_stall_timeout(mut self, timeout: Option<Duration>) -> Self {
+        self.stall_timeout = timeout;
         self
     }
 
@@ -209,19 +220,23 @@ impl Engine {
     /// reload has taken out are waited for, too.
     #[boxed]
     pub async fn stop(&self) {
-        let drained = Instant::now() + self.drain_timeout;
+        let began = Instant::now();
+        if !self.drain_timeout.is_zero() {
+            self.services.shutdown().begin_drain();
+        }
         let State { nodes, leaving, .. } = std::mem::take(&mut *self.state.lock().await);
         self.meters.running(Vec::new());
         let stops = in_turn(nodes)
             .into_iter()
             .map(|(id, node, turn)| async move {
                 turn.come().await;
-                self.drain(&id, drained).await;
+                self.drain(&id, began).await;
                 node.stop(self.stop_deadline).await;
                 drop(turn);
             });
         futures::future::join_all(stops.collect::<Vec<_>>()).await;
         self.leaving.close();
+        let drained = began + self.stall_timeout.unwrap_or(self.drain_timeout);
         tokio::select! {
             () = self.leaving.wait() => {}
             () = sleep_until(drained) => {
@@ -231,11 +246,24 @@ impl Engine {
         }
     }
 
-    /// Waits until a component owes nothing but what an operator holds back, or until this moment.
-    async fn drain(&self, component: &str, deadline: Instant) {
-        let halted = self.services.ledger().halted();
-        let is_sent = |destination: &String| halted.halt(destination).is_none();
-        while Instant::now() < deadline && owed(&self.services, component).iter().any(is_sent) {
+    /// Waits until a component's queues are empty, apart from paused ones, or its drain timeout ends.
+    async fn drain(&self, component: &str, began: Instant) {
+        let (timeout, stall_timeout) = match self.services.shutdown().timeout_of(component) {
+            Some(timeout) => (timeout, None),
+            None => (self.drain_timeout, self.stall_timeout),
+        };
+        let paused = self.services.ledger().halted();
+        let (mut least, mut progressed) = (u64::MAX, Instant::now());
+        while began.elapsed() < timeout {
+            let queues = owed(&self.services, component).into_iter();
+            let running = queues.filter(|(destination, _)| paused.halt(destination).is_none());
+            let pending: u64 = running.map(|(_, items)| items).sum();
+            if pending < least {
+                (least, progressed) = (pending, Instant::now());
+            }
+            if pending == 0 || stall_timeout.is_some_and(|limit| progressed.elapsed() >= limit) {
+                return;
+            }
             sleep(DRAIN_INTERVAL).await;
         }
     }

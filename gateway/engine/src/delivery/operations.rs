@@ -1,0 +1,364 @@
+//! Commands that an operator runs on the queues of a running gateway.
+
+use std::{sync::Arc, time::Duration};
+
+use super::record;
+use crate::{
+    batch::{QueueKey, QueuePlace, Signal, Tenant, component_of},
+    boxed,
+    services::Services,
+};
+
+/// Bytes and records that are moved in one commit.
+const STEP_BYTES: usize = 4 << 20;
+const STEP_RECORDS: usize = 1000;
+
+/// How long to wait for a record before checking whether it was evicted in the meantime.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The component types whose queues hold requests for a backend. Records can move between
+/// destinations that match the same entry.
+const EXPORTER_TYPES: [&str; 4] = [
+    "loki.write.",
+    "otelcol.exporter.",
+    "prometheus.remote_write.",
+    "pyroscope.write.",
+];
+
+/// Selects queues. A field that is `None` matches every value.
+#[derive(Clone, Debug, Default)]
+pub struct QueueSelector {
+    /// A component ID, which includes all its endpoints, or one endpoint as `ID#NAME`.
+    pub component: Option<String>,
+    /// The signal.
+    pub signal: Option<Signal>,
+    /// The tenant; the empty string selects data without a tenant.
+    pub tenant: Option<String>,
+}
+
+/// A change to the selected queues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueOperation {
+    /// Drops the oldest `records` of each queue. A record is the data of one client request.
+    Skip { records: u64 },
+    /// Drops everything.
+    Drop,
+    /// Appends everything to the queues of another destination.
+    Move { to: String },
+    /// Appends everything to the queues of another tenant.
+    Retag { tenant: Tenant },
+}
+
+/// The pending data of one destination, signal and tenant, or the part that an operation affects.
+#[derive(Clone, Debug)]
+pub struct QueueContents {
+    /// The component ID, followed by `#NAME` if it has several endpoints.
+    pub destination: String,
+    /// The signal and the tenant.
+    pub key: QueueKey,
+    /// The amounts, and the age of the oldest record.
+    pub stats: wal::QueueStats,
+}
+
+/// Why a queue operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum QueueOperationError {
+    /// No exporter's queue matches the selector.
+    #[error("no exporter's queue matches; `corten queue list` shows the queues")]
+    NoMatch,
+    /// The target of a move is not running.
+    #[error("{to} is not a running destination; the destinations are: {known}")]
+    UnknownTarget { to: String, known: String },
+    /// The target of a move expects another payload format.
+    #[error("cannot move data from {from} to {to}: they use different protocols")]
+    IncompatibleTarget { from: String, to: String },
+    /// The data would stay where it is.
+    #[error("the source and the target are the same queue: {0}")]
+    SameQueue(String),
+    /// A record was written by a newer version.
+    #[error("cannot change the tenant of a record: {0}")]
+    UnreadableRecord(String),
+    /// The WAL could not be read. Running the command again continues it.
+    #[error("failed to read the queue: {0}")]
+    Read(#[from] wal::Error),
+    /// The WAL could not be written. Running the command again continues it.
+    #[error("failed to write to the target queue: {0}")]
+    Write(#[from] wal::CommitError),
+}
+
+/// Inspects and changes the queues of a running gateway.
+#[derive(Clone, Debug)]
+pub struct QueueAdmin {
+    services: Services,
+}
+
+impl QueueSelector {
+    fn matches(&self, destination: &str, key: &QueueKey) -> bool {
+        let is_named = |name: &String| name == destination || name == component_of(destination);
+        self.component.as_ref().is_none_or(is_named)
+            && self.signal.is_none_or(|signal| signal == key.signal)
+            && self
+                .tenant
+                .as_ref()
+                .is_none_or(|name| name == key.tenant.as_str())
+    }
+}
+
+impl QueueOperation {
+    /// The reason under which the source queue counts the items as dropped.
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Skip { .. } => "skipped",
+            Self::Drop => "discarded",
+            Self::Move { .. } | Self::Retag { .. } => MOVED,
+        }
+    }
+
+    /// The destination and the key that receive the records of `source`.
+    fn target(&self, source: &QueueContents) -> Option<(String, QueueKey)> {
+        let (mut destination, mut key) = (source.destination.clone(), source.key.clone());
+        match self {
+            Self::Skip { .. } | Self::Drop => return None,
+            Self::Move { to } => destination.clone_from(to),
+            Self::Retag { tenant } => key.tenant = tenant.clone(),
+        }
+        Some((destination, key))
+    }
+}
+
+/// The ledger reason for items that were moved to another queue, which accepted them again.
+const MOVED: &str = "moved";
+
+impl QueueAdmin {
+    /// Works on the WAL of these services.
+    pub fn new(services: &Services) -> Self {
+        let services = services.clone();
+        Self { services }
+    }
+
+    /// The selected queues, sorted by destination, signal and tenant.
+    pub fn list(&self, selector: &QueueSelector) -> Vec<QueueContents> {
+        let queues = self.services.log().queues().into_iter();
+        let selected = queues.filter_map(|stats| {
+            let (destination, key) = QueueKey::parse(&stats.name)?;
+            let destination = destination.to_owned();
+            selector
+                .matches(&destination, &key)
+                .then_some(QueueContents {
+                    destination,
+                    key,
+                    stats,
+                })
+        });
+        let mut list: Vec<_> = selected.collect();
+        list.sort_by_cached_key(|queue| {
+            queue.key.queue_name(&queue.destination, QueuePlace::First)
+        });
+        list.dedup_by(|second, first| {
+            let is_pair = (&first.destination, &first.key) == (&second.destination, &second.key);
+            if is_pair {
+                first.stats.add(&second.stats);
+            }
+            is_pair
+        });
+        list
+    }
+
+    /// Validates an operation and returns the data that it would affect now.
+    ///
+    /// # Errors
+    /// If nothing matches, the target cannot receive the data, or the WAL cannot be read.
+    #[boxed]
+    pub async fn plan(
+        &self,
+        selector: &QueueSelector,
+        operation: &QueueOperation,
+    ) -> Result<Vec<QueueContents>, QueueOperationError> {
+        let mut sources = self.list(selector);
+        sources.retain(|source| exporter_type(&source.destination).is_some());
+        if sources.is_empty() {
+            return Err(QueueOperationError::NoMatch);
+        }
+        sources.retain(|source| source.stats.records > 0);
+        for source in &mut sources {
+            self.check_target(source, operation)?;
+            if let QueueOperation::Skip { records } = *operation {
+                let queues = self.oldest_first(source);
+                let measured = tokio::task::spawn_blocking(move || measure_head(&queues, records));
+                let stats = &mut source.stats;
+                (stats.records, stats.items, stats.bytes) =
+                    measured.await.unwrap_or(Err(wal::Error::Closed))?;
+            }
+        }
+        Ok(sources)
+    }
+
+    /// Runs an operation and returns the data that it affected. Data that arrives while it runs is
+    /// not affected. If it is interrupted, a moved record may be in both queues, but never in neither.
+    ///
+    /// # Errors
+    /// As [`QueueAdmin::plan`], or if the WAL cannot be written.
+    #[boxed]
+    pub async fn apply(
+        &self,
+        selector: &QueueSelector,
+        operation: &QueueOperation,
+    ) -> Result<Vec<QueueContents>, QueueOperationError> {
+        let mut sources = self.plan(selector, operation).await?;
+        for source in &mut sources {
+            let target = match operation.target(source) {
+                Some((destination, key)) => Some(self.open(&destination, &key).await?),
+                None => None,
+            };
+            let limit = std::mem::take(&mut source.stats.records);
+            (source.stats.items, source.stats.bytes) = (0, 0);
+            for queue in self.oldest_first(source) {
+                let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
+                self.consume(&queue, limit, operation, target.as_ref(), source)
+                    .await?;
+            }
+            tracing::warn!(
+                component = source.destination, signal = %source.key.signal,
+                tenant = %source.key.tenant, items = source.stats.items, reason = operation.reason(),
+                "an operator removed data from a queue"
+            );
+        }
+        Ok(sources)
+    }
+
+    /// Takes records from the head of `queue` until `done` has counted `limit` or the queue is empty.
+    async fn consume(
+        &self,
+        queue: &wal::Queue,
+        limit: u64,
+        operation: &QueueOperation,
+        target: Option<&wal::Queue>,
+        done: &mut QueueContents,
+    ) -> Result<(), QueueOperationError> {
+        let mut reader = queue.reader()?;
+        while done.stats.records < limit && queue.owed_records() > 0 {
+            let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
+                continue;
+            };
+            let mut step = vec![first?];
+            let mut bytes = step[0].record.payload.len();
+            let records_max = (limit - done.stats.records).min(STEP_RECORDS as u64);
+            while (step.len() as u64) < records_max
+                && bytes < STEP_BYTES
+                && let Some(entry) = reader.try_next()?
+            {
+                bytes += entry.record.payload.len();
+                step.push(entry);
+            }
+            if let Some(target) = target {
+                let append = |entry: &wal::Entry| {
+                    let record = match operation {
+                        QueueOperation::Retag { tenant } => {
+                            record::retag(&entry.record, &done.key.tenant, tenant)?
+                        }
+                        _ => entry.record.clone(),
+                    };
+                    Ok(wal::Append {
+                        queues: target.into(),
+                        record,
+                    })
+                };
+                let appends: Result<_, String> = step.iter().map(append).collect();
+                let appends = appends.map_err(QueueOperationError::UnreadableRecord)?;
+                self.services.log().commit(appends).await?;
+            }
+            for entry in step {
+                let reason = operation.reason();
+                queue.settle(entry.position, wal::Outcome::Dropped { reason });
+                done.stats.records += 1;
+                done.stats.items += entry.record.items;
+            }
+            done.stats.bytes += bytes as u64;
+        }
+        Ok(())
+    }
+
+    fn check_target(
+        &self,
+        source: &QueueContents,
+        operation: &QueueOperation,
+    ) -> Result<(), QueueOperationError> {
+        let Some((to, key)) = operation.target(source) else {
+            return Ok(());
+        };
+        let from = source.destination.clone();
+        if (&from, &source.key) == (&to, &key) {
+            return Err(QueueOperationError::SameQueue(
+                key.queue_name(&to, QueuePlace::First),
+            ));
+        }
+        let running = self.services.queues().destinations();
+        if from != to && !running.iter().any(|name| **name == to) {
+            let known = running.join(", ");
+            return Err(QueueOperationError::UnknownTarget { to, known });
+        }
+        if exporter_type(&from) != exporter_type(&to) {
+            return Err(QueueOperationError::IncompatibleTarget { from, to });
+        }
+        Ok(())
+    }
+
+    /// The one or two WAL queues behind `contents`, the one with the oldest data first.
+    fn oldest_first(&self, contents: &QueueContents) -> Vec<wal::Queue> {
+        let places = [QueuePlace::First, QueuePlace::Second].into_iter();
+        let names = places.map(|place| contents.key.queue_name(&contents.destination, place));
+        let mut queues: Vec<_> = names
+            .filter_map(|name| self.services.log().find_queue(&name))
+            .collect();
+        queues.sort_by_cached_key(wal::Queue::oldest);
+        queues
+    }
+
+    /// Opens a target queue. Its limits do not apply, because the source frees the same space.
+    async fn open(&self, destination: &str, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
+        let (log, name) = (
+            self.services.log().clone(),
+            key.queue_name(destination, QueuePlace::First),
+        );
+        let open = move || match log.find_queue(&name) {
+            Some(queue) => Ok(queue),
+            None => log.queue(&name, wal::QueueLimits::default()),
+        };
+        let queue = tokio::task::spawn_blocking(open)
+            .await
+            .unwrap_or(Err(wal::Error::Closed))?;
+        queue.join_pool(wal::Pool::Destination(Arc::from(destination)))?;
+        self.services.queues().rescan();
+        Ok(queue.unlimited())
+    }
+}
+
+/// The records, items and payload bytes of the oldest `limit` records. Blocks.
+fn measure_head(queues: &[wal::Queue], limit: u64) -> Result<(u64, u64, u64), wal::Error> {
+    let (mut records, mut items, mut bytes) = (0, 0, 0);
+    for queue in queues {
+        let mut next = Some(wal::Position::default());
+        while let Some(from) = next.filter(|_| records < limit) {
+            let (chunk, after) = queue.peek(from, wal::READ_CHUNK_BYTES_MIN)?;
+            for record in chunk
+                .iter()
+                .take(usize::try_from(limit - records).unwrap_or(usize::MAX))
+            {
+                records += 1;
+                items += record.items;
+                bytes += record.payload.len() as u64;
+            }
+            next = after;
+        }
+    }
+    Ok((records, items, bytes))
+}
+
+/// The type of exporter that a destination's name belongs to. It also works for a component that is
+/// no longer configured, and is `None` for the queue of a stateful processor.
+pub fn exporter_type(destination: &str) -> Option<&'static str> {
+    let name = component_of(destination).rsplit('/').next()?;
+    EXPORTER_TYPES
+        .into_iter()
+        .find(|prefix| name.starts_with(prefix))
+}

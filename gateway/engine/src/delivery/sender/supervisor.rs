@@ -1,0 +1,206 @@
+//! Runs one consumer for each queue of a destination, and removes the queues of idle tenants.
+
+use std::{collections::HashMap, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
+
+use futures::FutureExt;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Owned, RESCAN_INTERVAL, Sender, lock};
+use crate::{
+    batch::{QueueKey, QueuePlace},
+    delivery::{
+        QueueSettings,
+        bisect::rate_limiter::BisectionRateLimiter,
+        consumer::{QueueConsumer, concurrency::AdaptiveConcurrency},
+        pair::{QueuePair, QueueSlot},
+        permits::DestinationPermits,
+    },
+};
+
+/// How long a consumer waits after a panic. The record that caused it is still at the cursor.
+const PANIC_BACKOFF: Duration = Duration::from_secs(30);
+
+/// How long a tenant's queue stays after its last data.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+
+/// Above this many queues, idle ones are removed after [`CROWDED_IDLE_TIMEOUT`].
+pub(in crate::delivery) const CROWDED_QUEUES: usize = 3000;
+const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Queues removed in one round. Each removal is an fsync, and new consumers start between rounds.
+const REMOVALS_PER_ROUND: usize = 64;
+
+/// The consumers of one [`Sender`].
+pub(super) struct Supervisor<'a> {
+    sender: &'a Sender,
+    settings: QueueSettings,
+    stop: CancellationToken,
+    permits: Arc<DestinationPermits>,
+    bisection: Arc<BisectionRateLimiter>,
+    /// All queues of a signal and a tenant go to the same backend, so they share one limit.
+    limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
+    running: HashMap<Owned, Running>,
+    tasks: JoinSet<()>,
+}
+
+/// The consumers of one queue pair. Dropping it stops them.
+struct Running {
+    pair: Arc<QueuePair>,
+    places: Vec<QueuePlace>,
+    stop: CancellationToken,
+    _stop_on_drop: DropGuard,
+    /// Items that the pair had accepted when it was last seen in use, and when that was.
+    last_use: (u64, Instant),
+}
+
+impl<'a> Supervisor<'a> {
+    pub(super) fn new(sender: &'a Sender, stop: &CancellationToken) -> Self {
+        // An exporter without a queue may still have one that an earlier configuration filled.
+        let settings = sender.settings.queue.clone().unwrap_or_default();
+        Self {
+            sender,
+            permits: DestinationPermits::new(settings.consumers),
+            settings,
+            stop: stop.clone(),
+            bisection: Arc::default(),
+            limits: HashMap::new(),
+            running: HashMap::new(),
+            tasks: JoinSet::new(),
+        }
+    }
+
+    /// Runs until the stop token is cancelled and all consumers have ended.
+    pub(super) async fn run(mut self, rescan: &tokio::sync::Notify) -> Result<(), String> {
+        let (sender, stop) = (self.sender, self.stop.clone());
+        let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        loop {
+            self.start_consumers();
+            tokio::select! {
+                () = sender.opened.notified() => {}
+                () = rescan.notified() => sender.open_leftovers().await?,
+                () = stop.cancelled() => break,
+                () = sleep_until(next_round) => {
+                    if self.remove_idle_queues().await < REMOVALS_PER_ROUND {
+                        next_round = Instant::now() + RESCAN_INTERVAL;
+                    }
+                    // The instance that this one replaced may have opened a queue while it stopped.
+                    sender.open_leftovers().await?;
+                }
+            }
+        }
+        while self.tasks.join_next().await.is_some() {}
+        Ok(())
+    }
+
+    fn start_consumers(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        let sender = self.sender;
+        let (name, metrics) = (sender.name(), sender.ctx.services().metrics());
+        for (owned, pair) in lock(&sender.queues).iter() {
+            let running = self.running.entry(owned.clone()).or_insert_with(|| {
+                let stop = self.stop.child_token();
+                Running {
+                    pair: pair.clone(),
+                    places: Vec::new(),
+                    _stop_on_drop: stop.clone().drop_guard(),
+                    stop,
+                    last_use: (0, Instant::now()),
+                }
+            });
+            for (place, queue) in pair.queues() {
+                if running.places.contains(&place) {
+                    continue;
+                }
+                running.places.push(place);
+                let key = &owned.1;
+                let limit = self.limits.entry(key.clone()).or_insert_with(|| {
+                    let ceiling = self.settings.consumers;
+                    Arc::new(AdaptiveConcurrency::of(metrics, &name, key, ceiling))
+                });
+                let slot = QueueSlot {
+                    pair: pair.clone(),
+                    place,
+                };
+                let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
+                let consumer = sender.lane(context, queue, slot, &self.settings);
+                let supervised = supervise(Arc::new(consumer), running.stop.clone());
+                self.tasks.spawn(supervised);
+            }
+        }
+    }
+
+    /// Removes the empty queues of tenants that have sent nothing for a while, and returns how many
+    /// pairs it closed. Their counts move to the ledger.
+    async fn remove_idle_queues(&mut self) -> usize {
+        let timeout = if self.running.len() > CROWDED_QUEUES {
+            CROWDED_IDLE_TIMEOUT
+        } else {
+            IDLE_TIMEOUT
+        };
+        let (now, mut idle) = (Instant::now(), Vec::new());
+        for (owned, running) in &mut self.running {
+            let accepted = running.pair.accepted();
+            if accepted != Some(running.last_use.0) || !running.pair.is_empty() {
+                running.last_use = (accepted.unwrap_or_default(), now);
+            }
+            let has_tenant = !owned.1.tenant.as_str().is_empty();
+            // Another instance of the component may have removed it.
+            if accepted.is_none() || has_tenant && now - running.last_use.1 >= timeout {
+                idle.push(owned.clone());
+            }
+        }
+        idle.truncate(REMOVALS_PER_ROUND);
+        let services = self.sender.ctx.services();
+        for owned in &idle {
+            let Some(pair) = self.running.remove(owned).map(|running| running.pair) else {
+                continue;
+            };
+            for (_, queue) in pair.queues() {
+                let _stopped = services.queues().lock_of(queue.name()).acquire().await;
+                if !queue.is_removed() {
+                    services.ledger().retire_queue(queue.name()).await;
+                }
+            }
+            // If data arrived in the meantime, the queue is still there and is opened again.
+            lock(&self.sender.queues).remove(owned);
+            self.limits.remove(&owned.1);
+        }
+        idle.len()
+    }
+}
+
+/// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command
+/// works on it, and restarts after a panic, which affects only its own tenant.
+async fn supervise(consumer: Arc<QueueConsumer>, stop: CancellationToken) {
+    let (ctx, queue) = (&consumer.ctx, consumer.queue.name());
+    let queue_lock = ctx.services().queues().lock_of(queue);
+    while let Some(guard) = stop.run_until_cancelled(queue_lock.acquire()).await {
+        let pause = stop.child_token();
+        let mut run = pin!(AssertUnwindSafe(consumer.clone().run(pause.clone())).catch_unwind());
+        let ended = tokio::select! {
+            ended = &mut run => ended,
+            () = queue_lock.preempted() => {
+                pause.cancel();
+                let ended = run.await;
+                // The command may remove the cause; if it does not, the next attempt reports it.
+                consumer.pauses.end(ctx, queue);
+                ended
+            }
+        };
+        drop(guard);
+        if ended.is_err() {
+            let (component, key) = (ctx.id(), &consumer.context.key);
+            tracing::error!(
+                %component, signal = %key.signal, tenant = %key.tenant, retry_in = ?PANIC_BACKOFF,
+                "delivery panicked"
+            );
+            let reason = format!("delivery of {} panicked, see the log", key.signal);
+            consumer.pauses.begin(ctx, queue, reason);
+            stop.run_until_cancelled(sleep(PANIC_BACKOFF)).await;
+        }
+    }
+}
