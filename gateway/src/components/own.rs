@@ -28,7 +28,7 @@ impl Own {
     pub(super) fn new(ctx: &ComponentContext, to: Fanout) -> Self {
         Self {
             id: ctx.id().clone(),
-            intake: Intake::new(ctx),
+            intake: Intake::new(ctx).without_backpressure(),
             to,
         }
     }

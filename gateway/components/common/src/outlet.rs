@@ -1,12 +1,14 @@
-//! Where telemetry of a source goes that can wait: the same is offered until it is taken.
+//! The output of a source that can wait: it retries each batch until the batch is durable.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 
 use engine::{
-    batch::{Batch, Context, Effects, Payload, RefusalKind, Reservation, Tenant, With},
+    batch::{
+        Batch, Context, Effects, Loki, Otlp, Payload, Refusal, RefusalKind, Reservation, Tenant,
+        With,
+    },
     delivery::Intake,
     graph::{ComponentContext, Fanout},
-    ledger::Outcome,
     services::Services,
 };
 use protos::Signal;
@@ -14,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::receivers::loki::{LogsReceiver, fanout};
 
-/// The way out of a source.
+/// The output of a log source.
 #[derive(Clone, Debug)]
 pub struct Outlet {
     intake: Intake,
@@ -22,27 +24,47 @@ pub struct Outlet {
     services: Services,
 }
 
-/// How many lines a source has dropped by itself, by the reason.
+/// The number of lines that a source dropped itself, by reason.
 pub type Drops = BTreeMap<&'static str, u64>;
 
-/// What goes with lines.
+/// State that is committed together with a batch of lines.
 #[derive(Clone, Debug, Default)]
 pub struct Attached {
-    /// What is noted in the commit with which they are durable.
+    /// Changes to persistent counters, such as a read position.
     pub notes: Vec<(wal::Tally, u64)>,
-    /// Others that were dropped: they are counted when these are on disk.
+    /// Lines that the source dropped. They are counted once the batch is durable.
     pub drops: Drops,
-    /// Memory that they take.
+    /// The memory that the lines use.
     pub reservation: Option<Arc<Reservation>>,
 }
 
+/// The pipeline permanently refused lines, which has been logged and counted. A shortage of space
+/// never causes this. The cause is in the configuration, such as `error_mode = "propagate"` or a
+/// backend's rejection behind an exporter whose queue is disabled.
+///
+/// The source's position has not moved. A source whose sender keeps a copy withholds the
+/// acknowledgement; one that would read the same lines forever calls [`Refused::skip`].
+#[derive(Debug)]
+pub struct Refused {
+    notes: Vec<(wal::Tally, u64)>,
+}
+
+impl Refused {
+    /// Moves the source's position past the refused lines.
+    pub fn skip(self) {
+        for (counter, change) in self.notes {
+            counter.add(change);
+        }
+    }
+}
+
 impl Outlet {
-    /// The way from the component that stands here to these receivers.
+    /// Creates the output from a component to Loki receivers.
     pub fn new(ctx: &ComponentContext, forward_to: &[LogsReceiver]) -> Self {
         Self::to(ctx, fanout(forward_to).of(ctx))
     }
 
-    /// The way from the component that stands here to its outputs.
+    /// Creates the output from a component to any consumers.
     pub fn to(ctx: &ComponentContext, outputs: Fanout) -> Self {
         Self {
             intake: Intake::new(ctx),
@@ -51,16 +73,71 @@ impl Outlet {
         }
     }
 
-    /// Hands log lines on, again and again until they are on disk.
-    pub async fn forward(&self, payload: impl Into<Payload>, attached: Attached) {
-        let payload = payload.into();
-        let mut effects = Effects::default();
+    /// The same output for a source that cannot wait; see [`Intake::without_backpressure`].
+    #[must_use]
+    pub fn without_backpressure(&self) -> Self {
+        Self {
+            intake: self.intake.clone().without_backpressure(),
+            ..self.clone()
+        }
+    }
+
+    /// Forwards lines and returns when they are durable. It retries during backpressure, and
+    /// splits a batch that is too large.
+    ///
+    /// # Errors
+    /// If some or all of the lines were refused permanently.
+    pub async fn forward(
+        &self,
+        payload: impl Into<Payload>,
+        attached: Attached,
+    ) -> Result<(), Refused> {
+        let (mut parts, mut is_refused) = (vec![payload.into()], false);
+        let memory_only = Attached {
+            reservation: attached.reservation.clone(),
+            ..Attached::default()
+        };
+        while let Some(part) = parts.pop() {
+            // The position moves only with the last part.
+            let is_last = parts.is_empty() && !is_refused;
+            let with = if is_last { &attached } else { &memory_only };
+            let Err(refusal) = self.submit(&part, with).await else {
+                continue;
+            };
+            if refusal.kind == RefusalKind::TooLarge
+                && let Some(halves) = halve(&part)
+            {
+                parts.extend(halves.into_iter().rev());
+                continue;
+            }
+            let (component, lines) = (&**self.intake.component(), part.items());
+            let labels = labels(&part);
+            tracing::error!(
+                component,
+                lines,
+                labels,
+                "permanent error, dropped: {refusal}"
+            );
+            self.refused("permanent_error", lines);
+            is_refused = true;
+        }
+        if is_refused {
+            self.dropped(attached.drops);
+            return Err(Refused {
+                notes: attached.notes,
+            });
+        }
+        Ok(())
+    }
+
+    /// Submits one batch until it is durable or refused permanently.
+    async fn submit(&self, payload: &Payload, attached: &Attached) -> Result<(), Refusal> {
+        let (mut effects, no_tenant) = (Effects::default(), Tenant::default());
         for (reason, items) in &attached.drops {
-            let nobody = Tenant::default();
             effects.dropped(
                 self.intake.component(),
                 Signal::Logs,
-                &nobody,
+                &no_tenant,
                 reason,
                 *items,
             );
@@ -79,57 +156,96 @@ impl Outlet {
                 context,
                 payload: payload.clone(),
             };
-            let lines = batch.items();
-            let notes = attached.notes.clone();
-            let taken = self.intake.submit_noting(&with, batch, notes);
-            let refusal = match taken.await {
-                Ok(_) => return,
-                Err(refusal) => refusal,
+            let submitted = self
+                .intake
+                .submit_noting(&with, batch, attached.notes.clone());
+            let Err(refusal) = submitted.await else {
+                return Ok(());
             };
             match refusal.kind {
                 RefusalKind::Unavailable { retry_after }
-                | RefusalKind::Throttled { retry_after } => {
-                    sleep(retry_after).await;
-                }
-                _ => {
-                    let component = &**self.intake.component();
-                    let labels = labels(&payload);
-                    tracing::error!(
-                        component,
-                        lines,
-                        labels,
-                        "permanent error, dropped: {refusal}"
-                    );
-                    self.refused("permanent_error", lines);
-                    for (tally, change) in attached.notes {
-                        tally.add(change);
-                    }
-                    return;
-                }
+                | RefusalKind::Throttled { retry_after } => sleep(retry_after).await,
+                _ => return Err(refusal),
             }
         }
     }
 
-    /// Counts lines that were dropped where nothing is left to hand on.
+    /// Counts dropped lines when there is no batch to commit the count with.
     pub fn dropped(&self, drops: Drops) {
-        let (component, nobody) = (self.intake.component(), Tenant::default());
+        let (component, no_tenant) = (self.intake.component(), Tenant::default());
         for (reason, lines) in drops {
-            for outcome in [Outcome::Accepted, Outcome::Dropped(reason)] {
-                let ledger = self.services.ledger();
-                ledger.count(component, Signal::Logs, &nobody, outcome, lines);
-            }
+            let ledger = self.services.ledger();
+            ledger.give_up(component, Signal::Logs, &no_tenant, reason, lines);
         }
     }
 
-    /// Counts lines that never got as far as being handed on.
+    /// Counts lines that were refused before they were forwarded.
     pub fn refused(&self, reason: &'static str, lines: u64) {
-        let nobody = Tenant::default();
-        self.intake.refused(Signal::Logs, &nobody, reason, lines);
+        self.intake
+            .refused(Signal::Logs, &Tenant::default(), reason, lines);
     }
 }
 
-/// Which lines these are, if that can be said in a few words.
+/// Splits a payload into two of about equal numbers of lines, in order. `None` if it has only one.
+fn halve(payload: &Payload) -> Option<Vec<Payload>> {
+    let half = NonZeroU64::new(payload.items().div_ceil(2)).filter(|_| payload.items() > 1)?;
+    match payload {
+        Payload::Loki(loki) => {
+            let mut lines = loki.streams().iter().flat_map(|stream| {
+                let labels = Arc::new(stream.labels.clone());
+                stream
+                    .entries
+                    .iter()
+                    .map(move |entry| (labels.clone(), entry.clone()))
+            });
+            let first = Loki::gather(lines.by_ref().take(usize::try_from(half.get()).ok()?));
+            Some(vec![first.into(), Loki::gather(lines).into()])
+        }
+        Payload::Otlp(otlp) => {
+            let parts = protos::split_items(otlp.signal(), &otlp.bytes().ok()?, half).into_iter();
+            let parts = parts.map(|part| Otlp::plain(otlp.signal(), part.items, part.body));
+            Some(parts.map(Payload::Otlp).collect())
+        }
+        Payload::Prometheus(_) | Payload::Pyroscope(_) => None,
+    }
+}
+
+/// The labels of the first stream, to identify the lines in a log message.
 fn labels(payload: &Payload) -> String {
     let stream = payload.loki().ok().and_then(|loki| loki.streams().first());
     stream.map_or_else(String::new, |stream| stream.labels.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::batch::{Entry, Labels};
+
+    use super::*;
+
+    #[test]
+    fn halving_keeps_every_line_in_order() {
+        let lines = |payload: &Payload| -> Vec<i64> {
+            let streams = payload.loki().unwrap().streams().iter();
+            streams
+                .flat_map(|stream| &stream.entries)
+                .map(|entry| entry.timestamp_nanoseconds)
+                .collect()
+        };
+        let payload = |count: i64| {
+            let entry = |timestamp_nanoseconds| Entry {
+                timestamp_nanoseconds,
+                ..Entry::default()
+            };
+            let labels = Arc::new(Labels::default());
+            Payload::from(Loki::gather(
+                (0..count).map(|time| (labels.clone(), entry(time))),
+            ))
+        };
+        let halves = halve(&payload(5)).unwrap();
+        assert_eq!(
+            halves.iter().map(lines).collect::<Vec<_>>(),
+            [vec![0, 1, 2], vec![3, 4]]
+        );
+        assert!(halve(&payload(1)).is_none());
+    }
 }

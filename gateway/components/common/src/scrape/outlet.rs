@@ -25,7 +25,7 @@ impl Outlet {
     /// The way on from the component that stands here.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         Self {
-            intake: Intake::new(ctx),
+            intake: Intake::new(ctx).without_backpressure(),
             fanout,
             memory: ctx.services().memory().clone(),
         }

@@ -89,10 +89,21 @@ async fn receive<S: Service>(
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }
         reader.read(has_more && !ends, ends);
-        if forward(service, reader.take(), reservation, stop).await {
+        if forward(
+            service,
+            &service.way().outlet,
+            reader.take(),
+            reservation,
+            stop,
+        )
+        .await
+        {
             let answer = reader.answer();
             let heard = timeout(ANSWER_TIMEOUT, stream.write_all(&answer)).await;
             ends |= !matches!(heard, Ok(Ok(())));
+        } else {
+            // Closing makes the sender retry, and keeps these acknowledgements from being sent later.
+            ends |= !reader.answer().is_empty();
         }
         if ends || reader.is_lost() {
             return;

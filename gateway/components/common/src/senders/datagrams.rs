@@ -32,7 +32,7 @@ pub(super) async fn listen<S: Service>(
     };
     let mut buffer = vec![0; datagrams.bytes_max()];
     let mut lost = Lost::new(socket);
-    let outlet = &service.way().outlet;
+    let outlet = &service.way().outlet.without_backpressure();
     loop {
         let is_last = stop.is_cancelled();
         if datagrams.is_empty() && !is_last {
@@ -48,7 +48,7 @@ pub(super) async fn listen<S: Service>(
             take(&mut datagrams, Ok(received), &buffer).await;
         }
         let taken = datagrams.take();
-        let mut written = pin!(forward(service, taken, None, stop));
+        let mut written = pin!(forward(service, outlet, taken, None, stop));
         loop {
             let has_room = datagrams.len() < datagrams.waiting_max() && !is_last;
             tokio::select! {

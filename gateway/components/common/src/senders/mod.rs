@@ -114,14 +114,16 @@ pub async fn receive<S: Service>(
     datagrams::listen(service, datagrams, socket, stop).await;
 }
 
-/// Hands lines on until they are on disk, or the listener has stopped a while ago. Whether they are on disk.
+/// Forwards lines until they are durable, or the listener stopped a while ago. Returns whether they
+/// are durable, which is the condition for acknowledging them.
 async fn forward<S: Service>(
     service: &S,
+    outlet: &Outlet,
     (payload, drops): (Payload, Drops),
     reservation: Option<Reservation>,
     stop: &CancellationToken,
 ) -> bool {
-    let (lines, outlet) = (payload.items(), &service.way().outlet);
+    let lines = payload.items();
     if lines == 0 && drops.is_empty() {
         return true;
     }
@@ -135,9 +137,8 @@ async fn forward<S: Service>(
         sleep(STOP_GRACE).await;
     };
     tokio::select! {
-        () = outlet.forward(payload, attached) => {
-            service.taken(lines);
-            true
+        forwarded = outlet.forward(payload, attached) => {
+            forwarded.inspect(|()| service.taken(lines)).is_ok()
         }
         () = late => {
             outlet.refused("stopped", lines);

@@ -1,0 +1,52 @@
+//! Finds queued data that no configured component will deliver.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::{App, is_remote};
+use crate::batch::{QueueKey, component_of};
+
+impl App {
+    /// Marks the queues of components and endpoints that are not in the configuration, so that the
+    /// WAL evicts them first when it runs out of space. Returns their pending items by destination.
+    pub(super) async fn mark_orphans(&self) -> BTreeMap<String, u64> {
+        let views = self.components().await;
+        let configured: HashSet<&str> = views.iter().map(|view| &*view.id).collect();
+        let (log, mut orphans) = (self.services.log(), BTreeMap::new());
+        for stats in log.queues().into_iter().filter(|stats| stats.records > 0) {
+            let Some((destination, _)) = QueueKey::parse(&stats.name) else {
+                continue;
+            };
+            let id = component_of(destination);
+            // The components of a remote configuration are unknown until it has been fetched.
+            let may_be_remote = is_remote(id) && self.services.beside().is_held();
+            let is_orphaned = if configured.contains(id) {
+                self.services.queues().is_stranded(&stats.name)
+            } else {
+                !may_be_remote
+            };
+            if let Some(queue) = log.find_queue(&stats.name) {
+                queue.set_orphaned(is_orphaned);
+            }
+            if is_orphaned {
+                *orphans.entry(destination.to_owned()).or_default() += stats.items;
+            }
+        }
+        orphans
+    }
+
+    /// Logs a warning for each orphan, except those that are still delivering after a reload.
+    pub(super) async fn warn_about_orphans(&self) {
+        let leaving = self.engine.leaving().await;
+        for (component, items) in self.mark_orphans().await {
+            if leaving.iter().all(|id| **id != *component_of(&component)) {
+                tracing::warn!(
+                    component,
+                    items,
+                    "the WAL has data queued for a component that is not in the configuration; it \
+                     is kept until space runs out. Restore the component, or use `corten queue move` \
+                     or `corten queue drop`"
+                );
+            }
+        }
+    }
+}
