@@ -1,4 +1,4 @@
-//! The gateway as a whole: what `run` builds, and what the admin server acts on.
+//! The running gateway, which `corten run` builds and the admin server operates on.
 
 mod observe;
 mod process;
@@ -34,37 +34,37 @@ use crate::{
     usage::Usage,
 };
 
-/// How often the members of a cluster hear how loaded this node is.
+/// How often this node gossips its load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the ids of the components begin with that a server told the gateway to run.
+/// The ID prefix of components in the remote configuration.
 pub const REMOTE: &str = "remotecfg";
 
-/// Reads the configuration, each time anew.
+/// Reads the configuration files at each load.
 pub type ReadSources = Box<dyn Fn() -> Result<Vec<SourceFile>, String> + Send + Sync>;
 
 /// The running gateway.
 pub struct App {
     engine: Engine,
-    /// What a server told the gateway to run, apart from the configuration from the files.
+    /// The graph of the remote configuration.
     remote: Arc<Engine>,
     services: Services,
     sources: ReadSources,
     ready: AtomicBool,
-    /// Held while a configuration is loaded, one at a time; true once the graph is being stopped,
-    /// for a load would start it again.
+    /// Serialises loads. It is true once shutdown has begun, because a load would restart the
+    /// graph.
     stopped: tokio::sync::Mutex<bool>,
-    /// Cancelled before that, for a load that is under way.
+    /// Cancels a load in progress at shutdown.
     stopping: CancellationToken,
     loads: Arc<Loads>,
-    /// How much each component takes.
+    /// The input rate of each component.
     flow: FillForecast<Arc<str>>,
-    /// What brings how much to destinations.
+    /// The data volume sent to each destination, by origin.
     usage: Usage,
 }
 
 impl App {
-    /// A gateway that runs nothing yet.
+    /// Creates a gateway without a configuration.
     pub fn new(services: Services, stability: Stability, sources: ReadSources) -> Self {
         let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
         let loads = Arc::new(Loads::new(services.tier().cluster()));
@@ -104,12 +104,12 @@ impl App {
         &self.engine
     }
 
-    /// The graph of what a server told the gateway to run.
+    /// The graph of the remote configuration.
     pub fn remote(&self) -> &Engine {
         &self.remote
     }
 
-    /// The graph that a component of this id is in.
+    /// The graph that contains the component with this ID.
     pub fn graph_of(&self, id: &str) -> &Engine {
         match is_remote(id) {
             true => &self.remote,
@@ -117,31 +117,31 @@ impl App {
         }
     }
 
-    /// The way into a component of either graph, if it is there.
+    /// The input of a component in either graph.
     pub async fn port(&self, id: &str) -> Option<Arc<Port>> {
         self.graph_of(id).port(id).await
     }
 
-    /// What brings how much to destinations.
+    /// The data volume sent to each destination, by origin.
     pub fn usage(&self) -> &Usage {
         &self.usage
     }
 
-    /// What the components are given.
+    /// The process-wide services.
     pub fn services(&self) -> &Services {
         &self.services
     }
 
-    /// Whether the gateway takes data: the first load succeeded, every component of the present
-    /// configuration has started, and the process is not about to end.
+    /// Checks that the gateway accepts data: the first load succeeded, every component has started,
+    /// and shutdown has not begun.
     ///
-    /// A component that cannot start, because another process has its port, goes on trying; the
-    /// gateway is ready when it succeeds. What fails after it has started is a matter of health
-    /// alone: a load balancer that took all gateways out when a backend goes would lose the data
-    /// that their logs could hold.
+    /// A component that cannot start, for example because its port is in use, keeps retrying, and
+    /// the gateway is ready once it succeeds. Later failures affect only health. Otherwise a load
+    /// balancer would remove all gateways during a backend outage, and lose data that their WALs
+    /// could hold.
     ///
     /// # Errors
-    /// A sentence that says what is missing.
+    /// The reason why the gateway is not ready.
     pub async fn readiness(&self) -> Result<(), String> {
         if !self.ready.load(Ordering::Relaxed) {
             let why = "the first configuration is not loaded yet, or the gateway is stopping";
@@ -150,12 +150,14 @@ impl App {
         if let Some(standing) = self.services.tier().standing()
             && standing.superseded
         {
-            let why = "another process was started under this node's name and owns what it owned; \
-                       stop one of them (--cluster.node-name)";
+            let why = "another process has joined the cluster with this node's name and taken over \
+                 its work; stop one of them or change --cluster.node-name";
             return Err(why.to_owned());
         }
         if let Some(why) = self.services.tier().gossip_fault() {
-            return Err(format!("this node hears nothing of its cluster: {why}"));
+            return Err(format!(
+                "this node receives no gossip from its cluster: {why}"
+            ));
         }
         let missing = self.engine.not_started().await;
         if missing.is_empty() {
@@ -163,42 +165,43 @@ impl App {
         }
         let missing = missing.join("; ");
         Err(format!(
-            "some components cannot start and go on trying: {missing}"
+            "some components failed to start and are retrying: {missing}"
         ))
     }
 
-    /// Why the present configuration is not the one in the files, if it is not.
+    /// The error of the last load, if it failed.
     pub fn load_fault(&self) -> Option<String> {
         self.loads.fault()
     }
 
-    /// The kind of a component, by its name in the configuration.
+    /// The definition of a component type.
     pub fn definition(name: &str) -> Option<&'static Definition> {
         components::VOCABULARY.definition(name)
     }
 
-    /// A batch in words, for people who watch.
+    /// Formats a batch for live debugging.
     pub fn describe(batch: &Batch) -> String {
         components::describe(batch)
     }
 
-    /// What is wrong with the log: why it takes nothing now, and damage that was found since the process
-    /// started. What was lost to damage stays lost, so it is named until the process ends.
+    /// The WAL's problems: why it refuses writes, and corruption found since the start. Corruption
+    /// is reported until the process exits, because the lost data does not come back.
     pub fn log_problems(&self) -> Vec<String> {
         self.services.log().problems()
     }
 
-    /// Reads the configuration and runs it in place of the present one. Returns when its components
-    /// have started or failed to, for a while at most; [`App::readiness`] says which.
+    /// Reads the configuration and replaces the running one. Waits a few seconds at most for the
+    /// components to start; [`App::readiness`] reports the result.
     ///
     /// # Errors
-    /// What is wrong with it; nothing has changed then.
+    /// If the configuration is unreadable or invalid. Nothing changes then.
     pub async fn load(&self) -> Result<(), LoadError> {
         let stopped = self.stopped.lock().await;
         if *stopped {
             return Err(LoadError::Stopping);
         }
-        // What a load fetches may take minutes, and nothing has changed until it is there.
+        // Fetching modules can take minutes, and nothing changes until it is done, so it can be
+        // cancelled.
         let result = self
             .stopping
             .run_until_cancelled(self.read_and_load())
@@ -211,7 +214,7 @@ impl App {
         drop(stopped);
         let tier = self.services.tier();
         tier.set_configuration(&result?).await;
-        // Without the lock: who stops the gateway does not wait for this.
+        // Without the lock, so that shutdown does not wait for this.
         self.engine.settle().await;
         self.services.gate().configured();
         self.services.logs().lines().configured();
@@ -223,7 +226,7 @@ impl App {
         Ok(())
     }
 
-    /// The same for a configuration that runs already: what is wrong is logged, a line each.
+    /// Like [`App::load`], and logs each error.
     ///
     /// # Errors
     /// As [`App::load`].
@@ -241,7 +244,7 @@ impl App {
             }
         }
         if matches!(result, Err(LoadError::Unreadable(_) | LoadError::Wrong(_))) {
-            tracing::error!("the configuration was not loaded; the one before it goes on");
+            tracing::error!("failed to reload the configuration; the previous one keeps running");
         }
         result
     }
@@ -287,7 +290,7 @@ impl App {
         }
     }
 
-    /// Tells the other members of the cluster, again and again, how loaded this node is.
+    /// Periodically gossips this node's load.
     pub async fn report_load(&self) {
         loop {
             tokio::time::sleep(LOAD_INTERVAL).await;
@@ -301,7 +304,7 @@ impl App {
         }
     }
 
-    /// Stops taking data, lets what is under way end, and closes the log.
+    /// Stops accepting data, flushes the queues within the drain timeout, and closes the WAL.
     pub async fn drain(&self) {
         self.stopping.cancel();
         {
@@ -309,9 +312,9 @@ impl App {
             *stopped = true;
             self.ready.store(false, Ordering::Relaxed);
         }
-        // The others take over what this node owned before it stops.
+        // Peers take over this node's work before its components stop.
         self.services.tier().leave().await;
-        // Who asked the admin server for a user goes on doing so until the end.
+        // Admin authentication stays enforced during shutdown.
         self.services.gate().seal();
         self.services.beside().close().await;
         self.services.listeners().close();
@@ -321,7 +324,7 @@ impl App {
     }
 }
 
-/// All that is wrong with a configuration, in the order of its text.
+/// Validates a configuration and returns its diagnostics in source order.
 pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     let library = checking_library();
     let found = Engine::check(*components::VOCABULARY, stability, &library, files);
@@ -330,7 +333,7 @@ pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     diagnostics
 }
 
-/// Whether an id is one of what a server told the gateway to run.
+/// Whether an ID belongs to the remote configuration.
 fn is_remote(id: &str) -> bool {
     id.split_once('/').is_some_and(|(first, _)| first == REMOTE)
 }
@@ -348,7 +351,7 @@ fn note(loaded: &Reloaded, what: &str) {
     );
 }
 
-/// What is wrong, a line for each mistake.
+/// Formats each diagnostic as one line.
 fn lines(diagnostics: &Diagnostics) -> impl Iterator<Item = String> {
     diagnostics.iter().map(|diagnostic| {
         let at = diagnostic.file.position(diagnostic.span.start);
@@ -357,10 +360,10 @@ fn lines(diagnostics: &Diagnostics) -> impl Iterator<Item = String> {
     })
 }
 
-/// Mistakes that a server is told of: who has more of them repairs these first.
+/// The most errors that are reported to the remote configuration server.
 const MISTAKES_MAX: usize = 20;
 
-/// What is wrong, in one line, for a server.
+/// Formats the diagnostics as one line for the remote configuration server.
 fn mistakes(diagnostics: &Diagnostics) -> String {
     let mut all = lines(diagnostics);
     let mut text = all
@@ -375,7 +378,7 @@ fn mistakes(diagnostics: &Diagnostics) -> String {
     text
 }
 
-/// Runs texts in this graph, one in place of the other.
+/// Returns the function that loads remote configurations into `engine`.
 fn run_beside(engine: Arc<Engine>) -> RunBeside {
     let follows = Arc::new(AtomicBool::new(false));
     Arc::new(move |text: String| {
@@ -407,11 +410,11 @@ fn run_beside(engine: Arc<Engine>) -> RunBeside {
 /// Why a configuration was not loaded.
 #[derive(Debug)]
 pub enum LoadError {
-    /// The gateway is about to end.
+    /// The gateway is shutting down.
     Stopping,
-    /// Its files cannot be read; the sentence says which.
+    /// A file cannot be read; the message names it.
     Unreadable(String),
-    /// All that is wrong with it.
+    /// The configuration is invalid.
     Wrong(Diagnostics),
 }
 
@@ -419,8 +422,7 @@ impl fmt::Display for LoadError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stopping => formatter.write_str(
-                "the gateway is stopping and loads nothing any more; start it again to run another \
-                 configuration",
+                "the gateway is stopping and cannot load a configuration; restart it instead",
             ),
             Self::Unreadable(reason) => formatter.write_str(reason),
             Self::Wrong(diagnostics) => {
@@ -439,7 +441,7 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// The sum over all files, in order.
+/// The SHA-256 of all files, in order.
 fn hash(files: &[SourceFile]) -> String {
     let mut sum = Sha256::new();
     for file in files {
@@ -451,23 +453,23 @@ fn hash(files: &[SourceFile]) -> String {
     })
 }
 
-/// What this program is, under the label names of Alloy's build information.
+/// The build information, under Alloy's label names.
 const BUILD: [(&str, &str); 3] = [
     ("goarch", std::env::consts::ARCH),
     ("goos", std::env::consts::OS),
     ("version", env!("CARGO_PKG_VERSION")),
 ];
 
-/// How loading went, as `corten_config_*`.
+/// The state behind the `corten_config_*` metrics.
 #[derive(Debug)]
 struct Loads {
-    /// The name of the cluster, which Alloy shows beside the hash of the configuration.
+    /// The cluster name, which Alloy exposes as a label of the configuration hash.
     cluster: String,
     hash: Mutex<Option<String>>,
     succeeded_at: AtomicU64,
     last_succeeded: AtomicBool,
     failures: AtomicU64,
-    /// Why the last one failed, if it did.
+    /// The error of the last load, if it failed.
     fault: Mutex<Option<String>>,
 }
 
@@ -518,7 +520,7 @@ impl Collector for Loads {
             .clone();
         let mut family = encoder.encode_descriptor(
             "corten_config_hash",
-            "Hash of the configuration that runs",
+            "Hash of the running configuration",
             None,
             MetricType::Gauge,
         )?;
@@ -528,7 +530,7 @@ impl Collector for Loads {
         }
         let mut family = encoder.encode_descriptor(
             "corten_build_info",
-            "What this program is; its value is 1",
+            "Build information in labels; the value is always 1",
             None,
             MetricType::Gauge,
         )?;
@@ -539,17 +541,17 @@ impl Collector for Loads {
         };
         gauge(
             "corten_config_last_load_successful",
-            "Whether the last load of the configuration succeeded",
+            "Whether the last configuration load succeeded",
             f64::from(u8::from(self.last_succeeded.load(Ordering::Relaxed))),
         )?;
         gauge(
             "corten_config_last_load_success_timestamp_seconds",
-            "When a configuration was last loaded",
+            "Time of the last successful configuration load, in seconds since the Unix epoch",
             self.succeeded_at.load(Ordering::Relaxed) as f64,
         )?;
         ConstCounter::new(self.failures.load(Ordering::Relaxed)).encode(encoder.encode_descriptor(
             "corten_config_load_failures",
-            "Configurations that could not be loaded",
+            "Number of failed configuration loads",
             None,
             MetricType::Counter,
         )?)
@@ -562,7 +564,7 @@ mod tests {
     use crate::{batch::MemoryBudget, telemetry::Logs};
 
     #[tokio::test]
-    async fn nothing_is_loaded_once_the_gateway_stops() {
+    async fn load_is_refused_during_shutdown() {
         let folder = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());

@@ -1,8 +1,7 @@
-//! How fast 64 callers can commit, each waiting for its sync, with a reader that keeps up; beside
-//! it the limit: a plain file of fixed size, overwritten in groups of 1 MiB with fdatasync.
+//! Commit throughput of 64 callers that each wait for their fsync, with a reader that keeps up. The
+//! baseline is a preallocated file overwritten in groups of 1 MiB with `fdatasync`.
 //!
-//! After each size a line says what a benchmark of time alone hides: CPU seconds for each GB, bytes
-//! written to the disk for each byte of payload, and the latency of the sync.
+//! For each record size it also prints CPU seconds per GB, write amplification and fsync latency.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,10 +14,10 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use wal::{Append, Log, Options, Outcome, QueueLimits, QueueSet, Record};
 
-/// Callers that commit at the same time.
+/// The number of concurrent callers.
 const CALLERS: usize = 64;
 
-/// Sizes of a record: a small request, a merged one, and 512 log lines of the usual size.
+/// Record sizes: a small request, a merged one, and 512 typical log lines.
 const SIZES: [usize; 3] = [4 << 10, 64 << 10, 360 << 10];
 
 fn options(path: &std::path::Path) -> Options {
@@ -27,7 +26,7 @@ fn options(path: &std::path::Path) -> Options {
     options
 }
 
-/// Commits `records` records of `size` bytes by all callers together; returns how long it took.
+/// Commits `records` records of `size` bytes across all callers, and returns the elapsed time.
 fn commit_all(runtime: &Runtime, log: &Log, set: &QueueSet, size: usize, records: u64) -> Duration {
     let payload = Bytes::from(vec![7; size]);
     let began = Instant::now();
@@ -70,7 +69,7 @@ fn bench_log(criterion: &mut Criterion) {
     group.measurement_time(Duration::from_secs(5));
     for size in SIZES {
         let folder = tempfile::tempdir().expect("a directory");
-        let log = Log::open(options(folder.path())).expect("the log should open");
+        let log = Log::open(options(folder.path())).expect("the WAL should open");
         let queue = log.queue("bench", QueueLimits::default()).expect("a queue");
         let mut reader = queue.reader().expect("the reader");
         let drain = runtime.spawn({
@@ -104,8 +103,7 @@ fn bench_file(criterion: &mut Criterion) {
     let mut file = File::create_new(folder.path().join("file")).expect("a file");
     let data = vec![7; 1 << 20];
     for _ in 0..64 {
-        file.write_all(&data)
-            .expect("the file should take its bytes");
+        file.write_all(&data).expect("the write should succeed");
     }
     file.sync_all().expect("the file should be synced");
     let mut at = 0;
@@ -113,7 +111,7 @@ fn bench_file(criterion: &mut Criterion) {
     group.bench_function("1 MiB groups", |bencher| {
         bencher.iter(|| {
             file.write_all_at(&data, at % (64 << 20))
-                .expect("the file should take its bytes");
+                .expect("the write should succeed");
             file.sync_data().expect("the file should be synced");
             at += 1 << 20;
         });
@@ -121,7 +119,7 @@ fn bench_file(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What the process used until now.
+/// The CPU time and disk writes of the process so far.
 struct Usage {
     cpu: Duration,
     written: u64,
@@ -145,11 +143,11 @@ impl Usage {
         let now = Self::now();
         let gigabytes = stats.bytes as f64 / 1e9;
         let mut out = std::io::stdout().lock();
-        // The figures are for a reader; without one there is nothing to do about it.
+        // A closed stdout is not an error for a benchmark.
         let _ = writeln!(
             out,
-            "log/{size}: {:.2} cpu-s/GB, {:.2} bytes written a byte, {:.0} records a group, \
-             sync p50 {:?} p99 {:?}, {} disk reads",
+            "log/{size}: {:.2} cpu-s/GB, write amplification {:.2}, {:.0} records per group, \
+             fsync p50 {:?} p99 {:?}, {} disk reads",
             (now.cpu - self.cpu).as_secs_f64() / gigabytes,
             (now.written - self.written) as f64 / stats.bytes as f64,
             stats.records as f64 / stats.groups as f64,

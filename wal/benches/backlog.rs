@@ -1,8 +1,8 @@
-//! An outage and its end, for the log alone: how fast a backlog is written, how long the log takes to open
-//! after a crash, how fast the backlog is drained from a disk whose cache is cold, and what memory that
-//! takes. `WAL_BACKLOG_GB` sets how large it is (2), `WAL_BACKLOG_PATH` where.
+//! Simulates an outage for the WAL alone: how fast a backlog is written, how long opening takes
+//! after a crash, how fast the backlog drains with a cold page cache, and the memory used.
+//! `WAL_BACKLOG_GB` sets the size (default 2) and `WAL_BACKLOG_PATH` the directory.
 //!
-//! The process that fills the log ends without closing it, as a kill would end it.
+//! The process that fills the WAL exits without closing it, as if it had been killed.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use wal::{Append, Log, Options, Outcome, QueueLimits, QueueSet, Record};
 
-/// Names the log to the process that fills it.
+/// Passes the WAL's path to the child process that fills it.
 const FILL: &str = "WAL_BACKLOG_FILL";
 
-/// Callers that commit at the same time, and the bytes of each record.
+/// The number of concurrent callers, and the size of each record.
 const CALLERS: usize = 64;
 const RECORD: usize = 256 << 10;
 
@@ -29,7 +29,7 @@ fn main() {
     let records = (gigabytes * 1e9 / RECORD as f64) as usize;
     if let Ok(path) = std::env::var(FILL) {
         fill(Path::new(&path), records);
-        // Without closing it.
+        // Exit without closing the WAL.
         std::process::exit(0);
     }
     let folder = match std::env::var("WAL_BACKLOG_PATH") {
@@ -43,15 +43,16 @@ fn main() {
         .env(FILL, &path)
         .status()
         .expect("the filling process should start");
-    assert!(filled.success(), "the log could not be filled");
+    assert!(filled.success(), "failed to fill the WAL");
     say(&format!("filled: {:.0} MB/s", rate(gigabytes, began)));
-    // Only root can; then the drain is not from a cold cache, and says so.
+    // Dropping the page cache needs root. Without it, the output reports that the cache may be
+    // warm.
     let cold = Command::new("sync").status().is_ok()
         && std::fs::write("/proc/sys/vm/drop_caches", "3").is_ok();
     let began = Instant::now();
-    let log = Log::open(Options::new(&path)).expect("the log should open");
+    let log = Log::open(Options::new(&path)).expect("the WAL should open");
     say(&format!(
-        "opened after a crash in {:?}, with {} records owed",
+        "opened after a crash in {:?}, with {} records pending",
         began.elapsed(),
         log.recovery().owed.records
     ));
@@ -60,7 +61,7 @@ fn main() {
 
 fn fill(path: &Path, records: usize) {
     let runtime = Runtime::new().expect("a runtime");
-    let log = Log::open(Options::new(path)).expect("the log should open");
+    let log = Log::open(Options::new(path)).expect("the WAL should open");
     let queue = log.queue("away", QueueLimits::default()).expect("a queue");
     let set = QueueSet::from(&queue);
     runtime.block_on(async {
@@ -90,7 +91,7 @@ fn fill(path: &Path, records: usize) {
     });
     let stats = log.stats();
     say(&format!(
-        "groups of {:.1} MB, sync p50 {:?} p99 {:?}, {:.2} bytes on the disk a byte owed",
+        "groups of {:.1} MB, fsync p50 {:?} p99 {:?}, {:.2} bytes on disk per pending byte",
         stats.bytes as f64 / stats.groups as f64 / 1e6,
         stats.sync.quantile(0.5),
         stats.sync.quantile(0.99),
@@ -117,7 +118,7 @@ fn drain(log: &Log, gigabytes: f64, cold: bool) {
     });
     let how = if cold { "cold" } else { "perhaps warm" };
     say(&format!(
-        "drained, {how}: {:.0} MB/s, the log's memory at most {:.0} MB of {:.0}, RSS at most {} kB",
+        "drained, {how}: {:.0} MB/s, peak WAL memory {:.0} MB of {:.0}, peak RSS {} kB",
         rate(gigabytes, began),
         memory as f64 / 1e6,
         log.memory_bytes_max() as f64 / 1e6,
@@ -125,7 +126,7 @@ fn drain(log: &Log, gigabytes: f64, cold: bool) {
     ));
 }
 
-/// Bytes that do not compress, from a number.
+/// Incompressible bytes generated from a seed.
 fn noise(mut seed: u64) -> Bytes {
     let mut bytes = Vec::with_capacity(RECORD);
     while bytes.len() < RECORD {
@@ -141,7 +142,7 @@ fn rate(gigabytes: f64, began: Instant) -> f64 {
     gigabytes * 1e3 / began.elapsed().as_secs_f64()
 }
 
-/// The most memory the process has had.
+/// The peak resident memory of the process, in kB.
 fn peak() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -150,6 +151,6 @@ fn peak() -> u64 {
 }
 
 fn say(line: &str) {
-    // The figures are for a reader; without one there is nothing to do about it.
+    // A closed stdout is not an error for a benchmark.
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,11 +1,12 @@
-//! Appending to the segments: when the next one is begun, and when an old one is checkpointed.
+//! Appends frames to the segments, rotates them, and checkpoints the oldest one.
 //!
 //! ```text
-//!   checkpoint under way, then free | sealed | sealed | written to
+//!   being checkpointed, then free | sealed | sealed | active
 //! ```
 //!
-//! A record has the time in which two segments are filled to be delivered and trimmed. The checkpoint is made by a thread
-//! of its own; the writer waits for it only if it needs the file, which bounds both disk and memory.
+//! A record that is delivered before two more segments fill up never reaches RocksDB. Checkpoints
+//! run on their own thread. The writer waits for one only when it needs the file, which bounds both
+//! disk and memory use.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,23 +25,23 @@ use crate::segment::{self, Name, Segment};
 use crate::shared::Shared;
 use crate::store::{Changes, Store, StoreError};
 
-/// Segments in all.
+/// The number of segment files.
 pub(crate) const SEGMENTS: usize = 4;
 
-/// Room for copies that is kept between two frames.
+/// The capacity of the copy buffer that is retained between frames.
 const STAGING_KEPT: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct Appender {
     active: Option<Segment>,
-    /// The oldest first.
+    /// Oldest first.
     sealed: VecDeque<Sealed>,
-    /// It ends with the segment to go on in.
+    /// The running checkpoint, which returns its segment for reuse.
     checkpoint: Option<JoinHandle<Result<Segment, StoreError>>>,
     free: VecDeque<Segment>,
-    /// The number of the last segment that was begun.
+    /// The number of the newest segment.
     begun: u64,
-    /// The last frame, and the last one that is synced.
+    /// The numbers of the last written frame and the last fsynced frame.
     written: u64,
     synced: u64,
     staging: Vec<u8>,
@@ -48,12 +49,12 @@ pub(crate) struct Appender {
 
 struct Sealed {
     name: Name,
-    /// The frame behind its last one.
+    /// The number of the first frame after this segment.
     next: u64,
 }
 
 impl Appender {
-    /// Goes on behind what was replayed, with all the files that it will ever need.
+    /// Continues after the replayed frames, and preallocates all segment files.
     pub(crate) fn begin(
         options: &Options,
         store: &Store,
@@ -87,7 +88,8 @@ impl Appender {
         }
         others.retain(|name| kept.iter().all(|kept| kept.name != *name));
         let wanted = SEGMENTS.saturating_sub(kept.len());
-        // After damage a file may be in quarantine under another name, and must not be written over.
+        // After corruption, a file may be hard-linked into the quarantine, so it must not be
+        // overwritten.
         let reusable = if replayed.is_stored { 0 } else { wanted };
         for name in others.drain(reusable.min(others.len())..) {
             fs::remove_file(log.join(name.path()))?;
@@ -102,7 +104,8 @@ impl Appender {
         Ok(this)
     }
 
-    /// Writes a frame; `sequences` are those of the group that it is of. After an error it must not be used again.
+    /// Writes a frame for the group with these `sequences`. After an error the appender must not be
+    /// used again.
     pub(crate) fn append(
         &mut self,
         shared: &Arc<Shared>,
@@ -126,7 +129,7 @@ impl Appender {
         let appended = segment.append(&layout, &header, &mut self.staging);
         appended.map_err(failed)?;
         self.written = header.number;
-        // What is trimmed is gone for good, so the cursors that have passed it must be there for good.
+        // A trim deletes records permanently, so the cursors that allow it must be durable first.
         if sync || !changes.trims.is_empty() {
             segment.sync().map_err(failed)?;
             self.synced = self.written;
@@ -139,7 +142,7 @@ impl Appender {
         Ok(())
     }
 
-    /// Seals a segment, and gives the next one.
+    /// Seals the full segment and returns the next one.
     fn rotate(
         &mut self,
         shared: &Arc<Shared>,
@@ -156,7 +159,7 @@ impl Appender {
             if let Some(next) = self.free.pop_front() {
                 break next;
             }
-            // The last life has ended before this checkpoint did.
+            // The previous process ended before this checkpoint finished.
             self.start_checkpoint(shared, store)?;
             self.await_checkpoint()?;
         };
@@ -190,7 +193,7 @@ impl Appender {
         store: &Arc<Store>,
     ) -> Result<(), StoreError> {
         let oldest = self.sealed.pop_front();
-        let oldest = oldest.ok_or_else(|| StoreError::other("no segment is left"))?;
+        let oldest = oldest.ok_or_else(|| StoreError::other("no segment is available"))?;
         let (name, shared, store) = (self.name(), shared.clone(), store.clone());
         let work = move || {
             let (options, log) = (&shared.options, &shared.options.path);
@@ -200,28 +203,29 @@ impl Appender {
             let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
             free.and_then(named).map_err(|error| failed(log, &error))
         };
-        // The writer hears of it when it needs the file. Until then it can write progress, which gives space back.
+        // The writer sees the error only when it needs the file. Until then it can write cursors,
+        // which frees space.
         let work = move || {
             work().inspect_err(|error| {
-                tracing::warn!(reason = error.message, "a checkpoint of the WAL has failed")
+                tracing::warn!(reason = error.message, "WAL checkpoint failed")
             })
         };
         let thread = std::thread::Builder::new().name("wal-checkpoint".to_owned());
-        let failed = |error| StoreError::other(&format!("cannot start a thread: {error}"));
+        let failed = |error| StoreError::other(&format!("failed to start a thread: {error}"));
         self.checkpoint = Some(thread.spawn(work).map_err(failed)?);
         Ok(())
     }
 
-    /// Returns when no checkpoint is under way.
+    /// Waits for the running checkpoint, if any.
     pub(crate) fn await_checkpoint(&mut self) -> Result<(), StoreError> {
         if let Some(thread) = self.checkpoint.take() {
-            let panicked = |_| StoreError::other("a checkpoint ended by a panic");
+            let panicked = |_| StoreError::other("the checkpoint thread panicked");
             self.free.push_back(thread.join().map_err(panicked)??);
         }
         Ok(())
     }
 
-    /// Moves everything to RocksDB, and begins the segments anew.
+    /// Moves everything to RocksDB and resets the segments.
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&mut self, shared: &Shared) {
         let (store, options) = (shared.store().unwrap(), &shared.options);
@@ -239,5 +243,5 @@ impl Appender {
 
 fn failed(log: &Path, error: &io::Error) -> StoreError {
     let folder = log.join(segment::FOLDER);
-    StoreError::other(&format!("cannot write to {}: {error}", folder.display()))
+    StoreError::other(&format!("failed to write to {}: {error}", folder.display()))
 }

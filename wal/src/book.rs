@@ -1,4 +1,4 @@
-//! What the log knows in memory: every queue, every stream, and how far each has come.
+//! The in-memory index of the WAL: every queue and stream, and their positions.
 //!
 //! ```text
 //!   stream 1 {a}     #1 ------ #4 -- #5 ---------- #9 --> head
@@ -6,12 +6,12 @@
 //!   queue a reads 1 2 3 4 5 6 7 8 9; queue b reads 2 3 6 7 8
 //! ```
 //!
-//! A stream is a set of queues that some record was appended to. A record is stored once, in the
-//! stream of its set, and a queue reads its streams merged by sequence. So there are no references
-//! to write for each destination, and a dead destination holds only data that is really its own.
+//! A stream holds the records that were appended to one set of queues. Each record is stored once,
+//! and a queue reads its streams merged by sequence number. No per-destination references are
+//! written, and a dead destination retains only its own data.
 //!
-//! Nothing in here touches the disk or waits: the writer thread, the readers and the settling
-//! callers share it behind one lock, for microseconds each.
+//! The index does no I/O and never blocks. The writer, the readers and the acknowledging callers
+//! share it behind one lock, which each holds for microseconds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use crate::options::QueueLimits;
 use crate::state::QueueState;
 use crate::tally::Tallies;
 
-/// A stream: its queues, its end, and how much of its beginning is deleted.
+/// A stream: its member queues, its last record, and how much of it has been deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
     pub(crate) members: Vec<u32>,
     pub(crate) head: Head,
-    /// Sequences below are deleted.
+    /// Records below this sequence number are deleted.
     pub(crate) trimmed: u64,
-    /// What was trimmed when its files were last given back.
+    /// The value of `trimmed` when its files were last reclaimed.
     pub(crate) given_back: u64,
     /// Whether its definition is on disk.
     pub(crate) defined: bool,
@@ -44,25 +44,25 @@ pub(crate) struct Book {
     pub(crate) streams: BTreeMap<u32, Stream>,
     names: HashMap<Arc<str>, u32>,
     sets: HashMap<Vec<u32>, u32>,
-    /// The first sequence that no reader may see yet; below, everything is durable.
+    /// The first sequence number that readers may not see yet. Everything below it is durable.
     pub(crate) visible: u64,
-    /// Queues whose progress is newer than what is on disk.
+    /// Queues whose progress has not been written yet.
     pub(crate) dirty: BTreeSet<u32>,
     pub(crate) tallies: Tallies,
-    /// Memory in all tails.
+    /// The memory used by all tails.
     pub(crate) tails_bytes: usize,
-    /// Bytes that cursors have passed since the log was opened; tells when a trim is worth it.
+    /// Bytes that cursors have passed since the WAL was opened. It decides when to trim.
     pub(crate) passed_bytes: u64,
-    /// Trims written since the log was opened; tells when there may be files to give back.
+    /// Trims written since the WAL was opened. A change means that there may be files to reclaim.
     pub(crate) trims_done: u64,
-    /// Records that were missed in reading and are not named yet.
+    /// Corruption that readers found and that has not been reported yet.
     pub(crate) missed: Vec<Damage>,
-    /// Streams without queues, whose files are to be given back.
+    /// Streams without queues, whose files are to be reclaimed.
     pub(crate) discarded: Vec<u32>,
 }
 
 impl Book {
-    /// Adds a queue that was read from disk or is new.
+    /// Adds a loaded or new queue.
     pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
         self.names.insert(state.name.clone(), id);
         self.queues.insert(id, state);
@@ -72,7 +72,7 @@ impl Book {
         self.names.get(name).copied()
     }
 
-    /// A new queue, which starts at the present end of the log.
+    /// Creates a queue that starts at the current end of the WAL.
     pub(crate) fn create_queue(&mut self, name: &str, limits: QueueLimits) -> u32 {
         let id = self.clock.queue;
         self.clock.queue += 1;
@@ -82,7 +82,7 @@ impl Book {
         id
     }
 
-    /// Adds a stream that was read from disk or is new.
+    /// Adds a loaded or new stream.
     pub(crate) fn add_stream(&mut self, id: u32, stream: Stream) {
         for member in &stream.members {
             if let Some(queue) = self.queues.get_mut(member) {
@@ -93,7 +93,7 @@ impl Book {
         self.streams.insert(id, stream);
     }
 
-    /// The stream of a set of queues, made when it is not there.
+    /// The stream of a set of queues, which is created on first use.
     pub(crate) fn stream_of(&mut self, members: &[u32]) -> u32 {
         if let Some(id) = self.sets.get(members) {
             return *id;
@@ -110,7 +110,8 @@ impl Book {
         id
     }
 
-    /// Takes a queue out. Streams that were only its own go with it; their ids are returned.
+    /// Removes a queue, and the streams that only it used. Returns its state and the IDs of those
+    /// streams.
     pub(crate) fn remove_queue(&mut self, id: u32) -> Option<(QueueState, Vec<u32>)> {
         let mut state = self.queues.remove(&id)?;
         self.names.remove(&state.name);
@@ -137,7 +138,7 @@ impl Book {
         Some((state, orphans))
     }
 
-    /// What a queue still owes.
+    /// A queue's pending data.
     pub(crate) fn owed(&self, queue: &QueueState) -> Counts {
         let mut owed = Counts::default();
         for (id, place) in &queue.below {
@@ -148,13 +149,13 @@ impl Book {
         owed - queue.window.above()
     }
 
-    /// The queue with which a queue shares its budget.
+    /// The queue that shares this queue's budget.
     pub(crate) fn beside(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
         let id = queue.beside?;
         Some((id, self.queues.get(&id)?))
     }
 
-    /// When the oldest record a queue owes was accepted, or a little earlier.
+    /// A lower bound of the time at which a queue's oldest pending record was accepted.
     pub(crate) fn oldest_ms(&self, queue: &QueueState) -> Option<u64> {
         if self.owed(queue).records == 0 {
             return None;
@@ -162,7 +163,7 @@ impl Book {
         queue.window.oldest_ms().or(queue.unread_ms)
     }
 
-    /// The queues that share a budget with this one, and it; the one with the oldest record first.
+    /// This queue and the one that shares its budget, the one with the oldest record first.
     pub(crate) fn oldest_first(&self, id: u32) -> Vec<u32> {
         let Some(queue) = self.queues.get(&id) else {
             return Vec::new();
@@ -175,14 +176,14 @@ impl Book {
         ids.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Bytes that some queue still owes, each counted once.
+    /// Bytes that are pending for at least one queue, each counted once.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.streams
             .iter()
             .fold(0, |sum, (id, stream)| sum + self.stream_bytes(*id, stream))
     }
 
-    /// Bytes that some queue still owes of a stream.
+    /// The bytes of a stream that are pending for at least one queue.
     pub(crate) fn stream_bytes(&self, id: u32, stream: &Stream) -> u64 {
         let members = stream
             .members
@@ -198,7 +199,7 @@ impl Book {
             .saturating_sub(slowest.min().unwrap_or(0))
     }
 
-    /// The queue that holds the most space back: the slowest one of the largest stream.
+    /// The queue that retains the most space: the slowest member of the largest stream.
     pub(crate) fn slowest_queue(&self) -> Option<u32> {
         let largest = self
             .streams
@@ -214,7 +215,8 @@ impl Book {
             .map(|(id, _)| id)
     }
 
-    /// The notes that make the present state of these queues durable, with what a group adds.
+    /// The metadata entries that persist the progress of these queues, including a group's
+    /// additions.
     pub(crate) fn progress_notes(
         &self,
         ids: &BTreeSet<u32>,
@@ -231,7 +233,7 @@ impl Book {
         }
     }
 
-    /// The notes that define a stream and tell its end.
+    /// The metadata entries that define a stream and its last record.
     pub(crate) fn stream_notes(&self, id: u32, head: Head, notes: &mut Vec<(Key, Vec<u8>)>) {
         if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {
             notes.push((Key::Stream(id), encode_members(&stream.members)));
@@ -239,8 +241,8 @@ impl Book {
         notes.push((Key::Head(id), head.encode()));
     }
 
-    /// All notes there are but the keys of requests, as of now. They may say more than the disk
-    /// does of what is settled, and never of what was committed.
+    /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
+    /// but never in commits.
     pub(crate) fn all_notes(&self) -> Vec<(Key, Vec<u8>)> {
         let mut notes = vec![
             (Key::Format, FORMAT.to_le_bytes().to_vec()),
@@ -260,7 +262,8 @@ impl Book {
         notes
     }
 
-    /// What every queue of a stream is done with: the stream, and the sequences `from..to`.
+    /// The ranges that all queues of a stream have acknowledged, as the stream and the sequences
+    /// `from..to`.
     pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
         let mut trims = Vec::new();
         for (id, stream) in &self.streams {
@@ -277,7 +280,7 @@ impl Book {
         trims
     }
 
-    /// The book of a log that was read from the disk.
+    /// Builds the index from the metadata on disk.
     pub(crate) fn load(loaded: Loaded) -> Self {
         let mut book = Self {
             clock: loaded.clock,
@@ -303,8 +306,8 @@ impl Book {
         book
     }
 
-    /// Takes back what a queue is said to have had of a stream beyond the stream's end: the notes of
-    /// the one are older than those of the other, which only damage can bring about.
+    /// Clamps queue positions that lie beyond the end of their stream. That happens only when
+    /// corruption leaves the stream's metadata older than the queue's.
     fn level(&mut self) {
         for queue in self.queues.values_mut() {
             for (id, place) in &mut queue.below {
@@ -318,7 +321,7 @@ impl Book {
         }
     }
 
-    /// Makes the accounts of all queues balance, after damage has mixed notes of different ages.
+    /// Recomputes the accepted counts, after corruption has mixed metadata of different ages.
     pub(crate) fn balance(&mut self) {
         let owed: Vec<u64> = self
             .queues
@@ -333,7 +336,8 @@ impl Book {
                     queue = &*queue.name,
                     before = queue.kept.accepted,
                     after = accepted,
-                    "the number of accepted items was lost to damage, and is made up from the others"
+                    "the count of accepted items was corrupt and has been recomputed from the \
+                     other counts"
                 );
                 queue.kept.accepted = accepted;
             }
@@ -341,8 +345,8 @@ impl Book {
         }
     }
 
-    /// Takes over what the disk has after a failed write. What was settled since is known better
-    /// here; what was committed, and which queues and streams there are, is known better there.
+    /// Merges the state on disk into the index after a failed write. The index is authoritative for
+    /// acknowledgements, and the disk for commits and for which queues and streams exist.
     pub(crate) fn reconcile(&mut self, loaded: Loaded) {
         let mut returned = Vec::new();
         for (id, (name, progress)) in loaded.queues {
@@ -359,14 +363,14 @@ impl Book {
         for (id, mut stream) in loaded.streams {
             if let Some(known) = old.remove(&id) {
                 (stream.trimmed, stream.given_back) = (known.trimmed, known.given_back);
-                // What the disk has lost is missed by those who have not read it yet.
+                // Keep the head, so that readers report the records that the disk lost.
                 if known.head.sequence > stream.head.sequence {
                     stream.head = known.head;
                 }
             }
             self.add_stream(id, stream);
         }
-        // The disk has lost all of these, and that they were begun.
+        // The disk lost these streams entirely, including their definitions.
         for (id, stream) in old {
             if stream.head.sequence >= loaded.clock.sequence {
                 let defined = false;
@@ -384,7 +388,7 @@ impl Book {
                 .retain(|stream, _| self.streams.contains_key(stream));
         }
         self.discarded.extend(loaded.discarded);
-        // The disk may have files of a stream and not know it, while it goes on here.
+        // The disk may have lost the definition of a stream that is still in use.
         self.discarded.retain(|id| !self.streams.contains_key(id));
         self.clock = self.clock.max(loaded.clock);
         self.visible = self.clock.sequence;

@@ -1,7 +1,8 @@
-//! The write buffer: what the segments have and RocksDB has not, in memory.
+//! The write buffer: an in-memory copy of the data that is in the segments but not yet in RocksDB.
 //!
-//! Records are shared with the tails, and leave when they are trimmed; so those of a destination that keeps up never
-//! reach RocksDB. Of the notes each segment keeps the last word.
+//! Records are shared with the tails and removed when they are trimmed, so those of a destination
+//! that keeps up never reach RocksDB. For metadata, each segment keeps the latest value of every
+//! key.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,28 +10,28 @@ use crate::notes::Key;
 use crate::record::{Place, Stored};
 use crate::store::Changes;
 
-/// Memory counted for a record beside its bytes.
+/// The memory counted for each record in addition to its bytes.
 const OVERHEAD: u64 = size_of::<Stored>() as u64;
 
 #[derive(Default)]
 pub(crate) struct Buffer {
-    /// By stream, in order.
+    /// By stream, in sequence order.
     records: BTreeMap<u32, VecDeque<Stored>>,
     bytes: u64,
-    /// Of the segments that are full, the oldest first.
+    /// One for each sealed segment, oldest first.
     sealed: VecDeque<Delta>,
-    /// Of the one that is written to.
+    /// For the active segment.
     open: Delta,
 }
 
-/// What the frames of a segment come to, but for their records.
+/// The combined changes of a segment's frames, without the records.
 #[derive(Default)]
 struct Delta {
-    /// `None` is a note that is forgotten.
+    /// `None` marks a deleted entry.
     notes: BTreeMap<Key, Option<Vec<u8>>>,
     trims: BTreeMap<u32, (u64, u64)>,
     keys_below: Option<u64>,
-    /// Its records are below this sequence.
+    /// The segment's records are below this sequence number.
     end: u64,
 }
 
@@ -42,7 +43,7 @@ impl Delta {
 }
 
 impl Buffer {
-    /// Takes what a frame holds.
+    /// Applies the contents of a frame.
     pub(crate) fn apply(&mut self, changes: &Changes) {
         for stored in &changes.records {
             let records = self.records.entry(stored.place.stream).or_default();
@@ -76,12 +77,12 @@ impl Buffer {
         }
     }
 
-    /// What comes from now on is of the next segment.
+    /// Starts collecting changes for the next segment.
     pub(crate) fn seal(&mut self) {
         self.sealed.push_back(std::mem::take(&mut self.open));
     }
 
-    /// What is left of the oldest sealed segment, with its records by stream.
+    /// The remaining changes of the oldest sealed segment, with records grouped by stream.
     pub(crate) fn oldest(&self) -> Changes {
         let mut changes = Changes::default();
         let Some(delta) = self.sealed.front() else {
@@ -101,7 +102,7 @@ impl Buffer {
         changes
     }
 
-    /// RocksDB has that now.
+    /// Removes the oldest sealed segment's changes once RocksDB has them.
     pub(crate) fn forget_oldest(&mut self) {
         let end = self.sealed.pop_front().map_or(0, |delta| delta.end);
         for stream in self.records.keys().copied().collect::<Vec<_>>() {
@@ -113,12 +114,12 @@ impl Buffer {
         self.sealed.iter().chain([&self.open])
     }
 
-    /// All its trims.
+    /// All buffered trims.
     pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
         self.deltas().flat_map(Delta::trims).collect()
     }
 
-    /// Brings RocksDB's notes up to date, as far as they are wanted.
+    /// Applies the buffered changes for the wanted keys to metadata read from RocksDB.
     pub(crate) fn amend(
         &self,
         notes: &mut BTreeMap<Key, Vec<u8>>,
@@ -137,19 +138,19 @@ impl Buffer {
         }
     }
 
-    /// The records of a stream from a place on.
+    /// The records of a stream, starting at `from`.
     pub(crate) fn records(&self, from: Place) -> impl Iterator<Item = &Stored> {
         let records = self.records.get(&from.stream).into_iter();
         records.flat_map(move |records| records.range(before(records, from.sequence)..))
     }
 
-    /// Memory that its records take up.
+    /// The memory used by the buffered records.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 }
 
-/// How many of the records are below a sequence.
+/// The number of records below `sequence`.
 fn before(records: &VecDeque<Stored>, sequence: u64) -> usize {
     records.partition_point(|stored| stored.place.sequence < sequence)
 }

@@ -1,7 +1,9 @@
-//! A checkpoint: what is still owed of the oldest segment goes to RocksDB, so that its file can be used again.
+//! Checkpoints: the pending records of the oldest segment move to RocksDB, so that its file can be
+//! reused.
 //!
-//! The batch with the notes comes last and says from which frame on the segments still count. Until it is synced, a
-//! restart replays the segment as if nothing had happened, and the next checkpoint leaves out what files have already.
+//! The metadata batch is written last, and names the first frame that still has to be replayed.
+//! Until it is fsynced, a restart replays the whole segment, and the next checkpoint skips the
+//! records that are already in SST files.
 
 use crate::notes::Key;
 use crate::options::Options;
@@ -9,8 +11,8 @@ use crate::record::Stored;
 use crate::store::{Changes, Store, StoreError};
 
 impl Store {
-    /// Makes one of the oldest sealed segment, behind which the frame `next` comes. Without that the segment is replayed
-    /// again by the next start. Gives the bytes that were written as files.
+    /// Checkpoints the oldest sealed segment. `next` is the first frame after it; with `None`, the
+    /// next start replays the segment again. Returns the bytes written as SST files.
     pub(crate) fn checkpoint(
         &self,
         options: &Options,
@@ -19,7 +21,7 @@ impl Store {
         let _alone = self.checkpointing();
         let mut changes = self.buffer().oldest();
         let (records, mut bulk_bytes) = (std::mem::take(&mut changes.records), 0);
-        // Between two runs there may be a file already, which the next must not overlap.
+        // An SST file may already cover the gap between two runs, and files must not overlap.
         let follows = |one: &Stored, next: &Stored| {
             next.place.stream == one.place.stream && next.previous == one.place.sequence
         };
@@ -38,10 +40,10 @@ impl Store {
         Ok(bulk_bytes)
     }
 
-    /// Lets RocksDB know all trims ahead of their checkpoints, so that it can give their space back. They are synced in
-    /// the segments, with the cursors that allow them.
+    /// Applies all trims to RocksDB ahead of their checkpoints, so that it can reclaim their space.
+    /// The trims and their cursors are already fsynced in the segments.
     pub(crate) fn trim(&self) -> Result<(), StoreError> {
-        // One that is under way may have records that were trimmed since.
+        // A running checkpoint may hold records that have been trimmed since it started.
         let _alone = self.checkpointing();
         let changes = Changes {
             trims: self.buffer().trims(),
@@ -54,7 +56,7 @@ impl Store {
     }
 }
 
-/// The note that RocksDB has everything before this frame.
+/// The metadata entry that records that RocksDB has every frame before `next`.
 pub(crate) fn position(next: u64) -> (Key, Vec<u8>) {
     (Key::Checkpoint, next.to_le_bytes().to_vec())
 }

@@ -1,16 +1,16 @@
-//! How much: records, items and bytes, counted together because no limit looks at one alone.
+//! Amounts of data as records, items and bytes.
 //!
-//! Arithmetic saturates. The numbers come back from disk, and a damaged one must show as a wrong
-//! figure in a report, not as a panic in the thread that owns the log.
+//! Arithmetic saturates. The numbers are read from disk, and a corrupt one must show up as a wrong
+//! number in a report, not as a panic of the writer thread.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
-/// An amount of data in a queue, a stream or the log.
+/// An amount of data in a queue, a stream or the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Records: one for each append.
+    /// Records: one per append.
     pub records: u64,
-    /// Items, as the appender counted them (spans, log lines, data points, ...).
+    /// Items as counted by the caller, such as spans, log lines or data points.
     pub items: u64,
     /// Bytes as stored: payload, attributes and the record's header.
     pub bytes: u64,

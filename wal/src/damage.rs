@@ -1,27 +1,27 @@
-//! Where something is wrong on the disk, in words for the person who has to look at it.
+//! Describes corruption on disk for the operator.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// One damaged place. What it cost is in it as far as that is known.
+/// One corrupt region, and the data lost with it as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// The file, below the directory of the log.
+    /// The file, relative to the WAL directory.
     pub file: Option<PathBuf>,
-    /// Where in the file, in bytes.
+    /// The byte offset in the file.
     pub offset: Option<u64>,
-    /// What is wrong with it.
+    /// A description of the corruption.
     pub what: String,
-    /// The first and the last sequence that are gone.
+    /// The first and the last lost sequence number.
     pub sequences: Option<(u64, u64)>,
-    /// Records that are gone.
+    /// The number of lost records.
     pub records: Option<u64>,
-    /// Items that are gone.
+    /// The number of lost items.
     pub items: Option<u64>,
 }
 
 impl Damage {
-    /// Damage of which no more than this is known.
+    /// Corruption without a known offset or extent.
     pub(crate) fn new(file: Option<PathBuf>, what: impl Into<String>) -> Self {
         Self {
             file,
@@ -30,7 +30,7 @@ impl Damage {
         }
     }
 
-    /// Damage that RocksDB has found. Where it names the file and the place, both are taken over.
+    /// Corruption that RocksDB reported. The file and the offset are parsed from its message.
     pub(crate) fn of_store(words: &str) -> Self {
         let name = |word: &&str| word.contains('/') && word.contains('.');
         let file = words.split_whitespace().find(name).and_then(|word| {
@@ -62,8 +62,8 @@ impl fmt::Display for Damage {
         }
         f.write_str(&self.what)?;
         match self.sequences {
-            Some((first, last)) if first == last => write!(f, "; sequence {first} is gone")?,
-            Some((first, last)) => write!(f, "; sequences {first} to {last} are gone")?,
+            Some((first, last)) if first == last => write!(f, "; sequence {first} is lost")?,
+            Some((first, last)) => write!(f, "; sequences {first} to {last} are lost")?,
             None => {}
         }
         if let Some(records) = self.records {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_reads_as_a_sentence() {
+    fn corruption_is_displayed_with_location_and_loss() {
         let damage = Damage {
             file: Some("store/000012.log".into()),
             offset: Some(4711),
@@ -92,18 +92,18 @@ mod tests {
         };
         assert_eq!(
             damage.to_string(),
-            "store/000012.log at byte 4711: a checksum does not match; sequences 17 to 40 are gone; \
-             records lost: 24; items lost: 96"
+            "store/000012.log at byte 4711: a checksum does not match; sequences 17 to 40 are \
+             lost; records lost: 24; items lost: 96"
         );
         let one = Damage {
             sequences: Some((3, 3)),
             ..Damage::new(None, "gone")
         };
-        assert_eq!(one.to_string(), "gone; sequence 3 is gone");
+        assert_eq!(one.to_string(), "gone; sequence 3 is lost");
     }
 
     #[test]
-    fn what_the_store_names_is_taken_over() {
+    fn file_and_offset_are_parsed_from_rocksdb_errors() {
         let words = "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4  in \
                      /var/lib/corten/store/000017.sst offset 40000 size 32768";
         let damage = Damage::of_store(words);

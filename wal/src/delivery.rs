@@ -1,8 +1,8 @@
-//! The book's side of handing records out: from the tail, from what was read off the disk, and what
-//! becomes of those that cannot be read.
+//! Dispatches records to readers, from a queue's tail or from chunks read from disk, and accounts
+//! for unreadable ones.
 //!
-//! A queue's `next` is the only place that decides. Whatever hands out a record moves it, so a chunk
-//! read from the disk, a tail and the dropping of old records can overlap without a repeat.
+//! A queue's `next` position is the single source of truth. Every dispatch advances it, so disk
+//! reads, the tail and eviction can overlap without returning a record twice.
 
 use crate::book::Book;
 use crate::counts::Counts;
@@ -12,27 +12,27 @@ use crate::options::READ_CHUNK_BYTES;
 use crate::record::{Record, Stored};
 use crate::window::Known;
 
-/// A record on its way out of the log.
+/// A record that is dispatched to a reader.
 #[derive(Debug)]
 pub(crate) struct HandedOut {
     pub(crate) sequence: u64,
     pub(crate) record: Record,
     pub(crate) replayed: bool,
-    /// Whether it is handed out for the first time, so that this has to be noted.
+    /// Whether this is its first dispatch, which must be recorded in the read watermark.
     pub(crate) first: bool,
 }
 
-/// A stretch of the log to be read from the disk: `from <= sequence < to`.
+/// A range of the WAL to read from disk: `from <= sequence < to`.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) streams: Vec<u32>,
     pub(crate) from: u64,
     pub(crate) to: u64,
-    /// About how much to read at once.
+    /// The approximate size of one read.
     pub(crate) bytes: usize,
 }
 
-/// What to say of records that were missed in reading a queue.
+/// Describes records that a queue could not read.
 fn missed(queue: &str, lost: Counts) -> Damage {
     let what = format!("records of {queue:?} were written and cannot be read");
     Damage {
@@ -43,7 +43,8 @@ fn missed(queue: &str, lost: Counts) -> Damage {
 }
 
 impl Book {
-    /// Hands a record out to a queue's reader; `None` when the reader is not to have it.
+    /// Dispatches a record to a queue's reader. Returns `None` if it was already dispatched or
+    /// acknowledged.
     pub(crate) fn hand_out(&mut self, id: u32, stored: &Stored) -> Option<HandedOut> {
         let queue = self.queues.get_mut(&id)?;
         let sequence = stored.place.sequence;
@@ -83,7 +84,8 @@ impl Book {
         })
     }
 
-    /// Hands out the first record of a queue's tail; what lies before the tail comes first.
+    /// Dispatches the first record of a queue's tail, unless older records must be read from disk
+    /// first.
     pub(crate) fn pop_tail(&mut self, id: u32) -> Option<HandedOut> {
         loop {
             let queue = self.queues.get_mut(&id)?;
@@ -98,15 +100,15 @@ impl Book {
         }
     }
 
-    /// The first record of a queue's tail, if that is the queue's next.
+    /// The first record of a queue's tail, if it is the next to dispatch.
     pub(crate) fn tail_front(&self, id: u32) -> Option<&Stored> {
         let queue = self.queues.get(&id)?;
         queue.is_caught_up().then(|| queue.tail.front()).flatten()
     }
 
-    /// What to read from the disk for a queue, going on after what is being read until `after`;
-    /// `None` when its next record is, or will be, in its tail. Near the end the tail is turned on,
-    /// so that what is committed from now on need not be read back.
+    /// The range that a queue must read from disk next, starting no earlier than `after`. Returns
+    /// `None` if its next record is, or will be, in its tail. Near the end of the backlog it
+    /// enables the tail, so that new commits need not be read back.
     pub(crate) fn reading(&mut self, id: u32, after: u64, tail_bytes: usize) -> Option<Reading> {
         let visible = self.visible;
         let queue = self.queues.get_mut(&id)?;
@@ -135,7 +137,8 @@ impl Book {
         })
     }
 
-    /// The disk was read up to `end`: a stream which should have had more until there has lost it.
+    /// Called when the disk has been read up to `end`. Counts the records that a stream should have
+    /// had below `end` as lost.
     pub(crate) fn scanned(&mut self, id: u32, end: u64) {
         let Some(queue) = self.queues.get_mut(&id) else {
             return;
@@ -145,7 +148,8 @@ impl Book {
             let Some(head) = self.streams.get(stream).map(|stream| stream.head) else {
                 continue;
             };
-            // Also where another stream's last record, which was read, lies behind it.
+            // This also applies if the last record read belongs to another stream and comes after
+            // it.
             if head.sequence < end && place.read != head.total {
                 ends.push((head.sequence, *stream, head.total));
             }
@@ -161,7 +165,7 @@ impl Book {
         self.passed_bytes += queue.pass();
     }
 
-    /// Settles a record that was handed out; false when it was settled before.
+    /// Acknowledges a dispatched record. Returns `false` if it was already acknowledged.
     pub(crate) fn settle(&mut self, id: u32, sequence: u64, outcome: Outcome<'_>) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else {
             return false;

@@ -1,4 +1,4 @@
-//! The file system: how much room it has left, and that it keeps a name.
+//! File system helpers: free space, and durable directory entries.
 
 use std::fs::File;
 use std::io;
@@ -9,19 +9,19 @@ use tokio::time::Instant;
 
 use crate::options::{MEMTABLE_BYTES_MIN, Options};
 
-/// How old an answer of the file system may be. Writing at 1 GB/s uses up a third of the default
-/// reserve in that time, and what the log itself writes is counted at once.
+/// How long a free-space reading is cached. Another process writing 1 GB/s uses a third of the
+/// default reserve in that time; the WAL's own writes are subtracted immediately.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The part of a small file system that stays free.
+/// On a small file system, the reserve is the size divided by this.
 const RESERVE_PART: u64 = 4;
 
-/// As many memtables fit into the reserve, as with the defaults.
+/// The reserve holds this many write buffers, as it does with the defaults.
 const MEMTABLES_IN_RESERVE: u64 = 4;
 
 impl Options {
-    /// The same settings for the file system that `path` is on: of one of some hundred megabytes the
-    /// default reserve would leave nothing.
+    /// Scales the reserve to the file system of `path`. On one of a few hundred megabytes, the
+    /// default reserve would leave no space.
     #[must_use]
     pub fn on_its_disk(self) -> Self {
         match size(&self.path) {
@@ -30,7 +30,7 @@ impl Options {
         }
     }
 
-    /// What is left of the reserve beside the segments, which take their part at the start.
+    /// The reserve minus the segments, which are allocated at the start.
     fn free_bytes_min(&self) -> u64 {
         self.disk_reserve_bytes
             .saturating_sub(self.memtable_bytes as u64)
@@ -63,8 +63,8 @@ impl Space {
         }
     }
 
-    /// Whether less than the reserve is free. A file system that does not say counts as roomy: the
-    /// write will tell.
+    /// Whether less than the reserve is free. If free space is unknown, the write itself reports a
+    /// full disk.
     pub(crate) fn is_full(&mut self) -> bool {
         if self
             .looked
@@ -76,7 +76,7 @@ impl Space {
         self.free < self.reserve
     }
 
-    /// Bytes that were free at the last look.
+    /// Bytes that were free at the last check.
     pub(crate) fn free(&self) -> u64 {
         self.free
     }
@@ -86,34 +86,34 @@ impl Space {
         self.free.saturating_sub(self.reserve)
     }
 
-    /// Counts what was written since the last look.
+    /// Subtracts bytes written since the last check.
     pub(crate) fn wrote(&mut self, bytes: u64) {
         self.free = self.free.saturating_sub(bytes);
     }
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Bytes that are free beyond the reserve, if the file system says so.
+/// Free bytes above the reserve, if known.
 pub(crate) fn room(options: &Options) -> Option<u64> {
     free(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
 }
 
-/// Bytes that are free in the file system that holds this path, if it says so.
+/// Free bytes on the file system of `path`, if known.
 pub(crate) fn free(path: &Path) -> Option<u64> {
     match rustix::fs::statvfs(path) {
         Ok(stat) => Some(stat.f_bavail.saturating_mul(stat.f_frsize)),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot ask for free space");
+            tracing::warn!(path = %path.display(), %error, "failed to query free disk space");
             None
         }
     }
 }
 
-/// Bytes of the file system that holds this path, if it says so. The path itself need not be there yet.
+/// The size of the file system of `path`, if known. The path need not exist yet.
 fn size(path: &Path) -> Option<u64> {
     let mut places = path.ancestors().chain([Path::new(".")]);
     let stat = places.find_map(|place| rustix::fs::statvfs(place).ok())?;
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_disk_is_not_all_reserve() {
+    fn reserve_scales_down_on_a_small_disk() {
         for (size, reserve, memtable) in [
             (64 << 30, 256 << 20, 64 << 20),
             (256 << 20, 64 << 20, 16 << 20),

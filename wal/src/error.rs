@@ -1,28 +1,28 @@
-//! What can go wrong, in three places: opening the log, committing to it, and using a queue.
+//! The errors of opening the WAL, committing to it, and using a queue.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Why a log could not be opened.
+/// Why a WAL could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenError {
     /// Another process has it open.
     Locked {
-        /// The directory of the log.
+        /// The WAL directory.
         path: PathBuf,
     },
-    /// A newer version of this program has written it.
+    /// A newer version of Corten wrote it.
     NewerFormat {
         /// The format version on disk.
         found: u32,
-        /// The newest version this program reads.
+        /// The newest format that this version reads.
         supported: u32,
     },
-    /// The file system or RocksDB refused, in its own words.
+    /// The file system or RocksDB returned an error.
     Failed {
-        /// The directory of the log.
+        /// The WAL directory.
         path: PathBuf,
-        /// What was being done, and what was said.
+        /// The operation and its error.
         reason: String,
     },
 }
@@ -32,8 +32,8 @@ impl fmt::Display for OpenError {
         match self {
             Self::Locked { path } => write!(
                 f,
-                "the WAL in {} is in use by another process; stop it, or give this one a storage \
-                 path of its own",
+                "the WAL in {} is in use by another process; stop that process, or use a \
+                 different storage path",
                 path.display()
             ),
             Self::NewerFormat { found, supported } => write!(
@@ -50,27 +50,27 @@ impl fmt::Display for OpenError {
 
 impl std::error::Error for OpenError {}
 
-/// Why a commit was refused. Nothing of it will be delivered, except after `Unavailable`, when it is
-/// not known whether the disk has it.
+/// Why a commit was refused. None of it will be delivered, except after `Unavailable`, when it may
+/// have reached the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitError {
-    /// A queue's budget is used up; there is room again when its destination has taken something.
+    /// A queue is at one of its limits until its destination accepts data.
     QueueFull {
         /// The queue's name.
         queue: String,
     },
     /// The budget of the WAL, or a queue's fair share of it, is used up.
     LogFull,
-    /// The file system has less free space than the reserve, or none.
+    /// Free disk space is below the reserve.
     DiskFull,
-    /// The log cannot write at the moment, and why; it recovers by itself.
+    /// The WAL temporarily cannot write, for this reason. It recovers automatically.
     Unavailable(String),
-    /// The queue was removed; a newer configuration has other queues.
+    /// The queue was removed, for example by a reload.
     QueueRemoved {
         /// The queue's name.
         queue: String,
     },
-    /// The commit is larger than a limit that waiting does not change.
+    /// The commit exceeds a limit, and retrying will not help.
     TooLarge {
         /// The limit, in bytes, records or items.
         limit: u64,
@@ -89,20 +89,22 @@ impl fmt::Display for CommitError {
         match self {
             Self::QueueFull { queue } => write!(
                 f,
-                "the queue {queue:?} is full; it has room again when its destination takes data"
+                "the queue {queue:?} is full; retry when its destination has accepted queued \
+                 data"
             ),
             Self::LogFull => f.write_str(
                 "the WAL is full for this destination or tenant; retry when the backend has accepted queued data",
             ),
             Self::DiskFull => f.write_str(
-                "the disk of the WAL is full; free some space, writing resumes by itself",
+                "the disk of the WAL is full; free some space, and writing resumes \
+                 automatically",
             ),
             Self::Unavailable(reason) => write!(f, "the WAL cannot write at the moment: {reason}"),
             Self::QueueRemoved { queue } => write!(f, "the queue {queue:?} was removed"),
             Self::TooLarge { limit } => {
                 write!(
                     f,
-                    "the data is larger than the limit of {limit} allows; send it in parts"
+                    "the data is larger than the limit of {limit}; send it in smaller requests"
                 )
             }
         }
@@ -114,14 +116,14 @@ impl std::error::Error for CommitError {}
 /// Why a queue could not be opened, read or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The log was closed.
+    /// The WAL was closed.
     Closed,
     /// The queue was removed, or never existed.
     NoQueue {
         /// The queue's name.
         queue: String,
     },
-    /// Somebody else holds the queue's only reader.
+    /// The queue's only reader is in use.
     ReaderTaken {
         /// The queue's name.
         queue: String,
@@ -131,7 +133,7 @@ pub enum Error {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// The store refused, in its own words; try again.
+    /// The store returned this error. The operation can be retried.
     Store(String),
 }
 
@@ -140,7 +142,7 @@ impl fmt::Display for Error {
         match self {
             Self::Closed => f.write_str("the WAL is closed"),
             Self::NoQueue { queue } => write!(f, "there is no queue {queue:?}"),
-            Self::ReaderTaken { queue } => write!(f, "the queue {queue:?} has a reader already"),
+            Self::ReaderTaken { queue } => write!(f, "the queue {queue:?} already has a reader"),
             Self::BadName { limit } => {
                 write!(f, "a queue's name must have between 1 and {limit} bytes")
             }

@@ -1,8 +1,8 @@
-//! Reading records back from the disk, for readers that are behind.
+//! Reads records back from disk for queues that have a backlog.
 //!
-//! The reads block, so they are done by threads of their own, started when the first reader falls
-//! behind. A chunk is a merge of the queue's streams by sequence. A record that is damaged is left
-//! out: the totals in the record after it say exactly what is missing.
+//! Reads block, so they run on dedicated threads, which start when the first reader falls behind. A
+//! chunk merges the queue's streams by sequence number. Corrupt records are skipped; the running
+//! totals in the next record show exactly what is missing.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,34 +21,35 @@ use crate::share::Share;
 use crate::shared::Shared;
 use crate::store::{Store, StoreError};
 
-/// Threads that read. Two keep a disk busy while one of them copies; more would take turns.
+/// The number of read threads. With two, one can read while the other copies; more would only
+/// contend.
 const READ_THREADS: usize = 2;
 
-/// What the iterators of one reading read ahead, all together: two for each stream, of which there are
-/// as many as there are sets of destinations.
+/// The total read-ahead of one read's iterators. There are two iterators per stream, and one stream
+/// per set of destinations.
 pub(crate) const AHEAD_BYTES: usize = 16 << 20;
 
-/// Records behind damage that are asked for one by one before an iterator is tried again; each takes a
-/// few microseconds.
+/// After corruption, this many records are looked up individually before an iterator is tried
+/// again. Each lookup takes a few microseconds.
 const ASKED_ONE_BY_ONE: u64 = 4096;
 
-/// Records in one chunk, whatever their size.
+/// The most records in one chunk.
 const READ_CHUNK_RECORDS: usize = 8192;
 
-/// A part of a queue, read from the disk.
+/// Consecutive records of a queue, read from disk.
 #[derive(Debug, Default)]
 pub(crate) struct Chunk {
     pub(crate) records: VecDeque<Stored>,
-    /// Everything below was read.
+    /// Everything below this sequence number has been read.
     pub(crate) end: u64,
-    /// The memory it takes up.
+    /// The memory reservation of the records.
     share: Option<Share>,
 }
 
 type Answer = oneshot::Sender<Result<Chunk, Error>>;
 type Request = (Reading, Answer);
 
-/// Hands reads to the reading threads.
+/// Submits reads to the read threads.
 #[derive(Default)]
 pub(crate) struct Fetcher {
     requests: Mutex<Option<mpsc::Sender<Request>>>,
@@ -56,7 +57,7 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Asks for a chunk.
+    /// Requests a chunk.
     pub(crate) fn fetch(
         &self,
         shared: &Arc<Shared>,
@@ -68,12 +69,12 @@ impl Fetcher {
             return receiver;
         }
         let sender = requests.get_or_insert_with(|| start(shared));
-        // A thread that died drops the request, and the reader sees a closed answer.
+        // If the threads have died, the request is dropped and the reader sees a closed channel.
         let _ = sender.send((reading, answer));
         receiver
     }
 
-    /// Lets the threads end; later requests are answered as closed.
+    /// Stops the threads. Later requests fail as closed.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.requests
@@ -101,12 +102,12 @@ fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
                 let Some(shared) = shared.upgrade() else {
                     return;
                 };
-                // A reader that is gone does not want the answer.
+                // The reader may have been dropped.
                 let _ = answer.send(read(&shared, &reading));
             }
         };
         if let Err(error) = thread.spawn(body) {
-            tracing::error!(%error, "cannot start a thread to read the WAL with");
+            tracing::error!(%error, "failed to start a WAL read thread");
         }
     }
     sender
@@ -127,7 +128,7 @@ pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
     Ok(chunk)
 }
 
-/// Reads the records at these places, each by itself. What is damaged is left out, and named.
+/// Reads individual records. Corrupt ones are skipped and reported.
 pub(crate) fn read_places(
     shared: &Shared,
     places: impl IntoIterator<Item = Place>,
@@ -144,7 +145,7 @@ pub(crate) fn read_places(
                 }
                 Err(flaw) => one_gone(&store, place, flaw.to_string()),
             },
-            Ok(None) => one_gone(&store, place, "a record is not there any more".to_owned()),
+            Ok(None) => one_gone(&store, place, "a record is missing".to_owned()),
             Err(error) if error.damage => Damage::of_store(&error.message),
             Err(error) => return Err(Error::Store(error.message)),
         };
@@ -153,7 +154,7 @@ pub(crate) fn read_places(
     Ok(records)
 }
 
-/// Damage that has cost one record.
+/// Describes the loss of one record.
 fn one_gone(store: &Store, place: Place, what: String) -> Damage {
     Damage {
         sequences: Some((place.sequence, place.sequence)),
@@ -162,7 +163,7 @@ fn one_gone(store: &Store, place: Place, what: String) -> Damage {
     }
 }
 
-/// Reads the streams of a queue as one, up to the end of the reading or until there is enough.
+/// Merges a queue's streams, up to the end of the range or until the chunk is full.
 pub(crate) fn merge(
     store: &Store,
     reading: &Reading,
@@ -173,7 +174,8 @@ pub(crate) fn merge(
         READ_CHUNK_BYTES_MIN,
         reading.bytes.max(READ_CHUNK_BYTES_MIN),
     );
-    // Before the iterators are made: what a checkpoint moves meanwhile is found twice, and not never.
+    // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
+    // between is seen twice rather than missed.
     let mut buffered = buffered(store, reading);
     let mut scans = Vec::new();
     for stream in &reading.streams {
@@ -227,12 +229,13 @@ pub(crate) fn merge(
     Ok(chunk)
 }
 
-/// Whether so many records with so many bytes fill a chunk.
+/// Whether a chunk of this size is full.
 fn is_enough(reading: &Reading, records: usize, bytes: usize) -> bool {
     bytes >= reading.bytes || records >= READ_CHUNK_RECORDS
 }
 
-/// What the write buffer has of a reading, in order: of each stream a chunk, and the record that shows where it ends.
+/// The write buffer's records in the range, in order. Each stream contributes up to one chunk, plus
+/// one record that marks where it continues.
 fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
     let mut found = Vec::new();
     for stream in &reading.streams {
@@ -251,7 +254,7 @@ fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
     found.into()
 }
 
-/// Where an iterator is. When it stands before a damaged block, it is moved behind it.
+/// The position of an iterator, after skipping a corrupt block if it is at one.
 fn settle_on(
     scan: &mut Scan<'_>,
     stream: u32,
@@ -273,9 +276,9 @@ fn settle_on(
     }
 }
 
-/// Finds what can be read behind damage. An iterator that stands before a damaged block cannot say what
-/// comes next, although the next record may be whole and in another file; so each is asked for by itself
-/// until an iterator can go on.
+/// Finds the readable records after a corrupt block. An iterator at such a block cannot advance,
+/// although the next record may be intact in another file, so records are looked up individually
+/// until an iterator works again.
 fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<Place>, StoreError> {
     let good = first_readable(scan, stream, from, to)?;
     let end = good.min(from.saturating_add(ASKED_ONE_BY_ONE));
@@ -298,8 +301,8 @@ fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<P
     }
 }
 
-/// The first sequence from which on an iterator can read, or the end: with growing steps until one is
-/// found, then back by halves.
+/// The first sequence number at which an iterator can read, or the end. Uses an exponential search
+/// followed by a binary search.
 fn first_readable(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<u64, StoreError> {
     let mut readable = |sequence: u64| {
         scan.seek(Place::new(stream, sequence));

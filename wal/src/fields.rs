@@ -1,8 +1,8 @@
-//! Fields one after the other: numbers are little endian, strings and lists carry their length.
+//! The binary field encoding: little-endian numbers, and length-prefixed strings and lists.
 
 use crate::counts::Counts;
 
-/// Writes them.
+/// Encodes fields.
 #[derive(Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 
@@ -27,7 +27,7 @@ impl Writer {
     }
 }
 
-/// Reads them back; `None` when there is too little.
+/// Decodes fields. Each method returns `None` if the input is too short.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,5 +1,5 @@
-//! The format's number in a file of its own, so that a log of a newer version is recognised before
-//! anything of it is opened: RocksDB would speak of column families nobody knows.
+//! The file with the format version. It lets an older version refuse a newer WAL with a clear
+//! error, instead of RocksDB's complaint about unknown column families.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -8,14 +8,14 @@ use std::path::Path;
 use crate::error::OpenError;
 use crate::notes::FORMAT;
 
-/// The file, in the directory of the log: a line of text.
+/// The name of the file in the WAL directory. It holds one line of text.
 const FILE: &str = "format";
 
-/// What stands before the number.
+/// The text before the version number.
 const BEFORE: &str = "corten log, format ";
 
-/// Refuses a log of a newer version. One without the file, or with one that says nothing, goes by
-/// the note in the store.
+/// Refuses a WAL of a newer format. If the file is missing or unreadable, the version in the
+/// store's metadata applies.
 pub(crate) fn check(path: &Path) -> Result<Option<u32>, OpenError> {
     let found = read(path);
     match found {
@@ -32,7 +32,7 @@ fn read(path: &Path) -> Option<u32> {
     text.strip_prefix(BEFORE)?.trim_end().parse().ok()
 }
 
-/// Writes the file, unless it is there.
+/// Writes the file, unless it is up to date.
 pub(crate) fn write(path: &Path) -> io::Result<()> {
     if read(path) == Some(FORMAT) {
         return Ok(());
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newer_number_is_refused_and_nonsense_says_nothing() {
+    fn newer_format_is_refused_and_malformed_file_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(check(folder.path()), Ok(None));
         write(folder.path()).unwrap();

@@ -1,13 +1,13 @@
-//! A frame: one batch of changes as it stands in a segment.
+//! A frame: one batch of changes as stored in a segment.
 //!
 //! ```text
-//!   header | index: notes, trims, where the records are, their digest | records | zeros up to the end of a block
+//!   header | index: metadata, trims, record offsets, their digest | records | zero padding to a block
 //! ```
 //!
-//! A frame begins a block, so nothing that was acknowledged is ever written again. One checksum covers header and
-//! index; records have their own, so that damage in one costs no other. A large record stands at the same place in
-//! its block as it does in its page of memory, so that the disk can take it from where it is; that costs
-//! half a block.
+//! Every frame starts a new block, so acknowledged data is never rewritten. One checksum covers the
+//! header and the index. Each record has its own, so corruption in one does not affect the others.
+//! A large record has the same offset in its block as in its memory page, so direct I/O can write
+//! it without a copy, at an average cost of half a block.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -17,31 +17,31 @@ use crate::notes::Key;
 use crate::record::{LARGE, Place, Stored};
 use crate::store::Changes;
 
-/// What direct I/O is aligned to: a sector of any usual disk.
+/// The alignment of direct I/O, which is a multiple of every common sector size.
 pub(crate) const BLOCK: usize = 4096;
 
 /// Bytes before the index: the segment's salt (8), a checksum over all that follows up to the end of the index (4), the
 /// lengths of index (4) and frame (8), and a [`Header`] (32).
 const HEADER: usize = 56;
 
-/// Where that which the checksum covers begins.
+/// The offset at which the checksummed bytes start.
 const COVERED: usize = 12;
 
 /// Bytes in the index for each record: stream (4), sequence (8), offset in the frame (8) and length (4).
 const ENTRY: usize = 24;
 
-/// Where a frame stands among the others.
+/// The position of a frame in the sequence of frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// One more than that of the frame before.
+    /// One more than the previous frame's number.
     pub(crate) number: u64,
-    /// The last frame that was synced when this one was written.
+    /// The last frame that had been fsynced when this one was written.
     pub(crate) synced: u64,
-    /// The sequences of its group, if it is of one.
+    /// The sequence numbers of its group; empty if it has no records.
     pub(crate) sequences: Range<u64>,
 }
 
-/// A frame that is about to be written.
+/// The layout of a frame that is about to be written.
 pub(crate) struct Layout<'a> {
     changes: &'a Changes,
     index: Vec<u8>,
@@ -49,20 +49,20 @@ pub(crate) struct Layout<'a> {
     length: usize,
 }
 
-/// A frame as it is found, without its records.
+/// A decoded frame, without its records.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) length: u64,
     pub(crate) changes: Changes,
-    /// Where in the frame each record is, and its length.
+    /// The offset in the frame and the length of each record.
     pub(crate) records: Vec<(Place, u64, usize)>,
-    /// Their [`digest`], which a frame need not have.
+    /// The [`digest`] of the records, if the frame has one.
     pub(crate) digest: Option<u32>,
 }
 
-/// Ties records to their frame. Behind an index of which alone the disk has heard there may stand whole records of a
-/// frame that an earlier crash has torn, with the same sequences.
+/// Ties records to their frame. If only the index reached the disk, it may be followed by intact
+/// records with the same sequence numbers, from a frame that an earlier crash tore.
 pub(crate) fn digest(records: &[Stored]) -> u32 {
     let sums = records.iter().map(Stored::checksum);
     sums.fold(0, u32::wrapping_add)
@@ -106,12 +106,13 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Bytes of the frame.
+    /// The length of the frame in bytes.
     pub(crate) fn length(&self) -> u64 {
         self.length as u64
     }
 
-    /// The frame in pieces, each of whole blocks that begin pages of memory. What is copied is in `staging`.
+    /// The frame as page-aligned slices of whole blocks. Parts that must be copied go into
+    /// `staging`.
     pub(crate) fn slices<'s>(
         &'s self,
         salt: u64,
@@ -121,7 +122,7 @@ impl<'a> Layout<'a> {
         let values = self.changes.records.iter().map(Stored::pieces);
         let in_place: usize = values.clone().map(|(_, rest)| cut(rest).1.len()).sum();
         staging.clear();
-        // All at once: it must not move while it is filled.
+        // Reserve once, because a reallocation would change the alignment.
         staging.reserve(BLOCK + self.length - in_place);
         let start = to_block(staging);
         staging.resize(start, 0);
@@ -139,7 +140,7 @@ impl<'a> Layout<'a> {
         ] {
             staging.extend_from_slice(part);
         }
-        // What is not copied, and before which byte of the copies it belongs.
+        // The slices that are written in place, each with its offset in `staging`.
         let (mut between, mut left_out) = (Vec::new(), 0);
         for ((front, rest), offset) in values.zip(&self.offsets) {
             let (head, blocks, tail) = cut(rest);
@@ -164,12 +165,12 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// Bytes from the beginning of these to the next page of memory.
+/// The number of bytes from the start of `bytes` to the next page boundary.
 fn to_block(bytes: &[u8]) -> usize {
     bytes.as_ptr().addr().wrapping_neg() % BLOCK
 }
 
-/// Of a record: what is copied, what is written from where it is, and what is copied behind that.
+/// Splits a record into a head to copy, aligned blocks to write in place, and a tail to copy.
 fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
     if value.len() < LARGE {
         return (value, &[], &[]);
@@ -180,7 +181,7 @@ fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
 }
 
 impl Frame {
-    /// How many bytes header and index have, if a frame of the segment with this salt begins here.
+    /// The length of header and index, if `block` starts a frame of the segment with this salt.
     pub(crate) fn index_end(block: &[u8], salt: u64) -> Option<usize> {
         let mut fields = Reader(block);
         (fields.u64()? == salt).then_some(())?;
@@ -188,7 +189,7 @@ impl Frame {
         Some(HEADER + fields.u32()? as usize)
     }
 
-    /// Reads header and index; `None` when they are damaged.
+    /// Decodes the header and the index. Returns `None` if they are corrupt.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = Reader(bytes);
         fields.u64()?;
@@ -246,7 +247,8 @@ mod tests {
         sequences: 20..23,
     };
 
-    /// Records of these lengths, each so many bytes behind the beginning of its allocation; every other one is shared.
+    /// Builds records of these lengths and offsets in their allocations. Every second one shares
+    /// its payload.
     fn changes(records: &[(usize, usize)]) -> Changes {
         let stored = |(sequence, (length, shift)): (u64, &(usize, usize))| {
             let bytes = (0..length + shift).map(|at| (at as u64 * 31 + sequence) as u8);
@@ -292,7 +294,7 @@ mod tests {
         })]
 
         #[test]
-        fn a_frame_is_aligned_and_comes_back_as_it_was(records in prop::collection::vec((
+        fn frame_is_aligned_and_round_trips(records in prop::collection::vec((
             prop_oneof![1..9000_usize, Just(LARGE), LARGE..3 * LARGE],
             prop_oneof![Just(0), 0..BLOCK],
         ), 0..8)) {
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_record_is_not_copied() {
+    fn large_record_is_not_copied() {
         let changes = changes(&[(1 << 20, 100)]);
         let mut staging = Vec::new();
         Layout::new(&changes).slices(SALT, &ITS_HEADER, &mut staging);
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_before_the_records_is_noticed() {
+    fn every_flipped_bit_before_the_records_is_detected() {
         let mut bytes = written(&changes(&[(100, 0)]));
         for bit in 0..Frame::index_end(&bytes, SALT).unwrap() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);

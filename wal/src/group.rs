@@ -1,8 +1,7 @@
-//! A group: the commits that are written and synced together.
+//! A group: the commits that are written with one fsync.
 //!
-//! A commit is admitted or refused as a whole, against what the queues owe and what the group has
-//! taken in so far. The book changes only when the disk has the group; until then everything is
-//! kept in here, so that a failed write leaves nothing to undo.
+//! Each commit is admitted or refused as a whole, based on the pending data and the group so far.
+//! The index changes only once the group is on disk, so a failed write leaves nothing to undo.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +20,19 @@ use crate::record::{Draft, Place, Stored};
 use crate::share::Share;
 use crate::tally::Tally;
 
-/// What one caller wants to have committed.
+/// One caller's commit.
 pub(crate) struct Submission {
-    /// Queues, and what they get.
+    /// The records, each with its queues.
     pub(crate) appends: Vec<(QueueSet, Draft)>,
-    /// What is counted with it.
+    /// The counter changes that are part of the commit.
     pub(crate) tallies: Vec<(Tally, u64)>,
-    /// By which a repetition of it is recognised.
+    /// The deduplication key.
     pub(crate) key: Option<RequestKey>,
     pub(crate) waiting: Share,
     pub(crate) reply: Reply,
 }
 
-/// To whom a commit's fate is told.
+/// The channel for a commit's result.
 pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 
 impl Submission {
@@ -43,7 +42,7 @@ impl Submission {
         drafts.map(|(_, draft)| draft.counts().bytes).sum()
     }
 
-    /// The refusal of a commit to a queue that was removed.
+    /// The error for a commit to a removed queue.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
         let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
         let queue = queues.find(|queue| queue.id == id);
@@ -57,14 +56,14 @@ pub(crate) struct Group {
     pub(crate) records: Vec<Stored>,
     pub(crate) heads: BTreeMap<u32, Head>,
     pub(crate) added: BTreeMap<u32, Counts>,
-    /// What was counted with it, to be taken back if it is not written.
+    /// The counter changes, which are reverted if the write fails.
     pub(crate) tallies: Vec<(Tally, u64)>,
     pub(crate) commits: u64,
-    /// Shares of the memory for waiting commits, kept until the group is written.
+    /// The commits' memory reservations, held until the group is written.
     waiting: Vec<Share>,
-    /// Whom to tell that the group is written, and what that means to them.
+    /// The callers to notify after the write, with their results.
     pub(crate) replies: Vec<(Reply, Committed)>,
-    /// Keys of its commits.
+    /// The deduplication keys of the commits.
     pub(crate) keys: Vec<u128>,
     pub(crate) bytes: u64,
     /// Pending bytes of the whole WAL, including this group. Exact if there is a budget, and an
@@ -79,13 +78,13 @@ pub(crate) struct Group {
 /// Why a commit does not fit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Nothing can be done about it here.
+    /// Eviction cannot help.
     Final(CommitError),
-    /// There is no such queue any more.
+    /// The queue was removed.
     Removed { id: u32 },
-    /// A queue is over its budget by so much.
+    /// A queue would exceed its limits by this much.
     Queue { id: u32, over: Counts },
-    /// The log is over its budget by so many bytes.
+    /// The WAL would exceed its budget by this many bytes.
     Log { over: u64 },
     /// A queue's fair share has no space for the commit.
     Share { id: u32 },
@@ -131,8 +130,8 @@ impl Group {
         self.added.get(&id).copied().unwrap_or_default()
     }
 
-    /// The records to write in a frame, and by stream those that are written as a file: there are many
-    /// of them, and their stream is behind.
+    /// Splits the records into those for the frame, and by stream those written directly as SST
+    /// files, because there are many and their stream has a backlog.
     pub(crate) fn split(
         &self,
         book: &Book,
@@ -185,7 +184,7 @@ impl Book {
                 needs_budget |= queue.pool.is_none();
                 match (admission, appends.len()) {
                     (Admission::Unlimited, _) => {}
-                    // The usual commit has nothing to add up.
+                    // Most commits have one append, and need no totals.
                     (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
                     _ => *wanted.entry(id).or_default() += draft.counts(),
                 }
@@ -273,7 +272,7 @@ impl Book {
         Ok(())
     }
 
-    /// Gives every record of an admitted commit its place.
+    /// Adds an admitted commit to the group, and assigns its sequence numbers.
     pub(crate) fn enter(&mut self, group: &mut Group, submission: Submission) {
         for (queues, draft) in submission.appends {
             if queues.ids().is_empty() {
@@ -315,7 +314,7 @@ impl Book {
         group.replies.push((submission.reply, Committed::Appended));
     }
 
-    /// Shows a group that is on disk to its readers; returns whom to wake.
+    /// Makes a durable group visible to readers, and returns those to wake.
     pub(crate) fn publish(&mut self, group: &Group, options: &Options) -> Vec<Arc<Notify>> {
         for (id, added) in &group.added {
             let Some(queue) = self.queues.get(id) else {
@@ -344,7 +343,7 @@ impl Book {
         queues.map(|queue| queue.wake.clone()).collect()
     }
 
-    /// Puts a record into the tails of its queues; a tail that grows too large is turned off.
+    /// Appends a record to the tails of its queues. A tail that grows too large is disabled.
     fn hand_over(&mut self, stored: &Stored, options: &Options) {
         let Some(stream) = self.streams.get(&stored.place.stream) else {
             return;

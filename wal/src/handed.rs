@@ -1,10 +1,9 @@
-//! How far the records of each queue were handed out, kept outside of RocksDB.
+//! The read watermark: how far each queue's records have been dispatched, stored outside RocksDB.
 //!
-//! What was handed out may have reached its destination, so after a crash it is what may come there
-//! twice. The notes say so too, but they are written with the next group or a few milliseconds later,
-//! and a sender needs less. A place in this file is written before what was handed out is sent; a kill
-//! of the process cannot lose it. It is synced with the high-water mark, so
-//! after a power cut it may be half a second older than what was handed out.
+//! A dispatched record may have reached its destination, so it may be a duplicate after a crash.
+//! The metadata has the same position, but is written up to a few milliseconds later, which a fast
+//! request can beat. This file is written before the record is sent, so it survives a kill. It is
+//! fsynced with the high watermark, so after a power cut it may be half a second behind.
 
 use std::fs::File;
 use std::io;
@@ -13,19 +12,19 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
-/// Bytes of a queue's place: the sequence up to which everything was handed out, zeros (4), and a
-/// checksum over these and the queue's number.
+/// The size of a queue's slot: the sequence number (8), zeros (4), and a checksum over these and
+/// the queue's ID (4).
 const BYTES: usize = 16;
 
-/// The file, in the directory of the log.
+/// The name of the file in the WAL directory.
 const FILE: &str = "handed";
 
 #[derive(Debug)]
 pub(crate) struct Handed {
     file: RwLock<File>,
-    /// Whether anything was written since it was last synced.
+    /// Whether there are writes that have not been fsynced.
     moved: AtomicBool,
-    /// Whether a failure was reported already.
+    /// Whether a failure has been logged.
     failed: AtomicBool,
 }
 
@@ -38,7 +37,7 @@ impl Handed {
         })
     }
 
-    /// Goes on in the file of this directory, which may be on another mount than the one before.
+    /// Reopens the file in this directory, which may have been remounted.
     pub(crate) fn move_to(&self, log: &Path) -> io::Result<()> {
         let file = open(log)?;
         *self.file.write().unwrap_or_else(PoisonError::into_inner) = file;
@@ -50,7 +49,7 @@ impl Handed {
         self.file.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Everything of a queue below this sequence may have been handed out; 0 when nothing is known.
+    /// The sequence number below which a queue's records may have been dispatched; 0 if unknown.
     pub(crate) fn of(&self, queue: u32) -> u64 {
         let mut place = [0; BYTES];
         if self.file().read_exact_at(&mut place, at(queue)).is_err() {
@@ -65,21 +64,22 @@ impl Handed {
         }
     }
 
-    /// Notes that everything of a queue below this sequence was handed out. Blocks while the disk does.
+    /// Records that a queue's records below `sequence` have been dispatched. Blocks if the disk
+    /// stalls.
     pub(crate) fn note(&self, queue: u32, sequence: u64) {
         let written = self
             .file()
             .write_all_at(&encode(queue, sequence), at(queue));
         self.moved.store(true, Ordering::Relaxed);
-        // It only counts what comes twice; the data does not depend on it.
+        // The watermark only identifies possible duplicates, so a failure loses no data.
         if let Err(error) = written
             && !self.failed.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "cannot note what is handed out of the WAL");
+            tracing::warn!(%error, "failed to write the WAL's read watermark");
         }
     }
 
-    /// Makes what was noted durable.
+    /// Fsyncs the file if it has changed.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match self.moved.swap(false, Ordering::Relaxed) {
             true => self.file().sync_data(),
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_queue_has_its_place_and_a_torn_one_says_nothing() {
+    fn each_queue_has_a_slot_and_a_torn_slot_reads_as_zero() {
         let folder = tempfile::tempdir().unwrap();
         let handed = Handed::open(folder.path()).unwrap();
         assert_eq!(handed.of(7), 0);
@@ -124,7 +124,11 @@ mod tests {
         handed.sync().unwrap();
         let handed = Handed::open(folder.path()).unwrap();
         assert_eq!((handed.of(1), handed.of(7)), (11, 1 << 40));
-        assert_eq!((handed.of(0), handed.of(2)), (0, 0), "zeros say nothing");
+        assert_eq!(
+            (handed.of(0), handed.of(2)),
+            (0, 0),
+            "an empty slot reads as zero"
+        );
         let file = File::options()
             .write(true)
             .open(folder.path().join(FILE))

@@ -1,4 +1,4 @@
-//! The housekeeping thread: gives files and memory back, and drops what has grown too old.
+//! The housekeeping thread: reclaims disk space and memory, and expires old records.
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
@@ -17,22 +17,23 @@ use crate::shared::Shared;
 use crate::spare::{self, Spare};
 use crate::writer::Job;
 
-/// How often the keeper looks.
+/// The interval between housekeeping rounds.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Files worth looking through for something to give back.
+/// The size of RocksDB's files below which reclaiming is not attempted.
 const FILES_BYTES: u64 = 32 << 20;
 
-/// Dead data in files that is left alone; rewriting files costs as much as it gives back.
+/// The amount of dead data that is left in files, because compacting it would cost as much as it
+/// frees.
 const SLACK_BYTES: u64 = 64 << 20;
 
-/// Memtables that are worth a flush before they are full.
+/// The size above which memtables are flushed early.
 const MEMTABLE_BYTES: u64 = 1 << 20;
 
-/// How often they are flushed so at most: each time costs a few syncs.
+/// The minimum interval between early flushes, each of which costs a few fsyncs.
 const FLUSH_EVERY: Duration = Duration::from_secs(20);
 
-/// Ends the keeper when it is dropped.
+/// The handle of the housekeeping thread. Dropping it stops the thread.
 pub(crate) struct Keeper {
     stop: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -56,7 +57,7 @@ impl Drop for Keeper {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say that anybody waits for.
+            // The thread returns no result.
             let _ = thread.join();
         }
     }
@@ -75,24 +76,25 @@ fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
             sync_mark(&shared);
         }
         if let Err(error) = shared.handed.sync() {
-            tracing::debug!(%error, "cannot sync what was handed out of the WAL");
+            tracing::debug!(%error, "failed to fsync the WAL's read watermark");
         }
         expire(&shared);
         copy_notes(&shared, &mut spare);
         if let Err(error) = give_back(&shared) {
-            tracing::debug!(%error, "cannot give files back at the moment");
+            tracing::debug!(%error, "failed to reclaim WAL disk space");
         }
         if let Err(error) = flusher.look(&shared) {
-            tracing::debug!(%error, "cannot give memory back at the moment");
+            tracing::debug!(%error, "failed to flush the WAL's memtables");
         }
     }
 }
 
-/// Flushes memtables early that hold mostly what is settled. Such a flush writes next to nothing; without it
-/// a log that takes a few kilobytes a second comes to hold as much memory as one under full load.
+/// Flushes memtables early when they hold mostly acknowledged data. Such a flush writes almost
+/// nothing. Without it, a WAL that receives a few kilobytes per second would eventually use as much
+/// memory as one under full load.
 #[derive(Default)]
 struct Flusher {
-    /// Trims that were done at the last look.
+    /// The number of trims at the last check.
     trims: u64,
     flushed: Option<Instant>,
 }
@@ -100,7 +102,7 @@ struct Flusher {
 impl Flusher {
     fn look(&mut self, shared: &Shared) -> Result<(), Error> {
         let book = shared.book();
-        // What is settled and not trimmed would be written to a file.
+        // Acknowledged data that has not been trimmed would be written to a file.
         let is_trimmed = std::mem::replace(&mut self.trims, book.trims_done) != book.trims_done;
         if !is_trimmed
             || self
@@ -124,26 +126,26 @@ impl Flusher {
     }
 }
 
-/// The mark may be this much older than the log after a power cut, and not more.
+/// Bounds how far the high watermark can lag behind the WAL after a power cut.
 fn sync_mark(shared: &Shared) {
     let file = File::open(recovery::mark_path(&shared.options.path));
     if let Err(error) = file.and_then(|file| file.sync_data()) {
-        tracing::debug!(%error, "cannot sync the high-water mark of the WAL");
+        tracing::debug!(%error, "failed to fsync the WAL's high watermark");
     }
 }
 
-/// Keeps the copy of the notes fresh.
+/// Refreshes the metadata backup.
 fn copy_notes(shared: &Shared, spare: &mut Spare) {
     let groups = shared.meters.groups.load(Ordering::Relaxed);
     let Some(notes) = spare.due(&shared.book(), groups) else {
         return;
     };
     if let Err(error) = spare::write(&shared.options.path, &notes) {
-        tracing::debug!(%error, "cannot copy the notes at the moment");
+        tracing::debug!(%error, "failed to back up WAL metadata");
     }
 }
 
-/// Asks the writer to drop what is older than its queue allows.
+/// Asks the writer to drop records that exceed their queue's age limit.
 fn expire(shared: &Shared) {
     let now_ms = to_millis(SystemTime::now());
     let book = shared.book();
@@ -161,12 +163,13 @@ fn expire(shared: &Shared) {
     }
     drop(book);
     for job in old {
-        // A closed inbox means a closed log.
+        // The inbox is closed only when the WAL is.
         let _ = shared.inbox.send(job);
     }
 }
 
-/// Deletes files that hold nothing but settled records, and rewrites those that hold mostly such.
+/// Deletes files that hold only acknowledged records, and compacts those that hold mostly such
+/// records.
 fn give_back(shared: &Shared) -> Result<(), Error> {
     let store = shared.store()?;
     let files = store.file_bytes();
@@ -188,7 +191,7 @@ fn give_back(shared: &Shared) -> Result<(), Error> {
     let live = book.live_bytes();
     drop(book);
     let failed = |error: crate::store::StoreError| Error::Store(error.message);
-    // Whole files can go without it.
+    // Whole files can be deleted even if this fails.
     let trimmed = store.trim();
     for (stream, to) in &dead {
         store.drop_files(*stream, *to).map_err(failed)?;

@@ -1,10 +1,10 @@
-//! What became of every item: accepted = delivered + queued + dropped + dead-lettered, for each
-//! signal, tenant and destination.
+//! The ledger: accepted = delivered + queued + dropped + dead-lettered, for each destination,
+//! signal and tenant.
 //!
-//! A destination's own account is kept by the log, in the same commits as the data. What is counted
-//! here besides is what never reaches a queue: what sources took and refused, and what went to a
-//! destination without a queue. It is kept by the log too, as tallies, so all of it survives the
-//! process.
+//! The WAL keeps each queue's counts in the same commits as the data. This module adds the items
+//! that never reach a queue: those that sources accept or refuse, and those sent by an exporter
+//! without a queue. They are stored as persistent counters in the WAL, so all counts survive a
+//! restart.
 
 mod account;
 mod halt;
@@ -39,33 +39,33 @@ use crate::{
     telemetry::Metrics,
 };
 
-/// Tenants that get a name of their own in metrics; the others are counted together, because
-/// tenants are named by clients.
+/// The most tenants that get their own label value. Clients choose tenant names, so the rest are
+/// counted together.
 const TENANTS_MAX: usize = 1000;
 
-/// The name under which further tenants are counted.
+/// The label value for tenants beyond [`TENANTS_MAX`].
 const OTHER: &str = "(other)";
 
-/// What the reason begins with under which a queue counts items that became dead letters.
+/// The prefix of the drop reason under which a queue counts dead-lettered items.
 pub const DEAD_LETTERED: &str = "dead_lettered:";
 
-/// What became of items.
+/// The outcome of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// Taken, and owed from then on.
+    /// Accepted for delivery.
     Accepted,
-    /// Taken before: a client sent its request again, because it did not hear the answer.
+    /// A duplicate of an accepted request, which the client retried after missing the response.
     Repeated,
-    /// Not taken, for this reason.
+    /// Refused for this reason.
     Refused(&'static str),
-    /// The backend has it.
+    /// Accepted by the backend.
     Delivered,
-    /// Given up, for this reason.
+    /// Dropped for this reason.
     Dropped(&'static str),
 }
 
 impl Outcome {
-    /// The outcome and the reason, as the metric's labels have them.
+    /// The values of the labels `outcome` and `reason`.
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Accepted => ("accepted", ""),
@@ -77,7 +77,7 @@ impl Outcome {
     }
 }
 
-/// The counters of the process. Cheap to clone.
+/// The item counters of the process. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     shared: Arc<Shared>,
@@ -85,11 +85,11 @@ pub struct Ledger {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The log's counters, by what they count. Those of earlier lives are found through the log.
+    /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
     tallies: RwLock<HashMap<Key, wal::Tally>>,
     tenants: RwLock<HashSet<Tenant>>,
     log: OnceLock<wal::Log>,
-    /// How the queues fill, and the log with them.
+    /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
     history: History,
     setbacks: Setbacks,
@@ -106,7 +106,7 @@ struct Key {
 }
 
 impl Key {
-    /// The name of the tally. Of its parts only the component's may have a slash.
+    /// The name of the persistent counter. Only the component ID may contain a slash.
     fn name(&self) -> String {
         let (outcome, reason) = self.outcome.words();
         let Self {
@@ -136,20 +136,19 @@ struct QueueLabels {
 }
 
 impl Ledger {
-    /// A ledger that shows its counts in these metrics.
+    /// Creates a ledger and registers it with `metrics`.
     pub fn new(metrics: &Metrics) -> Self {
         let ledger = Self::default();
         metrics.collect(Box::new(ledger.clone()));
         ledger
     }
 
-    /// Keeps the counts in this log, and shows what it has kept.
+    /// Stores the counts in this WAL, and exposes those that it already has.
     pub fn follow(&self, log: wal::Log) {
         let _ = self.shared.log.set(log);
     }
 
-    /// Counts items at once. Without a log, as when a configuration is only checked, nothing is
-    /// counted.
+    /// Counts items outside a commit. Does nothing without a WAL, as during validation.
     pub fn count(
         &self,
         component: &Arc<str>,
@@ -165,7 +164,7 @@ impl Ledger {
         }
     }
 
-    /// Counts items that a component took and handed to nobody, and why.
+    /// Counts items that a component accepted and then dropped.
     pub fn give_up(
         &self,
         component: &Arc<str>,
@@ -180,7 +179,7 @@ impl Ledger {
         }
     }
 
-    /// The counter of an outcome, to be counted with a commit.
+    /// The persistent counter of an outcome, to be changed as part of a commit.
     pub fn tally(
         &self,
         component: &Arc<str>,
@@ -229,7 +228,7 @@ impl Ledger {
         true
     }
 
-    /// The tenant as it is named in metrics.
+    /// The tenant's label value.
     fn named(&self, tenant: &Tenant) -> Tenant {
         if tenant.as_str().is_empty() {
             return tenant.clone();
@@ -268,7 +267,7 @@ fn outcomes(stats: &wal::QueueStats) -> impl Iterator<Item = (&'static str, &str
     totals.into_iter().chain(dropped)
 }
 
-/// What a tally counts, by its name.
+/// Parses the name of a persistent counter.
 fn labels_of(name: &str) -> Option<Labels> {
     let mut parts = name.rsplitn(5, '/');
     let (reason, outcome, tenant) = (parts.next()?, parts.next()?, parts.next()?);
@@ -283,8 +282,8 @@ fn labels_of(name: &str) -> Option<Labels> {
 }
 
 impl Shared {
-    /// All counts as rows of the metric. A destination that had no queue and has one now has both
-    /// kinds of count; they are one account.
+    /// All counts as series. A destination whose queue was enabled later has both persistent
+    /// counters and queue counts, which are added up.
     fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<Labels, u64> {
         let mut rows = BTreeMap::new();
         for tally in self.log.get().map(wal::Log::tallies).unwrap_or_default() {
@@ -313,8 +312,8 @@ impl Shared {
         rows
     }
 
-    /// The accounts of the queues of the log whose owner can be told from their name; where a signal
-    /// and a tenant have two queues, as one.
+    /// The statistics of all queues that belong to a component. The two queues of a pair are added
+    /// up.
     fn queues(&self) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
         for stats in self.log.get().map(wal::Log::queues).unwrap_or_default() {
@@ -340,7 +339,7 @@ impl Collector for Ledger {
         let queues = self.shared.queues();
         let mut items = encoder.encode_descriptor(
             "corten_ledger_items",
-            "Items by what became of them; for a destination, accepted = delivered + dropped + \
+            "Number of items by outcome. For a destination, accepted = delivered + dropped + \
              dead_lettered + corten_queue_items",
             None,
             MetricType::Counter,
@@ -350,8 +349,8 @@ impl Collector for Ledger {
         }
         let mut replayed = encoder.encode_descriptor(
             "corten_redelivered_items",
-            "Items under way to a destination when the process ended, and sent again since it was \
-             started: the destination may have them twice",
+            "Number of items that were in flight when the previous process ended and were sent \
+             again; the backend may have duplicates of them",
             None,
             MetricType::Counter,
         )?;
@@ -367,17 +366,17 @@ impl Collector for Ledger {
         };
         gauge(
             "corten_queue_items",
-            "Items queued for a destination",
+            "Number of items queued for a destination",
             &|stats| stats.items as f64,
         )?;
         gauge(
             "corten_queue_bytes",
-            "Bytes queued for a destination, as stored",
+            "Stored size of the data queued for a destination",
             &|stats| stats.bytes as f64,
         )?;
         gauge(
             "corten_queue_oldest_seconds",
-            "Age of the oldest record queued for a destination; 0 if nothing is queued",
+            "Age of the oldest record queued for a destination, or 0 if the queue is empty",
             &|stats| {
                 stats.oldest.map_or(0.0, |oldest| {
                     oldest.elapsed().unwrap_or_default().as_secs_f64()
@@ -387,7 +386,7 @@ impl Collector for Ledger {
         let halted = self.halted();
         let mut family = encoder.encode_descriptor(
             "corten_queue_paused",
-            "Whether an operator has paused the delivery to a destination: 1 if so, or 0",
+            "Whether an operator has paused delivery to the destination",
             None,
             MetricType::Gauge,
         )?;
@@ -401,8 +400,8 @@ impl Collector for Ledger {
 }
 
 impl Shared {
-    /// How long the room of each queue lasts: its own budget, and what is left of the log's as long as
-    /// the queue takes part in filling it.
+    /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
+    /// growing.
     fn survival(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
         let Some((owed, room)) = self.log.get().map(wal::Log::room) else {
             return Vec::new();
@@ -434,8 +433,8 @@ impl Shared {
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(
             "corten_queue_time_to_full_seconds",
-            "How long the room left for a queue lasts at the present rate of intake minus delivery; \
-             +Inf if it does not fill up",
+            "Estimated time until the queue or the WAL is full at the current net rate, or \
+             +Inf if the queue is not growing",
             None,
             MetricType::Gauge,
         )?;
@@ -445,7 +444,7 @@ impl Shared {
         Ok(())
     }
 
-    /// What is kept of what destinations refused for good.
+    /// Exposes the dead letter metrics.
     fn encode_dead_letters(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let queues = self.log.get().map(wal::Log::queues).unwrap_or_default();
         let letters: Vec<_> = queues
@@ -466,21 +465,22 @@ impl Shared {
         };
         family(
             "corten_dead_letter_items",
-            "Items that a destination rejected permanently and that are kept",
+            "Number of items that a backend rejected permanently and that are kept as dead \
+             letters",
             MetricType::Gauge,
             &|stats| stats.items,
         )?;
         family(
             "corten_dead_letter_bytes",
-            "Bytes of these, as stored",
+            "Stored size of the dead letters of a destination",
             MetricType::Gauge,
             &|stats| stats.bytes,
         )?;
         family(
             "corten_dead_letter_evicted_items",
-            "Items of dead letters that had to go to make room for newer ones",
+            "Number of dead-lettered items that were evicted to make space for newer ones",
             MetricType::Counter,
-            // They leave in no other way but to make room, or by an operator's hand.
+            // The only other way to lose dead letters is an operator's command.
             &|stats| {
                 let by_budget = |(reason, _): &(&String, &u64)| reason.starts_with("budget");
                 stats
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_beyond_the_bound_are_counted_together() {
+    fn tenants_beyond_the_limit_are_counted_together() {
         let folder = tempfile::tempdir().unwrap();
         let (ledger, component) = (ledger(&folder), Arc::from("otelcol.receiver.otlp.x"));
         for number in 0..TENANTS_MAX + 5 {
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_outlive_the_process() {
+    fn counts_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let (component, tenant) = (Arc::from("module.x/a.b.c"), Tenant::new("t").unwrap());
         for life in 1..=3 {
@@ -549,14 +549,14 @@ mod tests {
         }
     }
 
-    /// The value of a metric in the text form.
+    /// Parses the value of a series from the text exposition.
     fn value(text: &str, row: &str) -> Option<f64> {
         let line = text.lines().find(|line| line.starts_with(row))?;
         line.rsplit(' ').next()?.parse().ok()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_queue_survives_as_long_as_its_budget_lasts() {
+    async fn time_to_full_follows_the_queue_limit() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let metrics = Metrics::default();
@@ -586,12 +586,16 @@ mod tests {
         for (queue, seconds) in [(&queue, 90.0), (&second, 80.0)] {
             tokio::time::sleep(std::time::Duration::from_secs(10)).await;
             log.commit(vec![append(queue)]).await.unwrap();
-            // One item in a second.
+            // One item per second.
             assert!((survives() - seconds).abs() < 0.01, "{}", survives());
         }
         let text = metrics.encode().unwrap();
         let items = format!("corten_queue_items{row}");
-        assert_eq!(value(&text, &items), Some(20.0), "both queues are one");
+        assert_eq!(
+            value(&text, &items),
+            Some(20.0),
+            "both queues are reported as one"
+        );
         assert_eq!(text.matches(&items).count(), 1);
         log.close();
     }

@@ -1,4 +1,5 @@
-//! What the process offers to all components: the log, the memory budget, the listeners, metrics.
+//! The process-wide services that components use: the WAL, the memory budget, listeners and
+//! metrics.
 
 mod beside;
 mod queue_registry;
@@ -23,7 +24,7 @@ use crate::{
     trail::Trail,
 };
 
-/// Handles to what exists once in the process. Cheap to clone.
+/// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Services {
     shared: Arc<Shared>,
@@ -44,15 +45,14 @@ struct Shared {
     shutdown: Shutdown,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
-    /// Of the process, also for those whose own metrics nobody wants to see.
+    /// The process's registry, even if `Services::metrics` is a discarded one.
     metrics: Metrics,
     logs: Logs,
     trail: Trail,
 }
 
 impl Services {
-    /// Services around a memory budget; the log is opened later, and never where a configuration
-    /// is only checked.
+    /// Creates the services. The WAL is opened later, and never during validation.
     pub fn new(memory: MemoryBudget, logs: Logs) -> Self {
         let metrics = Metrics::default();
         metrics.collect(logs.lines().collector());
@@ -80,7 +80,8 @@ impl Services {
         }
     }
 
-    /// The same services for a component, whose own metrics go when it does.
+    /// The same services with a component's own metrics registry, which is removed with the
+    /// component.
     #[must_use]
     pub fn of(&self, component: &Arc<str>) -> Self {
         Self {
@@ -89,8 +90,7 @@ impl Services {
         }
     }
 
-    /// The same services for components whose own metrics nobody wants to see. What they are
-    /// accountable for is shown all the same: the ledger is another matter.
+    /// The same services with a metrics registry that is not exposed. The ledger is still exposed.
     #[must_use]
     pub fn unmeasured(&self) -> Self {
         Self {
@@ -99,83 +99,80 @@ impl Services {
         }
     }
 
-    /// Gives the components their log.
+    /// Installs the WAL.
     pub fn open(&self, log: wal::Log) {
         storage::show(&log, &self.metrics);
         self.shared.ledger.follow(log.clone());
         let already = self.shared.log.set(log).is_err();
-        debug_assert!(!already, "the log is opened once");
+        debug_assert!(!already, "the WAL is opened once");
     }
 
-    /// The log of the process.
+    /// The WAL of the process.
     ///
     /// # Panics
-    /// Before `open`: components touch the log only when they run.
+    /// Before [`Services::open`]. Components access the WAL only when they run.
     pub fn log(&self) -> &wal::Log {
         self.shared
             .log
             .get()
-            .expect("components run only after the log was opened")
+            .expect("components run only after the WAL was opened")
     }
 
-    /// The log of the process, if it was opened.
+    /// The WAL, if it has been opened.
     pub fn opened_log(&self) -> Option<&wal::Log> {
         self.shared.log.get()
     }
 
-    /// Whether the log is to recognise a request that comes again.
+    /// Whether request deduplication is enabled.
     pub fn remembers_requests(&self) -> bool {
         let log = self.shared.log.get();
         log.is_some_and(wal::Log::remembers_requests)
     }
 
-    /// Gives the components their cluster, before any of them runs. Without one the node is alone.
+    /// Installs the cluster node, before any component runs. Without it the node runs standalone.
     pub fn join(&self, tier: ClusterNode) {
         let already = self.shared.tier.set(tier).is_err();
-        debug_assert!(
-            !already,
-            "a cluster is joined once, before anybody asks for it"
-        );
+        debug_assert!(!already, "the cluster is joined once, before its first use");
     }
 
-    /// The node's place in the cluster.
+    /// This process's cluster node.
     pub fn tier(&self) -> &ClusterNode {
         self.shared.tier.get_or_init(ClusterNode::alone)
     }
 
-    /// Names the folder in which the process keeps what is to survive it.
+    /// Sets the storage directory.
     pub fn keep_in(&self, folder: PathBuf) {
         self.shared.ledger.keep_halts_in(&folder);
         let already = self.shared.storage.set(folder).is_err();
-        debug_assert!(!already, "the folder is named once");
+        debug_assert!(!already, "the storage directory is set once");
     }
 
-    /// The folder in which the process keeps what is to survive it; none where nothing runs.
+    /// The storage directory; `None` during validation.
     pub fn storage(&self) -> Option<&Path> {
         self.shared.storage.get().map(PathBuf::as_path)
     }
 
-    /// The budget from which everything in flight is reserved.
+    /// The memory budget for data in flight.
     pub fn memory(&self) -> &MemoryBudget {
         &self.shared.memory
     }
 
-    /// The sockets on which the process listens, kept open across reloads.
+    /// The listening sockets, which stay open across reloads.
     pub fn listeners(&self) -> &Listeners {
         &self.shared.listeners
     }
 
-    /// How the admin server encrypts and whom it lets in.
+    /// The TLS and authentication settings of the admin server.
     pub fn gate(&self) -> &Gate {
         &self.shared.gate
     }
 
-    /// A second configuration, beside the one from the files.
+    /// Runs the configuration that `remotecfg` fetches.
     pub fn beside(&self) -> &Beside {
         &self.shared.beside
     }
 
-    /// What was accepted, refused, delivered and dropped.
+    /// The counts of accepted, refused, delivered and dropped items.
     pub fn ledger(&self) -> &Ledger {
         &self.shared.ledger
     }
@@ -190,17 +187,17 @@ impl Services {
         &self.shared.shutdown
     }
 
-    /// Whether people may watch what flows.
+    /// Whether live debugging is enabled.
     pub fn live_debugging(&self) -> &LiveDebugging {
         &self.shared.live_debugging
     }
 
-    /// What components show to scrapers.
+    /// The metrics endpoints of exporter components.
     pub fn metrics_endpoints(&self) -> &MetricsEndpoints {
         &self.shared.metrics_endpoints
     }
 
-    /// Where the spans of traces went lately.
+    /// Tracks which components recent traces passed through.
     pub fn trail(&self) -> &Trail {
         &self.shared.trail
     }
@@ -210,7 +207,7 @@ impl Services {
         &self.shared.logs
     }
 
-    /// All metrics of the process: what `/metrics` shows.
+    /// The registry behind `/metrics`.
     pub fn process_metrics(&self) -> &Metrics {
         &self.shared.metrics
     }

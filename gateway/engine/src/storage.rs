@@ -1,5 +1,5 @@
-//! What the log says of itself on `/metrics`: what it takes up, how fast it is, and whether it is whole.
-//! What it owes to each destination is the ledger's.
+//! The WAL's metrics: size, memory, latency and corruption. The ledger exposes the per-queue
+//! metrics.
 
 use std::fmt;
 
@@ -11,12 +11,11 @@ use prometheus_client::{
 
 use crate::telemetry::Metrics;
 
-/// Shows the figures of a log in these metrics.
+/// Registers the metrics of a WAL.
 pub(crate) fn show(log: &wal::Log, metrics: &Metrics) {
     metrics.collect(Box::new(Figures(log.clone())));
 }
 
-/// The figures of a log.
 #[derive(Debug)]
 struct Figures(wal::Log);
 
@@ -37,7 +36,7 @@ fn memory(
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(
         "corten_wal_memory_bytes",
-        "Memory that the WAL takes up, by what for",
+        "Memory used by the WAL, by purpose",
         None,
         MetricType::Gauge,
     )?;
@@ -55,7 +54,7 @@ fn memory(
     }
     let limit = encoder.encode_descriptor(
         "corten_wal_memory_limit_bytes",
-        "The most memory that the WAL takes up",
+        "Approximate maximum of the memory that the WAL uses",
         None,
         MetricType::Gauge,
     )?;
@@ -66,17 +65,17 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::Re
     for (name, help, value) in [
         (
             "corten_wal_disk_bytes",
-            "Bytes of the WAL's files",
+            "Size of the WAL's files on disk",
             stats.disk_bytes,
         ),
         (
             "corten_wal_pending_bytes",
-            "Bytes in the WAL that are pending for some destination, each counted once",
+            "Bytes in the WAL that are pending for at least one destination, each counted once",
             stats.owed_bytes,
         ),
         (
             "corten_wal_deduplication_requests",
-            "Requests that would be recognised if they came again",
+            "Number of request keys held for deduplication",
             stats.request_keys,
         ),
     ] {
@@ -90,47 +89,47 @@ fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::
     for (name, help, value) in [
         (
             "corten_wal_groups",
-            "Groups of requests written and synced at once",
+            "Number of group commits, each written with one fsync",
             stats.groups,
         ),
         (
             "corten_wal_commits",
-            "Requests committed in these groups",
+            "Number of requests committed to the WAL",
             stats.commits,
         ),
         (
             "corten_wal_records",
-            "Records written in these groups",
+            "Number of records written to the WAL",
             stats.records,
         ),
         (
             "corten_wal_written_bytes",
-            "Bytes of these records",
+            "Bytes of records written to the WAL",
             stats.bytes,
         ),
         (
             "corten_wal_bulk_written_bytes",
-            "Of these, bytes that were written as files of their own",
+            "WAL bytes written directly as RocksDB SST files",
             stats.bulk_bytes,
         ),
         (
             "corten_wal_disk_reads",
-            "Chunks read back from the disk for destinations that are behind",
+            "Number of chunks read from disk for queues with a backlog",
             stats.disk_reads,
         ),
         (
             "corten_wal_reopened",
-            "How often the WAL was opened again after a failed write",
+            "Number of times the WAL was reopened after a failed write",
             stats.reopened,
         ),
         (
             "corten_wal_corruptions",
-            "Places of the disk that were found damaged",
+            "Number of corrupt regions found in the WAL",
             stats.damaged,
         ),
         (
             "corten_wal_duplicate_requests",
-            "Requests that were recognised as one that was taken before",
+            "Number of requests recognised as duplicates of an accepted request",
             stats.duplicates,
         ),
     ] {
@@ -140,11 +139,11 @@ fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::
     Ok(())
 }
 
-/// How long writing and syncing a group took, as a histogram.
+/// Exposes the group commit latency as a histogram.
 fn latency(encoder: &mut DescriptorEncoder<'_>, sync: &wal::Latency) -> fmt::Result {
     let mut row = encoder.encode_descriptor(
         "corten_wal_sync_seconds",
-        "How long it took to write and sync a group",
+        "Time to write and fsync a group commit",
         None,
         MetricType::Histogram,
     )?;
@@ -167,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_figure_has_a_row() {
+    fn exposes_all_wal_metrics() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let metrics = Metrics::default();

@@ -1,4 +1,4 @@
-//! Looks at what flows at equal intervals, so that people who come later see rates, and the last hour.
+//! Samples throughput periodically, so that the web UI can show rates and the last hour.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,7 +18,8 @@ use crate::{
 type BySignal = [f64; 4];
 
 impl App {
-    /// Looks for as long as the process runs. A look costs what an answer on `/metrics` costs.
+    /// Samples the ledger until the process exits. A sample costs as much as a scrape of
+    /// `/metrics`.
     pub async fn observe(&self) {
         loop {
             self.look().await;
@@ -26,7 +27,7 @@ impl App {
         }
     }
 
-    /// Finds out, for as long as the process runs, what it is that destinations get.
+    /// Samples the data that reaches each destination, for the cost page, until the process exits.
     pub async fn measure(&self) {
         loop {
             let views = self.components().await;
@@ -59,14 +60,14 @@ impl App {
         self.flow.retain(|id: &Arc<str>| known.contains(&**id));
     }
 
-    /// The components of both graphs, those in modules too.
+    /// The components of both graphs, including those in modules.
     pub async fn components(&self) -> Vec<NodeView> {
         let mut views = self.engine.view().await;
         views.extend(self.remote.view().await);
         views
     }
 
-    /// Items a second that each of these components takes from others, or brings where it is a source.
+    /// Items per second that each component receives, or produces if it is a source.
     pub fn rates(&self, views: &[NodeView], accounts: &[Account]) -> Vec<BySignal> {
         let mut brought: HashMap<&str, BySignal> = HashMap::new();
         for account in accounts {
@@ -80,7 +81,7 @@ impl App {
                 false => brought.get(&*view.id).copied().unwrap_or_default(),
             };
             let growth = self.flow.look(&view.id, items);
-            // A component that took the name of another begins with less.
+            // The counts restart when a component is replaced.
             growth.map(|growth| growth.max(0.0))
         };
         views.iter().map(rate).collect()

@@ -1,4 +1,4 @@
-//! What the process takes of its machine, under the names that Prometheus's clients have for it.
+//! The standard `process_*` metrics of Prometheus client libraries.
 
 use std::{fmt, fs, time::SystemTime};
 
@@ -12,7 +12,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
-/// This process, and when it began in seconds since 1970.
+/// Collects the process metrics. Holds the start time in seconds since the Unix epoch.
 #[derive(Debug)]
 pub(super) struct Process(f64);
 
@@ -32,7 +32,7 @@ impl Collector for Process {
         let used = clock_gettime(ClockId::ProcessCPUTime);
         let row = encoder.encode_descriptor(
             "process_cpu_seconds",
-            "CPU time that the process has used",
+            "User and system CPU time used by the process",
             None,
             MetricType::Counter,
         )?;
@@ -47,17 +47,17 @@ impl Collector for Process {
             ),
             (
                 "process_open_fds",
-                "Files and sockets that are open",
+                "Number of open file descriptors",
                 files.map(|files| files as f64),
             ),
             (
                 "process_max_fds",
-                "Files and sockets that may be open",
+                "Limit on the number of open file descriptors",
                 limit.map(|limit| limit as f64),
             ),
             (
                 "process_start_time_seconds",
-                "When the process began, since 1970",
+                "Start time of the process, in seconds since the Unix epoch",
                 Some(self.0),
             ),
         ] {

@@ -1,28 +1,28 @@
-//! What the process itself works on.
+//! CPU profiles of the gateway itself.
 
 use std::time::Duration;
 
 use super::App;
 
 impl App {
-    /// Watches this process for so long, on the thread that asks for it; `is_wanted` says whether anybody still waits
-    /// for the profile, which is in the form of pprof.
+    /// Profiles this process for `duration` on the calling thread and returns a pprof profile.
+    /// Stops early when `is_wanted` returns false.
     ///
     /// # Errors
-    /// If the system does not let us: why, and what to do about it.
+    /// If the kernel does not permit profiling. The message names the fix.
     #[cfg(feature = "ebpf")]
     pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u8>, String> {
         crate::components::pyroscope::ebpf::own::profile(duration, is_wanted)
     }
 
-    /// Takes no profile.
+    /// CPU profiling is not compiled in.
     ///
     /// # Errors
     /// Always.
     #[cfg(not(feature = "ebpf"))]
     pub fn profile(_: Duration, _: impl Fn() -> bool) -> Result<Vec<u8>, String> {
         Err(
-            "this program was built without the feature ebpf, which samples the processors"
+            "CPU profiling is not available: this binary was built without the ebpf feature"
                 .to_owned(),
         )
     }

@@ -1,4 +1,4 @@
-//! What is needed to try a component out alone, with data that passed it.
+//! Support for "Try a change", which runs one component on data that passed through it.
 
 use std::num::NonZeroU64;
 
@@ -8,12 +8,12 @@ use super::{App, check};
 use crate::{batch::Batch, components::test_mode, graph::Stability};
 
 impl App {
-    /// Whether a component of this kind can be tried out alone.
+    /// Whether a component of this type can run on its own.
     pub fn can_be_tried(name: &str) -> bool {
         Self::definition(name).is_some_and(test_mode::stands_alone)
     }
 
-    /// The names of all arguments of such a component that are secrets.
+    /// The names of a component type's secret arguments, including those in nested blocks.
     pub fn secrets(name: &str) -> Vec<&'static str> {
         let arguments = Self::definition(name).map(|definition| (definition.arguments)());
         let mut open: Vec<&'static Schema> = arguments.into_iter().collect();
@@ -27,7 +27,8 @@ impl App {
             for field in &schema.fields {
                 match field.kind {
                     FieldKind::Block { schema, .. } => open.push(schema()),
-                    // One that may be a plain text is a secret where its value is one, and no text that is written.
+                    // An argument that also accepts a string is secret only if its value is, and a
+                    // literal never is.
                     _ if field
                         .type_name
                         .replace("secret or string", "")
@@ -42,18 +43,18 @@ impl App {
         names
     }
 
-    /// What refers to somebody who takes data, in place of a handle of this type.
+    /// The expression for a test sink of this capsule type.
     pub fn sink(type_name: &str) -> Option<&'static str> {
         test_mode::sink(type_name)
     }
 
-    /// The first items of a batch, as people write them in a test.
+    /// Formats the first items of a batch in the input syntax of `corten test`.
     pub fn written(batch: &Batch, items_max: NonZeroU64) -> Vec<String> {
         test_mode::text::written(&batch.payload, items_max)
     }
 }
 
-/// A configuration of a block alone, with those who take its data.
+/// A configuration that consists of one block and the test sinks.
 pub fn alone(block: &str) -> Vec<SourceFile> {
     vec![
         SourceFile::new("block", block),
@@ -61,7 +62,7 @@ pub fn alone(block: &str) -> Vec<SourceFile> {
     ]
 }
 
-/// What is wrong with the block of such a configuration: each with its line, and whether it is an error.
+/// The diagnostics of the block in such a configuration: line, whether it is an error, and message.
 pub fn faults(files: &[SourceFile]) -> Vec<(u32, bool, String)> {
     let found = check(Stability::Experimental, files);
     let own = found.iter().filter(|found| found.file.same(&files[0]));
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_known_by_their_types() {
+    fn secret_arguments_are_found_by_type() {
         assert_eq!(App::secrets("otelcol.processor.redaction"), ["hmac_key"]);
         assert!(App::secrets("loki.write").contains(&"password"));
         assert!(App::can_be_tried("loki.process") && !App::can_be_tried("loki.write"));

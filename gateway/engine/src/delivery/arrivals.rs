@@ -1,4 +1,5 @@
-//! The account of a destination without a queue: what it takes is settled in the same moment.
+//! Ledger accounting for a destination without a queue, where items are accepted and delivered in
+//! one step.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use crate::{
     services::Services,
 };
 
-/// Counts what a destination takes while its client waits.
+/// Counts the items that a destination delivers while the client waits.
 #[derive(Clone, Debug)]
 pub(super) struct Arrivals {
     component: Arc<str>,
@@ -17,7 +18,6 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// The account of the component that stands here.
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         Self {
             component: ctx.id().clone(),
@@ -25,12 +25,12 @@ impl Arrivals {
         }
     }
 
-    /// All items have arrived.
+    /// Counts all items as delivered.
     pub(super) fn delivered(&self, signal: Signal, tenant: &Tenant, items: u64) {
         self.partly(signal, tenant, items, 0, "");
     }
 
-    /// Some of the items were dropped, and the others have arrived.
+    /// Counts `dropped` items as dropped, and the rest as delivered.
     pub(super) fn partly(
         &self,
         signal: Signal,

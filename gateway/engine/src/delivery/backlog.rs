@@ -1,5 +1,5 @@
-//! The queues of a component that must see more before it knows what becomes of a batch: what it takes
-//! waits in the log, one queue for each signal and tenant, and each queue has a worker of its own.
+//! The WAL queues of a stateful component, such as a tail sampler, which must see more data before
+//! it can decide about a batch. There is one queue and one worker for each signal and tenant.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,17 +23,18 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// What a component keeps in the log. As a consumer it takes OTLP, and it is the log's as soon as the
-/// source has committed it.
+/// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
+/// the source has committed it.
 pub struct Backlog {
     ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
-    /// Told when a queue was opened.
+    /// Notified when a queue is opened.
     opened: Notify,
 }
 
 impl Backlog {
-    /// The backlog of the component that stands here. Touches nothing until a batch comes or it runs.
+    /// Creates the backlog of a component. It does not access the WAL until it runs or receives a
+    /// batch.
     pub fn new(ctx: ComponentContext) -> Self {
         Self {
             ctx,
@@ -42,11 +43,11 @@ impl Backlog {
         }
     }
 
-    /// Starts a worker for each queue that there is or will be, and returns when it was told to stop and
-    /// all have ended.
+    /// Starts a worker for each existing and future queue. Returns after `stop` is cancelled and
+    /// all workers have ended.
     ///
     /// # Errors
-    /// If a queue cannot be opened or a worker fails; it can be run again then.
+    /// If a queue cannot be opened or a worker fails. The backlog can then be run again.
     pub async fn run<W>(
         &self,
         stop: CancellationToken,
@@ -71,7 +72,7 @@ impl Backlog {
                     ended.map_err(|error| format!("a worker failed: {error}"))??;
                 }
                 () = stop.cancelled() => break,
-                // A predecessor may have opened a queue with its last breath.
+                // The instance that this one replaced may have opened a queue while it stopped.
                 () = sleep(RESCAN_INTERVAL) => self.open_leftovers().await?,
             }
         }
@@ -101,14 +102,14 @@ impl Backlog {
         Ok(())
     }
 
-    /// The queue of a signal and a tenant, opened at first use.
+    /// The queue of a signal and a tenant, which is opened on first use.
     async fn queue(&self, key: &QueueKey) -> Result<wal::Queue, String> {
         if let Some(queue) = self.lock().get(key) {
             return Ok(queue.clone());
         }
         let log = self.ctx.services().log().clone();
         let name = key.queue_name(self.ctx.id(), QueuePlace::First);
-        // A new queue is a synced write.
+        // Creating a queue blocks on an fsync.
         let opened = tokio::task::spawn_blocking(move || {
             let queue = log.queue(&name, wal::QueueLimits::default())?;
             queue.join_pool(wal::Pool::Staging).map(|()| queue)
@@ -121,17 +122,17 @@ impl Backlog {
     }
 
     async fn stage(&self, batch: Batch) -> Result<Staged, Refusal> {
-        // It is going to be looked into more than once.
+        // Stored uncompressed, because the worker reads it more than once.
         let plain = batch.payload.otlp()?.bytes();
         let plain = plain.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let (signal, items) = (batch.signal(), batch.items());
         self.stage_as(signal, &batch.context, plain, items).await
     }
 
-    /// The same for a component whose batches are no OTLP, in a form of its own.
+    /// Stages a body in the component's own format.
     ///
     /// # Errors
-    /// If there are too many tenants, or the log gives out no queue.
+    /// If there are too many tenants, or the queue cannot be opened.
     #[boxed]
     pub async fn stage_as(
         &self,
@@ -144,8 +145,8 @@ impl Backlog {
         self.stage_record(signal, &context.tenant, record).await
     }
 
-    /// The same for a component that looks into a batch once: the log has its bytes only once if a destination
-    /// takes them as they came, too.
+    /// Stages a batch without decompressing it, for a component that reads it once. If a
+    /// destination also receives it unchanged, the WAL stores it only once.
     ///
     /// # Errors
     /// As [`Backlog::stage_as`].
@@ -171,7 +172,10 @@ impl Backlog {
             queues.len() >= QUEUES_MAX && !queues.contains_key(&key)
         };
         if is_crowded {
-            let message = format!("{} has {QUEUES_MAX} tenants already", self.ctx.id());
+            let message = format!(
+                "{} has reached its limit of {QUEUES_MAX} tenants",
+                self.ctx.id()
+            );
             return Err(Refusal::unavailable("too_many_tenants", message));
         }
         let queue = self.queue(&key).await;
@@ -179,7 +183,7 @@ impl Backlog {
         Ok(Staged::append(queue, record).with_role(&QueueRole::Backlog))
     }
 
-    /// Whether something of this signal and tenant waits, also what an earlier life has left.
+    /// Whether this signal and tenant have pending records, including those from before a restart.
     pub fn has_some(&self, signal: Signal, tenant: &Tenant) -> bool {
         let key = QueueKey {
             signal,
@@ -194,7 +198,7 @@ impl Backlog {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, wal::Queue>> {
-        // A panic elsewhere cannot leave a map half changed.
+        // A panic cannot leave the map partly updated.
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -205,7 +209,7 @@ impl Consumer for Backlog {
     }
 }
 
-/// A record of a backlog.
+/// Encodes an uncompressed body as a backlog record.
 pub fn record_of(context: &Context, body: Bytes, items: u64) -> wal::Record {
     let frame = Frame {
         codec: Codec::Identity,
@@ -215,7 +219,7 @@ pub fn record_of(context: &Context, body: Bytes, items: u64) -> wal::Record {
     record::encode(&frame, items, &context.metadata, context)
 }
 
-/// What a record of a backlog holds in a form of the component's own, and with what it came.
+/// Decodes a backlog record in a component's own format into its context and body.
 ///
 /// # Errors
 /// As [`batch_of`].
@@ -232,14 +236,14 @@ pub fn body_of(key: &QueueKey, record: &wal::Record) -> Result<(Context, Bytes),
     Ok((context, body))
 }
 
-/// The batch that a record of a backlog holds.
+/// Decodes a backlog record into an OTLP batch.
 ///
 /// # Errors
-/// A sentence, if a newer version has written it.
+/// If a newer version wrote the record.
 pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, String> {
     let stored = record::decode(record)?;
     let signal = key.signal.otlp();
-    let signal = signal.ok_or_else(|| format!("{} do not come as OTLP", key.signal))?;
+    let signal = signal.ok_or_else(|| format!("{} cannot be represented as OTLP", key.signal))?;
     Ok(Batch {
         context: Context {
             tenant: key.tenant.clone(),

@@ -1,4 +1,4 @@
-//! The head of every pipeline: a source hands a batch in and hears when it is safe.
+//! The start of every pipeline: a source submits a batch and learns when it is durable.
 
 use std::{
     collections::BTreeMap,
@@ -20,22 +20,22 @@ use crate::{
     services::Services,
 };
 
-/// How often a client that waits for room in a queue looks again.
+/// How often a request that is blocked on a full queue retries.
 const FULL_QUEUE_POLL: Duration = Duration::from_millis(50);
 
-/// How long a client may wait for room in a queue before it is told to come back after all: below
-/// the time-out that SDKs use by default (10 s), so that it is answered.
+/// How long a request may block on a full queue before it is refused. It is below the SDKs' default
+/// timeout of 10 s, so that the client receives the refusal.
 const FULL_QUEUE_WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// How often it is said that a destination misses something: often enough to be seen, and not for each request.
+/// The minimum interval between log messages about data that a destination misses.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What became of a batch that was taken.
+/// The result of an accepted batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepted {
-    /// Items in it that were refused for good.
+    /// Items of the batch that were rejected permanently.
     pub rejected: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub message: Option<String>,
 }
 
@@ -50,22 +50,22 @@ enum Backpressure {
     Skip,
 }
 
-/// A source's way into the pipeline.
+/// A source's entry point into the pipeline.
 #[derive(Clone, Debug)]
 pub struct Intake {
     component: Arc<str>,
     services: Services,
-    /// Whether what is taken is counted here, and recognised when it comes again.
+    /// Whether accepted items are counted in the ledger and deduplicated.
     counts_in_ledger: bool,
-    /// Whether each large body that comes has its memory to itself.
+    /// Whether each large body has a buffer of its own.
     has_own_buffers: bool,
     backpressure: Backpressure,
-    /// When it was last said that a destination misses something.
+    /// When missed data was last logged.
     warned: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
 
 impl Intake {
-    /// The intake of the component that stands here.
+    /// Creates the intake of a component.
     pub fn new(ctx: &ComponentContext) -> Self {
         Self {
             component: ctx.id().clone(),
@@ -77,8 +77,9 @@ impl Intake {
         }
     }
 
-    /// The intake of a server whose bodies of OTLP went through [`in_own_buffer`]. The log keeps a large one without a
-    /// copy; of a slice of something larger it would keep all, and count a part.
+    /// Creates the intake of a server whose OTLP bodies have passed through [`in_own_buffer`]. The
+    /// WAL then keeps large bodies without copying them. A slice of a larger buffer would keep the
+    /// whole buffer alive while only its own length is counted.
     pub fn with_own_buffers(ctx: &ComponentContext) -> Self {
         Self {
             has_own_buffers: true,
@@ -86,9 +87,9 @@ impl Intake {
         }
     }
 
-    /// The intake of a component that has a [`Backlog`](super::Backlog): its queues keep the account of
-    /// what it takes. Nor is anything taken for a repetition here: what leaves the backlog, or comes back
-    /// from another node, may be the very bytes that came once.
+    /// Creates the intake of a component with a [`Backlog`](super::Backlog), whose queues already
+    /// count its input. Deduplication is off, because data that leaves the backlog or returns from
+    /// another node can have the same bytes as the original request.
     pub fn behind_backlog(ctx: &ComponentContext) -> Self {
         let counts_in_ledger = false;
         Self {
@@ -118,16 +119,16 @@ impl Intake {
         }
     }
 
-    /// The component whose intake it is.
+    /// The ID of the component.
     pub fn component(&self) -> &Arc<str> {
         &self.component
     }
 
-    /// Takes a batch through the pipeline and returns when every destination's queue holds it
-    /// behind a synced commit.
+    /// Passes a batch through the pipeline, and returns when it is fsynced to the queue of every
+    /// destination.
     ///
     /// # Errors
-    /// If it was not taken; nothing of it is kept then.
+    /// If the batch was refused. None of it is stored then.
     pub fn submit(
         &self,
         to: &dyn Consumer,
@@ -136,8 +137,8 @@ impl Intake {
         self.submit_noting(to, batch, Vec::new())
     }
 
-    /// The same for a source that has something to note in the very commit with which the batch is
-    /// durable, such as how far it has read.
+    /// Like [`Intake::submit`], and changes persistent counters, such as a read position, in the
+    /// same commit.
     ///
     /// # Errors
     /// As [`Intake::submit`].
@@ -147,7 +148,7 @@ impl Intake {
         batch: Batch,
         notes: Vec<(wal::Tally, u64)>,
     ) -> impl Future<Output = Result<Accepted, Refusal>> {
-        // Not `async`: each such layer has room for the batch once more, and moves all that is inside.
+        // Not an `async fn`: each async layer stores another copy of the batch in the future.
         let span = match batch.context.own {
             true => Span::none(),
             false => debug_span!(
@@ -169,15 +170,15 @@ impl Intake {
     ) -> Result<Accepted, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
-        // Held until the answer: what is in flight stays inside the memory budget.
+        // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
-        // What a source notes is new each time, whatever the bytes are.
+        // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = match self.services.remembers_requests() && may_repeat {
             true => repeat::key(&self.component, &batch),
             false => None,
         };
-        // Held, so that nothing else gets its address.
+        // Held so that no other allocation can reuse its address, which is compared below.
         let own = match &batch.payload {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
@@ -218,7 +219,8 @@ impl Intake {
         result
     }
 
-    /// What components on the way have dropped: they took it, and it has ended there.
+    /// The ledger counts for items that processors dropped: accepted and dropped by the same
+    /// component.
     fn drops(&self, effects: &Effects) -> Vec<(wal::Tally, u64)> {
         let ledger = self.services.ledger();
         let drops = effects.drops().iter().flat_map(|dropped| {
@@ -237,7 +239,7 @@ impl Intake {
         drops.collect()
     }
 
-    /// Counts items that were refused before there was a batch.
+    /// Counts items that were refused before a batch was built.
     pub fn refused(
         &self,
         signal: impl Into<Signal>,
@@ -255,8 +257,8 @@ impl Intake {
         }
     }
 
-    /// Writes what was staged, and the count of it, in one commit; nothing of a request with a key that
-    /// was taken before.
+    /// Writes the staged records and their counts in one commit. Writes nothing if a request with
+    /// the same key was committed before.
     async fn commit(
         &self,
         key: Option<wal::RequestKey>,
@@ -279,13 +281,13 @@ impl Intake {
                 *queue = queue.clone().for_transfer();
             }
         }
-        // Queues that are full, and the items that they miss.
+        // Full queues, with the number of items that each misses.
         let mut missing: Vec<(String, u64)> = Vec::new();
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
             let appends = combine(&staged.appends);
             match self.write(key, appends, counts.clone(), shares).await {
-                // A destination that is away does not keep from others what they want, too.
+                // A destination at its configured limit must not block the other destinations.
                 Err(wal::CommitError::QueueFull { queue }) if staged.may_miss(&queue) => {
                     let is_full = |(of, _): &mut (wal::Queue, wal::Record)| of.name() == queue;
                     let out = staged.appends.extract_if(.., is_full);
@@ -350,7 +352,7 @@ impl Intake {
         Ok(())
     }
 
-    /// Counts what a destination misses whose queue is full, and says so.
+    /// Counts and logs the items that a full queue misses.
     fn miss(&self, queue: &str, reason: &'static str, items: u64) {
         let Some((owner, key)) = QueueKey::parse(queue) else {
             return;
@@ -387,8 +389,8 @@ impl Intake {
     }
 }
 
-/// A body that the log would keep without a copy, in little more memory than its length. It is copied unless it is so
-/// already, and nobody else has a part of its buffer.
+/// Returns a body that the WAL can keep without wasting memory. It is copied unless it is the only
+/// user of its buffer and nearly fills it.
 pub fn in_own_buffer(body: Bytes) -> Bytes {
     if body.len() < wal::SHARED_BYTES_MIN {
         return body;
@@ -402,7 +404,7 @@ pub fn in_own_buffer(body: Bytes) -> Bytes {
     }
 }
 
-/// Appends in which a record that goes to several queues stands once: a fan-out shares its bytes.
+/// Merges the appends that share a payload, so that a fan-out stores it once.
 fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
     let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.len());
     for (queue, record) in staged {
@@ -421,7 +423,7 @@ fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
     combined
 }
 
-/// The log's refusal as the client should hear it.
+/// Maps a WAL error to the refusal for the client.
 fn refusal(error: wal::CommitError) -> Refusal {
     let message = error.to_string();
     match error {

@@ -1,9 +1,9 @@
-//! From an accepted batch to a settled one: the way into the log, and the way out of it.
+//! Delivery: writes accepted batches to the WAL, and sends them from there to the backends.
 //!
 //! ```text
 //! source -> Intake -> ports -> Sender::consume -> staged record
-//!             `-- commit: one synced group ----------'
-//! log -> Lane (one for each destination, signal and tenant) -> merge -> Destination::send -> settle
+//!             `-- commit: one fsynced group ---------'
+//! WAL -> QueueConsumer (per destination, signal and tenant) -> merge -> Destination::send -> ack
 //! ```
 
 mod arrivals;

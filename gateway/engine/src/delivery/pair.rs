@@ -1,16 +1,14 @@
-//! The one or two queues of a signal and a tenant: where a backlog must not keep fresh data waiting,
-//! the two are apart.
+//! The one or two queues of a signal and a tenant. A second queue lets fresh data bypass a backlog.
 //!
 //! ```text
-//!   usually          intake ──► A ──► lane A
-//!   after an outage  intake ──► B ──► lane B, at once
-//!                               A ──► lane A, with a share of the requests; until it is empty
-//!   then             intake ──► B ──► lane B         (and after the next outage to A again)
+//!   normally         intake ──► A ──► consumer A
+//!   after an outage  intake ──► B ──► consumer B, immediately
+//!                               A ──► consumer A, with half of the requests, until A is empty
+//!   afterwards       intake ──► B ──► consumer B       (and back to A after the next outage)
 //! ```
 //!
-//! Each is a queue of the log with a cursor of its own, so all that has to survive a crash does so
-//! by itself, and there are never more than two. They share one budget. Which of them is which
-//! follows from what they hold; nothing about it is written down.
+//! Both are ordinary WAL queues with their own cursors, so they need no extra crash recovery. They
+//! share one budget. Their roles are derived from their contents and are not stored.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -28,25 +26,25 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// How old the oldest data must be for fresh data to be sent beside it: older than what a backend's
-/// restart costs.
+/// The age of the oldest data above which fresh data bypasses it. It is longer than a backend's
+/// restart.
 const BACKLOG_AGE_MIN: Duration = Duration::from_secs(30);
 
-/// How much must have piled up for that: more than goes in the next requests anyway.
+/// The minimum size of such a backlog. A smaller one is sent within the next few requests anyway.
 const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 const BACKLOG_RECORDS_MIN: u64 = 1000;
 
-/// The part of a lane's requests that a backlog may have while fresh data goes before it.
+/// While fresh data bypasses it, a backlog gets one in this many concurrent requests.
 const BACKLOG_PART: usize = 2;
 
-/// What a queue is at the moment.
+/// The current role of a queue in its pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// The other one holds nothing.
+    /// The other queue is empty.
     Alone,
-    /// What comes in goes here, and the other one holds what piled up before.
+    /// Receives new data while the other queue holds the backlog.
     Fresh,
-    /// What piled up.
+    /// Holds the backlog.
     Backlog,
 }
 
@@ -59,9 +57,9 @@ pub(super) struct QueuePair {
     limits: wal::QueueLimits,
     catch_up: CatchUp,
     state: Mutex<State>,
-    /// Told when the second queue was opened.
+    /// Notified when the second queue is opened.
     opened: Arc<Notify>,
-    /// Queues of an endpoint that is gone, which are emptied first where the order counts.
+    /// Queues inherited from a removed endpoint. They are drained first if order matters.
     elders: Mutex<Vec<Arc<Self>>>,
 }
 
@@ -69,18 +67,18 @@ pub(super) struct QueuePair {
 struct State {
     first: wal::Queue,
     second: Option<wal::Queue>,
-    /// Where to put what comes in.
+    /// The queue that receives new data.
     current: QueuePlace,
 }
 
-/// Which of the queues a lane empties.
+/// The queue of a pair that one consumer reads.
 pub(super) struct QueueSlot {
     pub(super) pair: Arc<QueuePair>,
     pub(super) place: QueuePlace,
 }
 
 impl QueueSlot {
-    /// How many of so many requests the lane may have under way.
+    /// How many of `window` concurrent requests the consumer may use.
     pub(super) fn share(&self, window: usize) -> usize {
         match self.pair.role(self.place) {
             Role::Alone | Role::Fresh => window,
@@ -88,12 +86,12 @@ impl QueueSlot {
         }
     }
 
-    /// Whether the lane must wait for another one.
+    /// Whether the consumer must wait for another queue to drain.
     pub(super) fn must_wait(&self) -> bool {
         self.pair.must_wait(self.place)
     }
 
-    /// Lets fresh data pass, if what the lane sends is so old that it should not wait behind it.
+    /// Redirects new data to the other queue if this consumer's backlog is too old to wait behind.
     pub(super) async fn make_way(&self, ctx: &ComponentContext) {
         if !self.pair.wants_split(self.place) {
             return;
@@ -104,18 +102,22 @@ impl QueueSlot {
         match split {
             Ok(Ok(())) => tracing::info!(
                 %component, signal = %key.signal, tenant = %key.tenant,
-                "fresh data goes first; what has piled up is sent beside it"
+                "sending fresh data first; the backlog is sent in parallel"
             ),
-            // It is tried again, and until then the data goes in the order in which it came.
-            Ok(Err(error)) => tracing::warn!(%component, "cannot let fresh data pass: {error}"),
-            Err(error) => tracing::warn!(%component, "cannot let fresh data pass: {error}"),
+            // This is retried later. Until then, data is sent in order.
+            Ok(Err(error)) => {
+                tracing::warn!(%component, "failed to open a queue for fresh data: {error}")
+            }
+            Err(error) => {
+                tracing::warn!(%component, "failed to open a queue for fresh data: {error}")
+            }
         }
     }
 }
 
 impl QueuePair {
-    /// Opens the queues of a signal and a tenant: the first, and the second if there is one already.
-    /// Blocks, for a new queue is a synced write.
+    /// Opens the first queue, and the second if it exists. Blocks, because creating a queue is an
+    /// fsync.
     pub(super) fn open(
         log: &wal::Log,
         component: &Arc<str>,
@@ -134,7 +136,7 @@ impl QueuePair {
         if let Some(second) = &second {
             first.share_budget(second)?;
             let (one, other) = (first.stats()?, second.stats()?);
-            // The later one of two that hold something is where fresh data went.
+            // If both have data, the one with the newer data was receiving fresh data.
             if other.items > 0 && (one.items == 0 || other.oldest > one.oldest) {
                 current = QueuePlace::Second;
             }
@@ -155,7 +157,7 @@ impl QueuePair {
         })
     }
 
-    /// Lets what is in these queues go before what is in its own, where the order counts.
+    /// Makes this pair wait until `elder` is empty, if the payload format is ordered.
     pub(super) fn go_behind(&self, elder: Arc<Self>) {
         if self.form.is_ordered() {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -177,13 +179,13 @@ impl QueuePair {
             .all(|(_, queue)| queue.owed_records() == 0)
     }
 
-    /// Where to put what comes in.
+    /// The queue that receives new data.
     pub(super) fn intake(&self) -> wal::Queue {
         let state = self.lock();
         state.queue(state.current).unwrap_or(&state.first).clone()
     }
 
-    /// The queues that there are.
+    /// The open queues.
     pub(super) fn queues(&self) -> Vec<(QueuePlace, wal::Queue)> {
         let state = self.lock();
         let first = (QueuePlace::First, state.first.clone());
@@ -192,7 +194,6 @@ impl QueuePair {
         std::iter::once(first).chain(second).collect()
     }
 
-    /// What a queue is at the moment.
     fn role(&self, place: QueuePlace) -> Role {
         let state = self.lock();
         match state.queue(place.other()).map(wal::Queue::owed_records) {
@@ -202,7 +203,8 @@ impl QueuePair {
         }
     }
 
-    /// Whether a queue must wait: for an elder one, or for the other one, whose backlog would else become too old.
+    /// Whether a queue must wait for an inherited queue, or for a backlog that would otherwise
+    /// become too old for the backend.
     fn must_wait(&self, place: QueuePlace) -> bool {
         {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -219,7 +221,7 @@ impl QueuePair {
         place == state.current && other.and_then(age).is_some_and(|age| age > age_max * 3 / 2)
     }
 
-    /// Whether a queue holds so old data that fresh data should no longer wait behind it.
+    /// Whether a queue's backlog is old and large enough for fresh data to bypass it.
     fn wants_split(&self, place: QueuePlace) -> bool {
         let age_max = match self.form.passing() {
             _ if self.catch_up == CatchUp::InOrder => return false,
@@ -244,7 +246,7 @@ impl QueuePair {
         })
     }
 
-    /// Lets what comes in from now on go to the other queue. Blocks if that has to be made.
+    /// Redirects new data to the other queue. Blocks if that queue must be created.
     fn split(&self, log: &wal::Log, place: QueuePlace) -> Result<(), wal::Error> {
         let mut made = None;
         if place.other() == QueuePlace::Second && self.lock().second.is_none() {
@@ -293,7 +295,7 @@ fn open_queue(
     Ok(queue)
 }
 
-/// How old the oldest data in a queue is.
+/// The age of a queue's oldest record.
 fn age(queue: &wal::Queue) -> Option<Duration> {
     SystemTime::now().duration_since(queue.oldest()?).ok()
 }

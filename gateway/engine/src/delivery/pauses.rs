@@ -1,5 +1,4 @@
-//! Which lanes of a component wait for an operator: its health is that of all of them together, also
-//! where it has several destinations.
+//! Derives an exporter's health from the queues that are stuck, across all of its destinations.
 
 use std::{
     collections::HashMap,
@@ -8,21 +7,21 @@ use std::{
 
 use crate::graph::{ComponentContext, Health};
 
-/// The lanes that make no progress by themselves, by the names of their queues, and why.
+/// The queues that cannot make progress without an operator, by name, with the reason.
 #[derive(Debug, Default)]
 pub struct Pauses {
     lanes: Mutex<HashMap<String, String>>,
 }
 
 impl Pauses {
-    /// A lane waits for an operator.
+    /// Marks a queue as stuck, and the component as unhealthy.
     pub(super) fn begin(&self, ctx: &ComponentContext, queue: &str, reason: String) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         lanes.insert(queue.to_owned(), reason.clone());
         ctx.report(Health::unhealthy(reason));
     }
 
-    /// A lane goes on; the component is well again when no other waits.
+    /// Clears the mark. The component is healthy again when no other queue is stuck.
     pub(super) fn end(&self, ctx: &ComponentContext, queue: &str) {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         if lanes.remove(queue).is_some() {

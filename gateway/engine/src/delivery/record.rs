@@ -1,7 +1,7 @@
-//! A batch as a record of the log, and back.
+//! Converts between batches and WAL records.
 //!
-//! The signal and the tenant are in the queue's name; what else a request needs is in the record's
-//! attributes: how the body is compressed, the client's headers, how to merge it.
+//! The signal and the tenant are part of the queue's name. The record's attributes hold the rest:
+//! the compression codec, the client's headers and the batching settings.
 
 use std::time::SystemTime;
 
@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::batch::{Codec, CodecError, Context, Frame, Merging, Metadata, Tenant};
 
-/// What the log keeps beside a body. Fields are only ever added.
+/// The attributes stored with a body. Fields may be added, but never changed or removed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Attributes {
     #[prost(string, tag = "1")]
@@ -21,15 +21,15 @@ pub(super) struct Attributes {
     metadata: Vec<Header>,
     #[prost(message, optional, tag = "4")]
     merging: Option<StoredMerging>,
-    /// Only of dead letters.
+    /// Set only for dead letters.
     #[prost(message, optional, tag = "5")]
     pub(super) letter: Option<StoredLetter>,
-    /// Whether it is the gateway's own telemetry.
+    /// Whether the data is the gateway's own telemetry.
     #[prost(bool, tag = "6")]
     own: bool,
 }
 
-/// What makes a record a dead letter.
+/// The additional attributes of a dead letter.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredLetter {
     #[prost(string, tag = "1")]
@@ -66,7 +66,7 @@ struct StoredMerging {
     wait_milliseconds: u64,
 }
 
-/// A record as the sender reads it.
+/// A decoded record.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(super) frame: Frame,
@@ -77,7 +77,7 @@ pub(crate) struct Stored {
     pub(super) own: bool,
 }
 
-/// The record of a request with so many items: its frame as it came in.
+/// Encodes a request as a record, without recompressing its body.
 pub(super) fn encode(
     frame: &Frame,
     items: u64,
@@ -139,15 +139,15 @@ pub(super) fn retag(
     })
 }
 
-/// Reads a record back.
+/// Decodes a record.
 ///
 /// # Errors
-/// A sentence, if the attributes are not ours: the record was written by a newer version.
+/// If a newer version wrote attributes that this one cannot read.
 pub(super) fn decode(record: &wal::Record) -> Result<Stored, String> {
     stored(record, attributes(record)?)
 }
 
-/// Reads what is beside a record's body.
+/// Decodes only a record's attributes.
 ///
 /// # Errors
 /// As [`decode`].
@@ -156,7 +156,7 @@ pub(super) fn attributes(record: &wal::Record) -> Result<Attributes, String> {
         .map_err(|_| "record has attributes that this version cannot read".to_owned())
 }
 
-/// A record with what is beside its body.
+/// Combines a record with its decoded attributes.
 ///
 /// # Errors
 /// As [`decode`].
@@ -189,8 +189,7 @@ pub(super) fn stored(record: &wal::Record, attributes: Attributes) -> Result<Sto
     })
 }
 
-/// A record as those see it who look into a log: what is beside its body, and the body, in base64 and
-/// without compression.
+/// A record as JSON for `corten wal export`: its attributes, and its uncompressed body in base64.
 pub fn describe(record: &wal::Record) -> serde_json::Value {
     let base64 = |bytes: &[u8]| base64::engine::general_purpose::STANDARD.encode(bytes);
     let accepted_at = humantime::format_rfc3339_millis(record.accepted_at).to_string();
@@ -208,7 +207,7 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
             json["headers"] = headers.into();
             json["body"] = base64(&plain).into();
         }
-        // What a newer version has written is for a newer version to understand.
+        // Export the raw bytes, so that a newer version can still read them.
         Err(reason) => {
             json["unreadable"] = reason.into();
             json["attributes"] = base64(&record.attributes).into();
@@ -219,13 +218,13 @@ pub fn describe(record: &wal::Record) -> serde_json::Value {
 }
 
 impl Stored {
-    /// Whether it is compressed as its destination wants it. Then it should go as it is: inflating it to merge
-    /// it costs more than a request.
+    /// Whether the body is already compressed with the destination's codec. It is then sent
+    /// unmerged, because decompressing it costs more than an extra request.
     pub(super) fn is_ready(&self, codec: Codec) -> bool {
         codec != Codec::Identity && self.frame.codec == codec
     }
 
-    /// The body without compression.
+    /// The uncompressed body.
     pub(super) fn plain(&self) -> Result<bytes::Bytes, CodecError> {
         match self.frame.codec {
             Codec::Identity => Ok(self.frame.bytes.clone()),
@@ -241,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_comes_back_as_it_was() {
+    fn record_round_trips() {
         let frame = Frame {
             codec: Codec::Gzip,
             bytes: Bytes::from_static(b"..."),

@@ -1,29 +1,27 @@
-//! By what a request is recognised that its client sends again.
+//! Computes the key by which a retried request is recognised as a duplicate.
 //!
-//! A client that did not hear the answer, because the connection broke or the gateway was killed behind
-//! the commit, sends the same bytes again. What else is the same in two requests is chance, and a sum of
-//! which a client could make two alike would let one tenant hide another's data; so it is one that nobody
-//! can.
+//! A client that missed the response, because the connection broke or the gateway was killed after
+//! the commit, sends the same bytes again. The key is a cryptographic hash, because a tenant that
+//! could construct a collision could suppress another tenant's data.
 
 use sha2::{Digest, Sha256};
 
 use crate::batch::{Batch, Content, Payload, Profile};
 
-/// The key of a request: of the component that took it, the signal, the tenant, the headers that are
-/// kept, and the body as it came. Nothing for what no client sends: Corten's own telemetry, and what it
-/// fetches itself.
+/// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
+/// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
 pub(super) fn key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
     let is_recognised = match &batch.payload {
         Payload::Otlp(_) => !batch.context.own,
         Payload::Pyroscope(_) => batch.context.is_dated,
-        // Their backends know what they have.
+        // Their backends deduplicate.
         Payload::Prometheus(_) | Payload::Loki(_) => false,
     };
     if !is_recognised {
         return None;
     }
     let mut sum = Sha256::new();
-    // With its length, so that no part can be taken for the beginning of the next.
+    // Length-prefixed, so that the boundaries between parts are unambiguous.
     let mut add = |part: &[u8]| {
         sum.update((part.len() as u64).to_le_bytes());
         sum.update(part);
@@ -77,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_request_has_the_same_key() {
+    fn only_identical_requests_have_the_same_key() {
         let first = key("a", &batch(Signal::Logs, "t", "h", "body"));
         assert!(first.is_some());
         assert_eq!(first, key("a", &batch(Signal::Logs, "t", "h", "body")));

@@ -1,4 +1,4 @@
-//! Looks through the queues of a log for a trace that somebody misses.
+//! Searches the queues and dead letters for the spans of a trace.
 
 use std::time::SystemTime;
 
@@ -8,49 +8,49 @@ use crate::{
     trail::{TraceId, trace_id},
 };
 
-/// Bytes of queues that are looked through, as stored: a second's work. Who owes more has other worries.
+/// The most stored bytes that one search reads, which takes about a second.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Bytes that are read at once.
+/// Bytes read in one step.
 const STEP_BYTES: usize = 4 << 20;
 
-/// A destination that is owed spans of a trace.
+/// The spans of a trace that are queued for one destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingSpans {
-    /// Its component, with the endpoint behind a `#` if it has several.
+    /// The component ID, followed by `#NAME` if it has several endpoints.
     pub component: String,
-    /// How many spans.
+    /// The number of spans.
     pub spans: usize,
-    /// When the first of them came.
+    /// When the first of them was accepted.
     pub since: SystemTime,
 }
 
-/// What was found in the queues.
+/// The result of a search of the queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Who is owed something.
+    /// The destinations that have matching spans queued.
     pub owing: Vec<PendingSpans>,
-    /// Whether all was looked through.
+    /// Whether the search covered all queued data.
     pub is_whole: bool,
 }
 
-/// A request with spans of a trace that a destination has refused for good.
+/// A dead letter that contains spans of the trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLettered {
     /// The destination.
     pub component: String,
-    /// How many spans.
+    /// The number of spans.
     pub spans: usize,
-    /// The destination's words.
+    /// The backend's error message.
     pub words: String,
-    /// When it said them.
+    /// When the backend rejected the spans.
     pub at: SystemTime,
 }
 
-/// Looks for spans of a trace in what destinations are owed. Blocks.
+/// Searches the queues for the spans of a trace. Blocks.
 ///
 /// # Errors
-/// A sentence, if the log cannot be read.
+/// If the WAL cannot be read.
 pub fn owed(log: &wal::Log, trace: &TraceId) -> Result<Found, String> {
     let (mut left, mut found) = (BYTES_MAX, Found::default());
     for stats in log.queues() {
@@ -100,10 +100,10 @@ fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: Syst
     }
 }
 
-/// Looks for spans of a trace in what destinations have refused for good.
+/// Searches the dead letters for the spans of a trace.
 ///
 /// # Errors
-/// A sentence, if it cannot be read at the moment.
+/// If the dead letters cannot be read at the moment.
 pub async fn dead_lettered(log: &wal::Log, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
     let selection = Selection {
         signal: Some(Signal::Traces),
@@ -126,7 +126,7 @@ pub async fn dead_lettered(log: &wal::Log, trace: &TraceId) -> Result<Vec<DeadLe
     Ok(found)
 }
 
-/// The spans of a trace in a request.
+/// Counts the spans of a trace in an OTLP request.
 fn count(body: &[u8], trace: &TraceId) -> usize {
     let scopes = protos::resources(body).flat_map(|resource| resource.scopes());
     let spans = scopes

@@ -1,4 +1,4 @@
-//! Everything between an exporter's input and its backend, but the attempt itself.
+//! Connects an exporter's input to its backend: stages batches to queues and runs their consumers.
 
 mod supervisor;
 
@@ -45,28 +45,28 @@ pub(super) const QUEUES_MAX: usize = 12_000;
 /// How often a component looks for queues that another instance of it has opened.
 pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The first and the longest pause before is looked again whether the destination is ready.
+/// The initial and the maximum interval between checks of whether the destination is ready.
 const READY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
-/// Whose queues, and of which signal and tenant.
+/// The destination name, signal and tenant of a queue pair.
 type Owned = (Arc<str>, QueueKey);
 
-/// Delivers to one backend: holds what it owes in the log, and sends it.
+/// Queues data for one backend in the WAL, and delivers it.
 pub struct Sender {
     ctx: ComponentContext,
     name: QueueName,
     family: Family,
     settings: Settings,
     destination: Arc<dyn Destination>,
-    /// By whose they are: its own, and those of an endpoint that is gone.
+    /// This destination's queues, and those inherited from a removed endpoint.
     queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
-    /// Told when a queue was opened.
+    /// Notified when a queue is opened.
     opened: Arc<Notify>,
     pauses: Arc<Pauses>,
 }
 
 impl Sender {
-    /// A sender to a destination. Touches nothing until a batch comes or it runs.
+    /// Creates a sender of OTLP. It does not access the WAL until it runs or receives a batch.
     pub fn new(
         ctx: ComponentContext,
         settings: Settings,
@@ -76,7 +76,7 @@ impl Sender {
         Self::of(Family::Otlp, name, ctx, settings, destination)
     }
 
-    /// A sender of payloads of that family, whose queues have a name of their own.
+    /// Creates a sender of any payload family, whose queues are named after `name`.
     pub fn of(
         family: Family,
         name: impl Into<QueueName>,
@@ -97,17 +97,17 @@ impl Sender {
         }
     }
 
-    /// The same for a component with several destinations, all of which have these pauses.
+    /// Shares the health state with the component's other destinations.
     #[must_use]
     pub fn sharing(self, pauses: &Arc<Pauses>) -> Self {
         let pauses = pauses.clone();
         Self { pauses, ..self }
     }
 
-    /// Delivers what the log holds for this destination until told to stop.
+    /// Delivers queued data until `stop` is cancelled.
     ///
     /// # Errors
-    /// If the log cannot give out a queue; it can be run again then.
+    /// If a queue cannot be opened. The sender can then be run again.
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), String> {
         let rescan = self.ctx.services().queues().register(self.name());
@@ -116,14 +116,14 @@ impl Sender {
         Supervisor::new(self, &stop).run(&rescan).await
     }
 
-    /// Waits for the destination, or until told to stop.
+    /// Waits until the destination is ready or `stop` is cancelled.
     async fn until_ready(&self, stop: &CancellationToken) {
         let [mut pause, longest] = READY_PAUSES;
         let (name, mut told) = (self.name(), String::new());
         while let Err(reason) = self.destination.ready() {
             if reason != told {
                 let component = self.ctx.id();
-                tracing::error!(%component, "cannot send yet, what comes waits: {reason}");
+                tracing::error!(%component, "exporter is not ready; queuing data in the WAL: {reason}");
                 self.pauses.begin(&self.ctx, &name, reason.clone());
                 told = reason;
             }
@@ -173,12 +173,12 @@ impl Sender {
         }
     }
 
-    /// The name of its queues: the component's, with the endpoint's where a component has several.
+    /// The destination's name: the component ID, followed by `#NAME` if it has several endpoints.
     pub fn name(&self) -> Arc<str> {
         self.name.get(self.ctx.services().log())
     }
 
-    /// Opens the queues that an earlier run has filled, and those of an endpoint that is gone.
+    /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), String> {
         let (log, name) = (self.ctx.services().log(), self.name());
         for stats in log.queues() {
@@ -194,7 +194,7 @@ impl Sender {
                 }
                 tracing::info!(
                     component = %self.ctx.id(), queue = &*owner, items = stats.items,
-                    "sends what is queued for an endpoint that is gone"
+                    "sending the queued data of a removed endpoint"
                 );
                 let own = self.pair(&key).await?;
                 own.go_behind(self.pair_of(owner, &key).await?);
@@ -203,7 +203,7 @@ impl Sender {
         Ok(())
     }
 
-    /// The queues of a signal and a tenant, opened at first use.
+    /// The queues of a signal and a tenant, which are opened on first use.
     async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
         self.pair_of(self.name(), key).await
     }
@@ -217,14 +217,14 @@ impl Sender {
         let form = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
-        // A new queue is a synced write.
+        // Creating a queue blocks on an fsync.
         let open = move || QueuePair::open(&log, &name, &key, form, settings.as_ref(), opened);
         let pair = tokio::task::spawn_blocking(open).await;
         let pair = pair.map_err(|error| error.to_string())?;
         let pair = Arc::new(pair.map_err(|error| error.to_string())?);
         let mut queues = lock(&self.queues);
         if let Some(pair) = queues.get(&of) {
-            // Another request of the same tenant was faster; both are handles to the same queues.
+            // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
         }
         queues.insert(of, pair.clone());
@@ -232,7 +232,7 @@ impl Sender {
         Ok(pair)
     }
 
-    /// Takes up all the room for queues, for a test.
+    /// Simulates reaching the limit on the number of queues.
     #[cfg(test)]
     pub(super) fn fill(&self, tenant: &Tenant) {
         let mut queues = lock(&self.queues);
@@ -247,13 +247,13 @@ impl Sender {
         }
     }
 
-    /// Whether a client names a tenant for whom there is no queue, and no room for one.
+    /// Whether `key` needs a new queue and the limit on queues has been reached.
     fn is_crowded(&self, key: &QueueKey) -> bool {
         let queues = lock(&self.queues);
         queues.len() >= QUEUES_MAX && !queues.contains_key(&(self.name(), key.clone()))
     }
 
-    /// What the log is to keep of a batch.
+    /// Stages an OTLP or Prometheus batch.
     async fn stage(&self, batch: &Batch, frame: &Frame) -> Result<Staged, Refusal> {
         let key = QueueKey {
             signal: batch.signal(),
@@ -264,10 +264,10 @@ impl Sender {
         self.stage_record(key, record).await
     }
 
-    /// What the log is to keep for a queue: a body, ready to be sent.
+    /// Stages a request body that is ready to send.
     ///
     /// # Errors
-    /// If there is no queue for it, and no room for one.
+    /// If the queue cannot be opened, or the limit on queues has been reached.
     #[boxed]
     pub async fn stage_body(
         &self,
@@ -280,7 +280,7 @@ impl Sender {
         self.stage_record(key, record).await
     }
 
-    /// The same for a body of one item that is merged with no other, with headers of its own.
+    /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
     /// As [`Sender::stage_body`].
@@ -318,7 +318,7 @@ impl Sender {
         Ok(staged)
     }
 
-    /// Sends a batch while its client waits, and answers with the backend's own words.
+    /// Sends a batch while the client waits, and returns the backend's response to it.
     async fn send_now(&self, batch: Batch, frame: Frame) -> Result<Staged, Refusal> {
         let unreadable =
             |error: crate::batch::CodecError| Refusal::invalid("malformed", error.to_string());
@@ -415,8 +415,9 @@ impl Consumer for Sender {
                 Family::Otlp => batch.payload.otlp()?.frame().clone(),
                 Family::Prometheus => batch.payload.prometheus()?.frame(),
                 Family::Loki | Family::Pyroscope => {
-                    // They become requests where it is known how; see `stage_body`.
-                    let message = "streams and profiles are handed over as requests".to_owned();
+                    // Their exporters encode the requests and call `stage_body`.
+                    let message =
+                        "log streams and profiles must be staged as encoded requests".to_owned();
                     return Err(Refusal::invalid("wrong_family", message));
                 }
             };
@@ -429,7 +430,7 @@ impl Consumer for Sender {
     }
 }
 
-/// A body that is not compressed.
+/// Wraps an uncompressed body.
 fn plain(body: Bytes) -> Frame {
     Frame {
         codec: Codec::Identity,
@@ -439,6 +440,6 @@ fn plain(body: Bytes) -> Frame {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // A panic elsewhere cannot leave a map half changed.
+    // A panic cannot leave the map partly updated.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

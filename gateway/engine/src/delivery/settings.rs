@@ -1,4 +1,4 @@
-//! How a destination wants its queue and its retries.
+//! The queue and retry settings of a destination.
 
 use std::time::Duration;
 
@@ -6,45 +6,44 @@ use tokio::time::Instant;
 
 use crate::batch::Codec;
 
-/// What an exporter's arguments say about delivery.
+/// The delivery settings that an exporter derives from its arguments.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The queue; without one, each batch is sent while its client waits.
+    /// The queue. Without one, each batch is sent while the client waits.
     pub queue: Option<QueueSettings>,
-    /// What happens after an attempt that failed.
+    /// The retry policy.
     pub retry: Retry,
-    /// How bodies are compressed on the wire.
+    /// The compression of request bodies.
     pub codec: Codec,
-    /// Headers of the client that the destination's requests need.
+    /// The client headers that are stored with each record for the outgoing request.
     pub context_keys: Vec<String>,
 }
 
-/// The queue in front of a destination.
+/// The settings of a destination's queues.
 #[derive(Clone, Debug)]
 pub struct QueueSettings {
-    /// How much it may hold, beyond the budget of the whole log.
+    /// The size limit, in addition to the fair share of the WAL.
     pub size: QueueSize,
-    /// What it may hold in bytes and in age, and what happens then.
+    /// The limits on bytes and age, and the policy at a limit.
     pub budget: Budget,
-    /// How many requests may be under way at once, at most.
+    /// The maximum number of requests in flight.
     pub consumers: usize,
-    /// Whether a client waits for room instead of being told to come back.
+    /// Whether a request blocks on a full queue instead of being refused immediately.
     pub block_on_overflow: bool,
-    /// How requests are merged when no `otelcol.processor.batch` says it.
+    /// How records are batched unless an `otelcol.processor.batch` specifies it.
     pub merging: Option<crate::batch::Merging>,
-    /// In which order a backlog and fresh data go.
+    /// The order in which a backlog and fresh data are sent.
     pub catch_up: CatchUp,
-    /// Bytes without compression above which requests are not merged.
+    /// The uncompressed size above which records are not merged into a request.
     pub merge_bytes_max: u64,
 }
 
-/// Size above which records are no longer merged where nothing else is said, in bytes uncompressed:
-/// half of the 4 MiB that gRPC servers take by default, so that a record which just fits does not tip
-/// a request over.
+/// The default maximum of a merged request, in uncompressed bytes. It is half of the 4 MiB that
+/// gRPC servers accept by default, which leaves a margin for the last record.
 pub(super) const MERGE_BYTES_MAX: u64 = 2 << 20;
 
 impl Default for QueueSettings {
-    /// As the Collector's: ten requests at once, and nobody waits for room.
+    /// The Collector's defaults: ten concurrent requests, and no blocking.
     fn default() -> Self {
         let size = QueueSize::Unbounded;
         Self {
@@ -60,7 +59,7 @@ impl Default for QueueSettings {
 }
 
 impl QueueSettings {
-    /// The limits of a queue in the log.
+    /// The corresponding limits of a WAL queue.
     pub(super) fn limits(&self) -> wal::QueueLimits {
         let mut limits = wal::QueueLimits {
             bytes: self.budget.bytes,
@@ -83,41 +82,42 @@ impl QueueSettings {
     }
 }
 
-/// What a queue may hold, for each signal and tenant.
+/// The limits of each queue. With [`OnFull::DropOldest`], bytes are limited for the whole
+/// destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Budget {
     /// Bytes as stored.
     pub bytes: Option<u64>,
-    /// Age of the oldest data, since it was accepted.
+    /// The maximum time since the oldest record was accepted.
     pub age: Option<Duration>,
-    /// What happens to new data when this, or the queue's size, is used up.
+    /// The policy when this budget or the queue size is reached.
     pub on_full: OnFull,
 }
 
-/// What happens when a queue is full.
+/// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFull {
-    /// Clients are told to come back.
+    /// New data is refused with a retryable error.
     #[default]
     Refuse,
-    /// The oldest data is dropped, and counted.
+    /// The oldest data is dropped and counted.
     DropOldest,
 }
 
-/// The order in which what has piled up and what comes in now are sent.
+/// The order in which a backlog and fresh data are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CatchUp {
-    /// Fresh data goes first where the payloads' family allows it.
+    /// Fresh data goes first if the payload format allows it.
     #[default]
     Auto,
-    /// What is oldest goes first, always.
+    /// The oldest data always goes first.
     InOrder,
 }
 
-/// The bound of a queue, in one of the Collector's three sizers.
+/// The size limit of a queue, in the unit of one of the Collector's three sizers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueSize {
-    /// Only the budget of the whole log bounds it.
+    /// Limited only by the queue's share of the WAL.
     Unbounded,
     /// Accepted requests.
     Requests(u64),
@@ -127,25 +127,25 @@ pub enum QueueSize {
     Bytes(u64),
 }
 
-/// Backoff between attempts.
+/// The retry policy: exponential backoff with jitter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retry {
-    /// Whether there is a second attempt at all.
+    /// Whether failed requests are retried.
     pub enabled: bool,
-    /// The first pause.
+    /// The initial backoff.
     pub initial: Duration,
-    /// The longest pause.
+    /// The maximum backoff.
     pub max: Duration,
-    /// By how much each pause is longer than the last.
+    /// The factor by which the backoff grows.
     pub multiplier: f64,
-    /// By how much of itself a pause may be shorter or longer, so that nodes do not retry in step.
+    /// The jitter, as a fraction of the backoff, which keeps nodes from retrying in step.
     pub randomization: f64,
-    /// After how long data is given up and counted as dropped; none is never.
+    /// How long to retry before the data is dropped and counted. `None` retries indefinitely.
     pub max_elapsed: Option<Duration>,
 }
 
 impl Retry {
-    /// The pause after this many failures in a row.
+    /// The backoff after this many consecutive failures.
     pub(super) fn pause(&self, failures: u32, random: f64) -> Duration {
         let exponent = i32::try_from(failures.saturating_sub(1)).unwrap_or(i32::MAX);
         let base = self.initial.as_secs_f64() * self.multiplier.powi(exponent);
@@ -154,7 +154,7 @@ impl Retry {
         Duration::from_secs_f64((base - spread + 2.0 * spread * random).max(0.0))
     }
 
-    /// Why data is given up that was first tried at this moment, if the operator wants that.
+    /// The reason to drop data whose first attempt was at `since`, if the policy requires it.
     pub(super) fn gives_up(&self, since: Option<Instant>) -> Option<&'static str> {
         let since = since?;
         match self.max_elapsed {
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_their_bound() {
+    fn backoff_grows_to_its_maximum() {
         let retry = Retry {
             enabled: true,
             initial: Duration::from_secs(5),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_narrower_of_two_bounds_in_bytes_holds() {
+    fn smaller_of_two_byte_limits_applies() {
         for (size, budget, expected) in [
             (QueueSize::Bytes(5), Some(9), Some(5)),
             (QueueSize::Bytes(9), Some(5), Some(5)),

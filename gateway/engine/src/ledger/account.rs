@@ -1,4 +1,4 @@
-//! The accounts as people see them: one for each component, signal and tenant.
+//! The ledger as the web UI and CLI present it: one account per component, signal and tenant.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -12,49 +12,49 @@ use super::{
 };
 use crate::batch::{QueueKey, QueuePlace, Signal, Tenant};
 
-/// What became of the items that a component was given.
+/// The outcomes of the items that a component received.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Account {
-    /// Its id, with an endpoint behind a `#` if it has several.
+    /// The component ID, followed by `#NAME` if it has several endpoints.
     pub component: String,
-    /// Their signal.
+    /// The signal.
     pub signal: Signal,
-    /// Whose they are.
+    /// The tenant.
     pub tenant: String,
-    /// Taken.
+    /// Items accepted by the component.
     pub accepted: u64,
-    /// Taken by the backend.
+    /// Items accepted by the backend.
     pub delivered: u64,
-    /// Not taken from a sender, by reason.
+    /// Items refused to a client, by reason.
     pub refused: BTreeMap<String, u64>,
-    /// Given up, by reason.
+    /// Dropped items, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Refused by the backend for good, by reason.
+    /// Items that the backend rejected permanently, by reason.
     pub dead_lettered: BTreeMap<String, u64>,
-    /// What waits in its queue, if it has one.
+    /// The state of the queue, if the component has one.
     pub owed: Option<Owed>,
 }
 
-/// What waits in a queue.
+/// The pending data and delivery state of a queue.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Owed {
-    /// Items.
+    /// Pending items.
     pub items: u64,
-    /// Bytes, as stored.
+    /// Pending bytes, as stored.
     pub bytes: u64,
-    /// When the oldest of it was accepted.
+    /// When the oldest pending record was accepted.
     pub oldest: Option<SystemTime>,
-    /// Bytes that were delivered out of it since the process runs, as stored.
+    /// Stored bytes delivered since the process started.
     pub delivered_bytes: u64,
-    /// How fast it is delivered.
+    /// The delivery rate.
     pub speed: Speed,
-    /// The share of its own bounds that is used; none if it has no bound of its own.
+    /// The used fraction of the queue's own limits, if it has any.
     pub used: Option<f64>,
-    /// How long its room lasts at present, in seconds; infinity if it does not fill up.
+    /// Seconds until the queue is full at the current rate; infinite if it is not growing.
     pub survives: f64,
-    /// That an operator lets nothing be delivered, if it is so.
+    /// Set if an operator has paused delivery.
     pub halt: Option<ManualPause>,
-    /// Why it is not delivered at the moment.
+    /// The failure that is currently delaying delivery.
     pub setback: Option<RetryableFailure>,
 }
 
@@ -73,19 +73,20 @@ impl Account {
         })
     }
 
-    /// Whether what it took ends with it, unless it is said to hand it on.
+    /// Whether the component has a queue or delivers items. The caller must exclude stateful
+    /// processors.
     pub fn is_destination(&self) -> bool {
         self.owed.is_some() || self.delivered > 0
     }
 
-    /// Items that were given up.
+    /// The total number of dropped items.
     pub fn lost(&self) -> u64 {
         self.dropped.values().sum()
     }
 }
 
 impl Ledger {
-    /// Notes how much destinations have, so that it is seen later how fast it goes.
+    /// Samples the delivered totals, from which the delivery rates are computed.
     pub(super) fn clock(&self, accounts: &[Account]) {
         let delivered = accounts.iter().filter_map(|account| {
             let labels = QueueLabels {
@@ -102,7 +103,7 @@ impl Ledger {
         self.shared.speeds.look(Instant::now(), delivered.collect());
     }
 
-    /// All accounts, in the order of their components.
+    /// All accounts, sorted by component.
     pub fn accounts(&self) -> Vec<Account> {
         let queues = self.shared.queues();
         let mut accounts: BTreeMap<QueueLabels, Account> = BTreeMap::new();
@@ -168,7 +169,7 @@ impl Ledger {
         }
     }
 
-    /// What keeps either of the two queues of a signal and a tenant.
+    /// The current failure of either queue of a pair.
     fn setback(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         let key = QueueKey {
             signal: labels.signal.parse().ok()?,
@@ -191,7 +192,7 @@ mod tests {
     use crate::ledger::Outcome;
 
     #[tokio::test]
-    async fn an_account_has_all_that_is_known_of_a_queue() {
+    async fn account_includes_queue_state() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let ledger = Ledger::default();

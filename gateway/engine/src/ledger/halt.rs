@@ -1,7 +1,7 @@
-//! Destinations to which an operator lets nothing be sent. What comes for them stays in the log.
+//! Destinations that an operator has paused. Their data stays queued in the WAL.
 //!
-//! They are written down beside the log: a restart must not send what somebody holds back, and who looks into the
-//! folder of a gateway that does not run sees why its queues are long.
+//! Pauses are stored in a file in the storage directory, so they survive a restart and can be seen
+//! while the gateway is stopped.
 
 use std::{
     collections::BTreeMap,
@@ -16,25 +16,25 @@ use tokio::sync::watch;
 
 use super::Ledger;
 
-/// The file in the folder of the log: the destinations, each with when it was paused.
+/// The file that maps each paused destination to the time at which it was paused.
 const FILE: &str = "paused.json";
 
-/// What is paused, each with since when: components, with all endpoints that they have or will have, and single ones of
-/// these, which have a `#` in their names.
+/// The paused names, with the time of each pause. A component ID covers all present and future
+/// endpoints, and `ID#NAME` covers one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Halted(BTreeMap<String, SystemTime>);
 
-/// Why a destination gets nothing: an operator wants it.
+/// An operator's pause of a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManualPause {
-    /// What was paused: the destination, or its component.
+    /// The paused name: the destination or its component.
     pub name: String,
-    /// Since when.
+    /// When it was paused.
     pub since: SystemTime,
 }
 
 impl Halted {
-    /// What keeps a destination, by its name in the log, from getting anything.
+    /// The pause that applies to a destination, if any.
     pub fn halt(&self, destination: &str) -> Option<ManualPause> {
         let component = destination.split('#').next();
         let names = component.into_iter().chain([destination]);
@@ -46,7 +46,7 @@ impl Halted {
         })
     }
 
-    /// All that is paused.
+    /// All pauses.
     pub fn all(&self) -> impl Iterator<Item = ManualPause> {
         self.0.iter().map(|(name, since)| ManualPause {
             name: name.clone(),
@@ -55,13 +55,13 @@ impl Halted {
     }
 }
 
-/// What is paused now.
+/// The current pauses and their file.
 #[derive(Debug, Default)]
 pub(super) struct Halts {
     halted: watch::Sender<Halted>,
-    /// Where it is written down; nowhere if nothing runs.
+    /// Unset when the configuration is only validated.
     file: OnceLock<PathBuf>,
-    /// Held by whoever changes it.
+    /// Serialises changes.
     turn: Mutex<()>,
 }
 
@@ -74,12 +74,12 @@ impl Halts {
         let Some(file) = self.file.get() else {
             return Ok(());
         };
-        write(file, halted).map_err(|error| format!("cannot write {}: {error}", file.display()))
+        write(file, halted).map_err(|error| format!("failed to write {}: {error}", file.display()))
     }
 }
 
 impl Ledger {
-    /// Keeps what is paused in this folder, and goes on with what was paused before.
+    /// Stores pauses in this directory, and restores those of the previous run.
     pub fn keep_halts_in(&self, folder: &Path) {
         let halts = &self.shared.halts;
         let file = halts.file.get_or_init(|| folder.join(FILE));
@@ -90,7 +90,8 @@ impl Ledger {
                     tracing::warn!(
                         destination,
                         %since,
-                        "delivery is paused by an operator; `corten queue resume` lets it go on"
+                        "delivery is paused by an operator; resume it with `corten queue \
+                         resume`"
                     );
                 }
                 halts.halted.send_replace(halted);
@@ -98,17 +99,17 @@ impl Ledger {
             Err(error) => {
                 let file = file.display();
                 tracing::error!(
-                    "cannot read which queues are paused, so all are delivered: {file}: {error}"
+                    "failed to read the list of paused queues, so none is paused: {file}: \
+                     {error}"
                 );
             }
         }
     }
 
-    /// Lets nothing be sent to a component's destinations any more, or to one of them. Blocks, for it is written down
-    /// first.
+    /// Pauses delivery to a component or one of its endpoints. Blocks until the pause is stored.
     ///
     /// # Errors
-    /// If it cannot be written down; nothing is paused then.
+    /// If the file cannot be written. Nothing is paused then.
     pub fn halt(&self, name: &str) -> Result<(), String> {
         let halts = &self.shared.halts;
         let _turn = halts.take_turn();
@@ -119,10 +120,10 @@ impl Ledger {
         Ok(())
     }
 
-    /// Lets a component's destinations have what is theirs again, or one of them that was paused alone. Blocks.
+    /// Resumes delivery to a component, or to an endpoint that was paused on its own. Blocks.
     ///
     /// # Errors
-    /// If it cannot be written down: it is so until the process ends, and paused again then.
+    /// If the file cannot be written. Delivery resumes, but is paused again after a restart.
     pub fn resume(&self, name: &str) -> Result<(), String> {
         let halts = &self.shared.halts;
         let _turn = halts.take_turn();
@@ -131,16 +132,16 @@ impl Ledger {
         halted.0.retain(|paused, _| !is_meant(paused));
         halts.halted.send_replace(halted.clone());
         halts.write(&halted).map_err(|error| {
-            format!("delivery goes on, but would be paused again after a restart: {error}")
+            format!("delivery has resumed, but will be paused again after a restart: {error}")
         })
     }
 
-    /// What is paused now.
+    /// The current pauses.
     pub fn halted(&self) -> Halted {
         self.shared.halts.halted.borrow().clone()
     }
 
-    /// The same, for who has to know when it changes.
+    /// Watches the pauses for changes.
     pub fn watch_halted(&self) -> watch::Receiver<Halted> {
         self.shared.halts.halted.subscribe()
     }
@@ -159,8 +160,8 @@ fn read(file: &Path) -> io::Result<Halted> {
     halted.collect::<io::Result<_>>().map(Halted)
 }
 
-/// Puts a whole file in the place of the one before. Without anything paused there is none, which takes no room on a
-/// disk that is full.
+/// Replaces the file atomically. With no pauses the file is removed, which also works on a full
+/// disk.
 fn write(file: &Path, halted: &Halted) -> io::Result<()> {
     if halted.0.is_empty() {
         return match fs::remove_file(file) {
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_survives_the_process_and_a_resumption_does_too() {
+    fn pause_and_resume_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let anew = || {
             let ledger = Ledger::default();
@@ -204,7 +205,7 @@ mod tests {
         let begun = since(&ledger);
         ledger.halt("a.b.c").unwrap();
         ledger.halt("x.y.z#one").unwrap();
-        assert_eq!(since(&ledger), begun, "it is paused since then");
+        assert_eq!(since(&ledger), begun, "pausing again keeps the first time");
 
         let ledger = anew();
         assert_eq!(names(&ledger), ["a.b.c", "x.y.z#one"]);
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_down_is_not_paused_and_what_cannot_be_read_is_delivered() {
+    fn write_failure_pauses_nothing_and_unreadable_file_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let ledger = Ledger::default();
         ledger.keep_halts_in(&folder.path().join("gone"));

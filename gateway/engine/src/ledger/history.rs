@@ -1,4 +1,4 @@
-//! The last hour of the ledger: its totals at equal intervals, from which rates are made.
+//! The ledger's totals over the last hour, sampled at a fixed interval for rate charts.
 
 use std::{
     collections::VecDeque,
@@ -9,43 +9,44 @@ use std::{
 use super::{Account, Ledger};
 use crate::batch::Signal;
 
-/// The time between two rows: who has just started it soon sees something, and an hour is a hundred kilobytes.
+/// The sampling interval. It is short enough to show data soon after a start, and an hour takes
+/// about 100 kB.
 pub const INTERVAL: Duration = Duration::from_secs(5);
 
-/// An hour, and one row more to begin from.
+/// One hour of samples, plus one as the base of the first rate.
 const ROWS_MAX: usize = 721;
 
-/// What became of the items of a signal.
+/// The totals of one signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Taken from senders.
+    /// Items accepted from clients.
     pub received: u64,
-    /// Not taken from senders.
+    /// Items refused to clients.
     pub refused: u64,
-    /// Taken by destinations.
+    /// Items accepted by backends.
     pub delivered: u64,
-    /// Owed to destinations, and given up.
+    /// Items that destinations dropped.
     pub lost: u64,
-    /// Owed to destinations at that moment.
+    /// Items queued at the time of the sample.
     pub queued: u64,
 }
 
-/// The totals of a moment.
+/// One sample of the totals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Row {
     /// In the order of [`Signal::ALL`].
     pub signals: [Totals; Signal::ALL.len()],
-    /// Bytes that the log has written.
+    /// Bytes written to the WAL.
     pub written: u64,
 }
 
-/// Rows, the oldest first.
+/// The samples, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct History(Mutex<VecDeque<Row>>);
 
 impl Ledger {
-    /// Adds a row; to be called at each [`INTERVAL`]. What a component hands on, it is no destination for, even if
-    /// it has a queue.
+    /// Takes a sample; call it every [`INTERVAL`]. A component for which `hands_on` is true
+    /// forwards its data, so it is not a destination even if it has a queue.
     pub fn note(&self, hands_on: impl Fn(&str) -> bool) {
         let accounts = self.accounts();
         self.clock(&accounts);
@@ -61,7 +62,7 @@ impl Ledger {
         rows.push_back(row);
     }
 
-    /// The rows of the last hour, the oldest first.
+    /// The samples of the last hour, oldest first.
     pub fn history(&self) -> Vec<Row> {
         let rows = &self.shared.history.0;
         let rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,7 +79,8 @@ fn totals(accounts: &[Account], hands_on: impl Fn(&str) -> bool) -> [Totals; Sig
             totals.lost += account.lost();
             totals.queued += account.owed.as_ref().map_or(0, |owed| owed.items);
         } else if !account.is_destination() {
-            // What a processor drops, it has accepted from another component: it brought nothing.
+            // Items that a processor drops came from another component, so they are not received
+            // from a client.
             totals.received += account.accepted.saturating_sub(account.lost());
             totals.refused += account.refused.values().sum::<u64>();
         }
@@ -94,7 +96,7 @@ mod tests {
     use crate::{batch::Tenant, ledger::Outcome};
 
     #[test]
-    fn sources_bring_and_destinations_take() {
+    fn totals_count_sources_as_received_and_destinations_as_delivered() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let ledger = Ledger::default();

@@ -1,8 +1,7 @@
-//! How fast amounts grow, and how long what is left of a queue's room lasts if it goes on so.
+//! Estimates growth rates, and from them the time until a queue is full.
 //!
-//! What a queue owes is looked at whenever somebody asks for metrics, so its growth is an average
-//! over the time between two looks, smoothed: intake minus drain, in each unit in which it has a
-//! bound. Nobody asks, nothing is worked out.
+//! Queues are sampled when metrics are requested, so nothing is computed without a scraper. The
+//! growth is an exponentially smoothed net rate, in each unit in which a queue can be limited.
 
 use std::{
     collections::HashMap,
@@ -12,16 +11,16 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Looks that are nearer to each other than this are one: growth over less is noise.
+/// The minimum interval between samples. Growth over a shorter time is noise.
 const LOOK_MIN: Duration = Duration::from_secs(1);
 
-/// How far back the present reaches.
+/// The time constant of the smoothing.
 const HORIZON: Duration = Duration::from_secs(30);
 
-/// A queue that fills up in more than that, ten years, is not filling up.
+/// A queue that takes more than ten years to fill is reported as not filling up.
 const FOREVER_SECONDS: f64 = 315_360_000.0;
 
-/// What was seen of each queue, or of whatever else has amounts that grow.
+/// The smoothed growth of a set of amounts, such as queue sizes, by key.
 #[derive(Debug)]
 pub struct FillForecast<K> {
     seen: Mutex<HashMap<K, Seen>>,
@@ -35,21 +34,20 @@ impl<K> Default for FillForecast<K> {
     }
 }
 
-/// Amounts of a thing. Of a queue, what can have a bound: bytes, records, items, and the seconds since the oldest
-/// data came.
+/// Four amounts. For a queue: bytes, records, items, and the age of the oldest record in seconds.
 pub(super) type Amounts = [f64; 4];
 
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     at: Instant,
     amounts: Amounts,
-    /// By how much the amounts grow in a second.
+    /// Growth per second.
     growth: Amounts,
-    /// Whether there was a second look yet.
+    /// Whether there have been at least two samples.
     is_known: bool,
 }
 
-/// What a queue owes, in each unit.
+/// A queue's pending data in each unit.
 pub(super) fn amounts(stats: &wal::QueueStats) -> Amounts {
     let age = stats.oldest.map_or(0.0, |oldest| {
         let age = SystemTime::now().duration_since(oldest);
@@ -63,7 +61,7 @@ pub(super) fn amounts(stats: &wal::QueueStats) -> Amounts {
     ]
 }
 
-/// The bounds of a queue, in each unit.
+/// A queue's limits in each unit.
 pub(super) fn bounds(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
     let number = |limit: Option<u64>| limit.map(|limit| limit as f64);
     [
@@ -75,8 +73,7 @@ pub(super) fn bounds(limits: &wal::QueueLimits) -> [Option<f64>; 4] {
 }
 
 impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
-    /// Takes a look at what a queue holds; gives by how much that grows in a second. Nothing grows at
-    /// the first look.
+    /// Records a sample and returns the growth per second, which is zero after the first sample.
     pub fn look(&self, queue: &K, amounts: Amounts) -> Amounts {
         let now = Instant::now();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -106,15 +103,14 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
         seen.growth
     }
 
-    /// Forgets the queues that are no longer there.
+    /// Removes the keys for which `is_there` is false.
     pub fn retain(&self, is_there: impl Fn(&K) -> bool) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|queue, _| is_there(queue));
     }
 }
 
-/// Seconds until something that holds so much, and grows by so much in a second, has reached its
-/// bound; infinity if it does not get there.
+/// Seconds until `amount` reaches `bound` at `growth` per second; infinite if it never does.
 pub(super) fn seconds(amount: f64, growth: f64, bound: f64) -> f64 {
     let left = bound - amount;
     if left <= 0.0 {
@@ -131,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_ends_when_the_bound_is_reached() {
+    fn time_until_limit_follows_growth() {
         for (amount, growth, bound, expected) in [
             (0.0, 10.0, 100.0, 10.0),
             (90.0, 10.0, 100.0, 1.0),
@@ -147,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn growth_is_intake_minus_drain() {
+    async fn growth_is_the_smoothed_net_rate() {
         let outlook = FillForecast::default();
         assert_eq!(outlook.look(&"a", [100.0, 1.0, 1.0, 0.0]), [0.0; 4]);
         tokio::time::sleep(Duration::from_secs(10)).await;
@@ -156,9 +152,9 @@ mod tests {
         assert_eq!(
             outlook.look(&"a", [9e9; 4]),
             growth,
-            "at the same moment nothing is learnt"
+            "a sample at the same time is ignored"
         );
-        // It stops growing, which counts more the longer it lasts.
+        // Once growth stops, the estimate decays.
         let mut before = growth[0];
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_secs(15)).await;

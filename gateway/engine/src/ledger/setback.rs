@@ -1,4 +1,4 @@
-//! Why a destination does not get what it is owed, for as long as it does not.
+//! The current delivery failure of each queue.
 
 use std::{
     collections::HashMap,
@@ -8,18 +8,18 @@ use std::{
 
 use super::Ledger;
 
-/// What keeps a queue from being delivered.
+/// The failure that is delaying a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryableFailure {
-    /// What the last attempt came to, in the words of whoever said it.
+    /// The error of the last attempt.
     pub message: String,
-    /// Since when nothing went through.
+    /// When the first of the consecutive failures happened.
     pub since: Option<SystemTime>,
-    /// When it is tried again.
+    /// When the next retry is due.
     pub again: SystemTime,
 }
 
-/// By the name of the queue.
+/// The failures by queue name.
 #[derive(Debug, Default)]
 pub(super) struct Setbacks(Mutex<HashMap<String, RetryableFailure>>);
 
@@ -34,13 +34,13 @@ impl Setbacks {
 }
 
 impl Ledger {
-    /// An attempt to deliver from a queue has failed.
+    /// Records a failed delivery attempt.
     pub fn set_back(&self, queue: &str, setback: RetryableFailure) {
         let mut known = self.shared.setbacks.lock();
         known.insert(queue.to_owned(), setback);
     }
 
-    /// A queue is delivered again, or nobody tries to.
+    /// Clears a queue's failure, after a success or when its consumer stops.
     pub fn goes_on(&self, queue: &str) {
         self.shared.setbacks.lock().remove(queue);
     }

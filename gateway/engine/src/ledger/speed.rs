@@ -1,4 +1,4 @@
-//! How fast destinations take what they are owed, over the last minute.
+//! The delivery rate of each destination over the last minute.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,39 +10,39 @@ use tokio::time::Instant;
 
 use super::{INTERVAL, QueueLabels};
 
-/// Over how long it is an average: a lane that sends a large request every few seconds has a steady rate, and one
-/// that stands still is seen within the minute.
+/// The averaging window. It smooths out large requests sent every few seconds, and shows a stall
+/// within a minute.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// What was delivered in a second.
+/// A delivery rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Speed {
-    /// Items.
+    /// Items per second.
     pub items: f64,
-    /// Bytes, as stored.
+    /// Stored bytes per second.
     pub bytes: f64,
 }
 
-/// What a destination had at a moment.
+/// A destination's delivered totals at one time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delivered {
     pub(super) items: u64,
     pub(super) bytes: u64,
 }
 
-/// What each destination had at the looks of the last minute, the oldest first.
+/// The samples of the last minute for each destination, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryRates(Mutex<HashMap<QueueLabels, VecDeque<(Instant, Delivered)>>>);
 
 impl DeliveryRates {
-    /// Takes a look, at each [`INTERVAL`]. Who is not named is forgotten.
+    /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
     pub(super) fn look(&self, now: Instant, delivered: Vec<(QueueLabels, Delivered)>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *known);
         for (labels, delivered) in delivered {
             let mut looks = before.remove(&labels).unwrap_or_default();
             looks.push_back((now, delivered));
-            // One that is older is kept to reckon from.
+            // Keep one sample from before the window as the base.
             while looks
                 .get(1)
                 .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
@@ -53,14 +53,14 @@ impl DeliveryRates {
         }
     }
 
-    /// How fast it goes for a destination that has so much now.
+    /// The rate of a destination whose current totals are `delivered`.
     pub(super) fn of(&self, now: Instant, labels: &QueueLabels, delivered: Delivered) -> Speed {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = known.get(labels).and_then(|looks| looks.front());
         let Some((at, before)) = first else {
             return Speed::default();
         };
-        // Of a destination that is new, a shorter time would say too much.
+        // A shorter interval would overstate the rate of a new destination.
         let seconds = now.duration_since(*at).max(INTERVAL).as_secs_f64();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
         Speed {
@@ -75,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_minute_counts_and_what_was_before_does_not() {
+    fn rate_covers_only_the_last_minute() {
         let (speeds, begun) = (DeliveryRates::default(), Instant::now());
         let labels = QueueLabels {
             component: "a.b.c".into(),
             signal: "logs",
             tenant: String::new(),
         };
-        // Ten items of a hundred bytes a second for two minutes, and then nothing.
+        // Ten items of 100 bytes per second for two minutes, then nothing.
         let at = |second: u64| Delivered {
             items: 10 * second.min(120),
             bytes: 1000 * second.min(120),

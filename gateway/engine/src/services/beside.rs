@@ -1,4 +1,5 @@
-//! A second configuration that runs beside the one from the files, for as long as somebody holds it.
+//! Runs a remote configuration alongside the local one, for as long as a component holds a handle
+//! to it.
 
 use std::{
     fmt,
@@ -12,14 +13,14 @@ use std::{
 
 use crate::boxed;
 
-/// Runs a text in place of the second configuration; an empty one ends all that runs. An error says
-/// all that is wrong with the text, and then nothing has changed.
+/// Replaces the remote configuration; an empty string stops all its components. On error nothing
+/// changes, and the message lists every problem.
 pub type RunBeside = Arc<dyn Fn(String) -> Running + Send + Sync>;
 
-/// What [`RunBeside`] returns.
+/// The future that [`RunBeside`] returns.
 pub type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// The way to the second configuration. Cheap to clone.
+/// Access to the remote configuration's graph. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Beside {
     shared: Arc<Shared>,
@@ -29,24 +30,24 @@ pub struct Beside {
 struct Shared {
     run: Mutex<Option<RunBeside>>,
     holders: AtomicUsize,
-    /// One change at a time.
+    /// Serialises changes.
     changing: tokio::sync::Mutex<()>,
 }
 
 impl Beside {
-    /// Says how it is run.
+    /// Installs the function that loads a configuration.
     pub fn run_by(&self, run: RunBeside) {
         *self.shared.run() = Some(run);
     }
 
-    /// Lets nobody change it any more, and returns when a change that is under way is done.
+    /// Rejects further changes, and waits for one that is in progress.
     #[boxed]
     pub async fn close(&self) {
         *self.shared.run() = None;
         let _changing = self.shared.changing.lock().await;
     }
 
-    /// Takes hold of it. When the last holder goes, it ends.
+    /// Returns a handle. The remote configuration stops when the last handle is dropped.
     pub fn hold(&self) -> BesideHold {
         self.shared.holders.fetch_add(1, Ordering::SeqCst);
         BesideHold {
@@ -54,7 +55,7 @@ impl Beside {
         }
     }
 
-    /// Whether somebody holds it.
+    /// Whether any handle exists.
     pub fn is_held(&self) -> bool {
         self.shared.is_held()
     }
@@ -69,12 +70,14 @@ impl Shared {
         self.run.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs this text; the caller sees to it that nobody else does at the same time.
+    /// Loads a configuration. The caller must hold `changing`.
     async fn change(&self, text: String) -> Result<(), String> {
         let run = self.run().clone();
         match run {
             Some(run) => run(text).await,
-            None => Err("no second configuration can run here, or not any more".to_owned()),
+            None => {
+                Err("a remote configuration cannot run during validation or shutdown".to_owned())
+            }
         }
     }
 }
@@ -85,29 +88,29 @@ impl fmt::Debug for Beside {
     }
 }
 
-/// A right to say what the second configuration is.
+/// A handle that can replace the remote configuration.
 pub struct BesideHold {
     shared: Arc<Shared>,
 }
 
 impl BesideHold {
-    /// Runs this text in place of what runs.
+    /// Replaces the remote configuration.
     ///
     /// # Errors
-    /// All that is wrong with it; nothing has changed then.
+    /// Every problem in the configuration. Nothing changes then.
     #[boxed]
     pub async fn run(&self, text: String) -> Result<(), String> {
         let shared = self.shared.clone();
-        // Whoever does not wait for it any more must not leave a change half done.
+        // In its own task, so that a cancelled caller does not leave the change half done.
         let changed = tokio::spawn(async move {
             let _changing = shared.changing.lock().await;
             shared.change(text).await
         });
-        let failed = |error| Err(format!("running the configuration failed: {error}"));
+        let failed = |error| Err(format!("failed to run the configuration: {error}"));
         changed.await.unwrap_or_else(failed)
     }
 
-    /// Whether nobody else holds it.
+    /// Whether this is the only handle.
     pub fn is_last(&self) -> bool {
         self.shared.holders.load(Ordering::SeqCst) == 1
     }
@@ -116,17 +119,17 @@ impl BesideHold {
 impl Drop for BesideHold {
     fn drop(&mut self) {
         let was_last = self.shared.holders.fetch_sub(1, Ordering::SeqCst) == 1;
-        // Outside of a runtime the process is ending, and all that runs with it.
+        // Without a runtime, the process is exiting anyway.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        // Where a configuration is only checked, nobody runs a second one.
+        // During validation there is no remote graph to stop.
         if was_last && self.shared.run().is_some() {
             let shared = self.shared.clone();
             runtime.spawn(async move {
                 let _changing = shared.changing.lock().await;
                 if !shared.is_held() {
-                    // Nothing is wrong with an empty text.
+                    // An empty configuration cannot be invalid.
                     let _ = shared.change(String::new()).await;
                 }
             });
@@ -145,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_ends_with_its_last_holder() {
+    async fn remote_configuration_stops_with_the_last_handle() {
         let beside = Beside::default();
         let runs: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = runs.clone();

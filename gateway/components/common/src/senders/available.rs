@@ -1,23 +1,25 @@
-//! Reading what is there without waiting for more: many lines become one commit, and none waits for it.
+//! Reads the bytes that are already available, so that many lines share one commit without delaying
+//! any.
 
 use std::io;
 
 use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Bytes for which room is made in an empty buffer: each of thousands of silent connections has so many.
+/// Initial buffer capacity. It is small because each of thousands of idle connections has one.
 const FIRST_BYTES: usize = 4 << 10;
 
-/// Waits for bytes and adds them to a buffer. How many came; 0 is the end.
+/// Waits for bytes and appends them to `buffer`. Returns how many were read; 0 means end of stream.
 ///
 /// # Errors
-/// If they cannot be read.
+/// If the read fails.
 pub async fn read(from: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> io::Result<usize> {
     buffer.reserve(FIRST_BYTES.max(buffer.len()));
     from.read_buf(buffer).await
 }
 
-/// Adds bytes that are there already, until the buffer has so many. Whether more may come later.
+/// Appends the bytes that are already available, up to `bytes_max` in the buffer. Returns `false`
+/// at the end of the stream.
 pub fn read_more(
     from: &mut (impl AsyncRead + Unpin),
     buffer: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! Lines over connections.
+//! Receives lines over TCP or Unix connections.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,19 +21,19 @@ use super::{
     forward,
 };
 
-/// Bytes that are read before lines are handed on, if they are there: one commit for many messages.
+/// The most bytes that are batched into one commit, if they are already available.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Memory that lines and what is known of them take, as a multiple of their bytes.
+/// Memory used by parsed lines, as a multiple of their size on the wire.
 const WEIGHT: u64 = 3;
 
-/// How long a line waits for others of its message: they are mostly in the same packet.
+/// How long to wait for the continuation lines of a message. They are usually in the same packet.
 const LINE_WAIT: Duration = Duration::from_millis(30);
 
-/// How long a sender may take to hear an answer.
+/// Timeout for writing an acknowledgement to the sender.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often what has come is still read when the listener stops, so that little is lost.
+/// How many more reads are made after the listener stops, so that buffered data is not lost.
 const LAST_READS: usize = 8;
 
 pub(super) async fn listen<S: Service>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
@@ -56,7 +56,8 @@ async fn connection<S: Service>(service: Arc<S>, stream: Stream, stop: Cancellat
     }
 }
 
-/// Reads lines until a connection ends. Nothing more is read before they are on disk.
+/// Reads lines until the connection ends. The next read starts only after the previous lines are
+/// durable.
 async fn receive<S: Service>(
     service: &S,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -65,7 +66,7 @@ async fn receive<S: Service>(
 ) {
     let mut last_reads = 0;
     loop {
-        // What follows a line at once may belong to its message.
+        // Bytes that immediately follow a line may belong to the same message.
         let (wait, is_late) = match reader.may_go_on() {
             true => (LINE_WAIT, true),
             false => (service.idle_timeout(), false),
@@ -82,7 +83,7 @@ async fn receive<S: Service>(
         };
         last_reads += usize::from(stop.is_cancelled());
         ends |= last_reads > LAST_READS;
-        // More is read at once only where the memory is there.
+        // Read a full batch only if the memory budget allows it.
         let memory = &service.way().memory;
         let reservation = memory.reserve(BATCH_BYTES as u64 * WEIGHT).ok();
         if reservation.is_some() && has_more && !ends {

@@ -1,4 +1,4 @@
-//! Lines as datagrams.
+//! Receives lines as datagrams.
 
 use std::{fs, io, net::SocketAddr, pin::pin, time::Duration};
 
@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 use super::{Datagrams, Service, forward};
 use crate::outlet::Outlet;
 
-/// Lines that are handed on together.
+/// The most lines that are forwarded in one batch.
 const BATCH_LINES: usize = 1000;
 
-/// How often it is looked how many datagrams found no room.
+/// How often the kernel's count of dropped datagrams is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Pause after the system could not give a datagram.
+/// Backoff after a failed receive.
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn listen<S: Service>(
@@ -73,15 +73,15 @@ async fn take(
     match received {
         Ok((length, from)) => datagrams.read(&buffer[..length], from).await,
         Err(error) => {
-            tracing::warn!(%error, "cannot receive a datagram");
+            tracing::warn!(%error, "failed to receive a datagram");
             sleep(PAUSE).await;
         }
     }
 }
 
-/// Datagrams for which the kernel had no room.
+/// Counts datagrams that the kernel dropped because the receive buffer was full.
 struct Lost {
-    /// What the system knows the socket as.
+    /// The socket's inode number, which identifies it in `/proc/self/net/udp`.
     socket: Option<String>,
     known: u64,
     look: Interval,
@@ -100,7 +100,7 @@ impl Lost {
         }
     }
 
-    /// Counts those that were lost since the last look, when it is time for the next.
+    /// Waits for the next check, and counts the datagrams dropped since the previous one.
     async fn count(&mut self, outlet: &Outlet) {
         self.look.tick().await;
         if let Some(lost) = self.socket.as_deref().and_then(lost) {
@@ -113,7 +113,7 @@ impl Lost {
     }
 }
 
-/// How many datagrams a socket has lost since it was opened, as Linux counts them.
+/// The number of datagrams that Linux has dropped on a socket since it was opened.
 fn lost(socket: &str) -> Option<u64> {
     let tables = ["/proc/self/net/udp", "/proc/self/net/udp6"];
     let tables = tables
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_datagrams_are_read_out_of_the_kernels_table() {
+    fn parses_drop_count_from_proc_net_udp() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   \
                      uid  timeout inode ref pointer drops\n  \
                      70: 0100007F:0202 00000000:0000 07 00000000:00000000 00:00000000 00000000     \
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_is_not_read_loses_datagrams_and_says_so() {
+    async fn unread_socket_reports_dropped_datagrams() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let known = Lost::new(&socket);
         assert_eq!(known.known, 0);

@@ -1,7 +1,7 @@
-//! Lines of senders that hear no answer, or a late one, over connections and as datagrams.
+//! Socket listeners for line protocols in which senders get no acknowledgement, or a late one.
 //!
-//! What can be done for these is done: lines are on disk before more is read from a connection, so that a
-//! sender has to wait where they cannot be taken.
+//! Lines are durable before more is read from a connection, so TCP flow control applies
+//! backpressure to the sender.
 
 pub mod available;
 mod connections;
@@ -18,93 +18,94 @@ use tokio_util::sync::CancellationToken;
 
 use crate::outlet::{Attached, Drops, Outlet};
 
-/// How long lines may take to be on disk when a listener stops.
+/// How long a stopping listener waits for its last lines to become durable.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// A listener for senders that hear no answer.
+/// A line protocol served on a socket.
 pub trait Service: Send + Sync + 'static {
-    /// What reads the bytes of senders.
+    /// The parser for one connection.
     type Reader: Reader;
 
-    /// What all its senders have in common.
+    /// The state that all connections of the listener share.
     fn way(&self) -> &Way;
 
-    /// Reads the bytes of a connection. The addresses are those of the other side and of this one.
+    /// Creates the parser for a new connection. `ends` holds the remote and the local address.
     fn connection(
         self: &Arc<Self>,
         ends: [Option<SocketAddr>; 2],
     ) -> impl Future<Output = Self::Reader> + Send;
 
-    /// How long a connection may be silent before it is closed.
+    /// How long a connection may be idle before it is closed.
     fn idle_timeout(&self) -> Duration;
 
-    /// So many lines were taken.
+    /// Called after this many lines have become durable.
     fn taken(&self, _lines: u64) {}
 }
 
-/// From the bytes of a connection to lines.
+/// Parses the bytes of a connection into lines.
 pub trait Reader: Send {
-    /// Where bytes are to be added.
+    /// The buffer to which received bytes are appended.
     fn buffer(&mut self) -> &mut Vec<u8>;
 
-    /// Whether what is there may go on with what comes at once.
+    /// Whether the last message may continue in bytes that arrive immediately.
     fn may_go_on(&self) -> bool {
         false
     }
 
-    /// Reads what there is. `has_more` is whether more may come at once; nothing more ever comes if `is_over`.
+    /// Parses the buffer. `has_more` means that more bytes may follow immediately, and `is_over`
+    /// that the connection has ended.
     fn read(&mut self, has_more: bool, is_over: bool);
 
-    /// Takes the lines out, and how many were dropped for which reason.
+    /// Removes and returns the parsed lines, and the counts of dropped lines by reason.
     fn take(&mut self) -> (Payload, Drops);
 
-    /// What the sender is to hear when everything that was taken out is on disk.
+    /// The acknowledgement to send once all lines returned so far are durable.
     fn answer(&mut self) -> Vec<u8> {
         Vec::new()
     }
 
-    /// Whether nothing can be made of what the sender writes.
+    /// Whether the stream is corrupt, so that the connection must be closed.
     fn is_lost(&self) -> bool {
         false
     }
 }
 
-/// From datagrams to lines.
+/// Parses datagrams into lines.
 pub trait Datagrams: Send {
-    /// Bytes that a datagram may have; the rest is cut off.
+    /// The maximum size of a datagram. Longer ones are truncated.
     fn bytes_max(&self) -> usize;
 
-    /// Datagrams that are taken in while those before them are written to disk.
+    /// The most lines that are buffered while the previous batch is being committed.
     fn waiting_max(&self) -> usize;
 
-    /// Reads one.
+    /// Parses one datagram.
     fn read(&mut self, bytes: &[u8], from: SocketAddr) -> impl Future<Output = ()> + Send;
 
-    /// Lines that wait.
+    /// The number of buffered lines.
     fn len(&self) -> usize;
 
-    /// Whether none waits.
+    /// Whether no lines are buffered.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Takes the lines out, and how many were dropped for which reason.
+    /// Removes and returns the parsed lines, and the counts of dropped lines by reason.
     fn take(&mut self) -> (Payload, Drops);
 }
 
-/// What all senders of a listener have in common.
+/// The state that all connections of a listener share.
 pub struct Way {
     pub encryption: Encryption,
     pub memory: MemoryBudget,
     pub outlet: Outlet,
 }
 
-/// Serves connections until told to stop.
+/// Serves connections until `stop` is cancelled.
 pub async fn serve<S: Service>(service: Arc<S>, socket: Listener, stop: CancellationToken) {
     connections::listen(service, socket, stop).await;
 }
 
-/// Takes datagrams until told to stop.
+/// Receives datagrams until `stop` is cancelled.
 pub async fn receive<S: Service>(
     service: &S,
     datagrams: impl Datagrams,

@@ -1,4 +1,4 @@
-//! What a source hears, and what is counted, when its client sends a request once more.
+//! Tests of deduplication, fan-out and accounting at the intake.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
     telemetry::Logs,
 };
 
-/// A destination that keeps everything in one queue.
+/// A destination that stages everything to one queue.
 struct Keeping(wal::Queue);
 
 impl Consumer for Keeping {
@@ -38,7 +38,7 @@ fn batch(body: &'static str) -> Batch {
     }
 }
 
-/// A component in front of a destination that drops an item of each batch, and counts it.
+/// A processor that drops and counts one item of each batch.
 struct Dropping(Keeping, Counter);
 
 impl Consumer for Dropping {
@@ -54,7 +54,7 @@ impl Consumer for Dropping {
     }
 }
 
-/// The services of a process with a log in this folder.
+/// Opens the services of a process with a WAL in `folder`.
 fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keeping) {
     let mut options = wal::Options::new(folder);
     options.request_age = window;
@@ -72,7 +72,7 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keepin
 }
 
 #[tokio::test]
-async fn a_request_that_comes_again_is_taken_once_if_that_is_asked_for() {
+async fn repeated_request_is_stored_once_if_deduplication_is_enabled() {
     for (window, kept) in [(Duration::from_secs(60), 2), (Duration::ZERO, 6)] {
         let folder = tempfile::tempdir().unwrap();
         for round in 1..=3 {
@@ -118,7 +118,7 @@ impl Consumer for Both {
 }
 
 #[tokio::test]
-async fn a_full_queue_keeps_nothing_from_another_destination() {
+async fn full_queue_does_not_block_another_destination() {
     let folder = tempfile::tempdir().unwrap();
     let (services, intake, _) = life(folder.path(), Duration::ZERO);
     let queue = |name: &str, records| {
@@ -142,10 +142,10 @@ async fn a_full_queue_keeps_nothing_from_another_destination() {
                   reason=\"queue_full\"} 6\n";
     let metrics = services.metrics().encode().unwrap();
     assert!(metrics.contains(missed), "{metrics}");
-    // When nobody has room, the client comes back, and nothing is missed.
+    // If no destination has space, the request is refused and nothing is dropped.
     let refusal = intake.submit(&both, batch("two")).await.unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
-    // What a component notes for itself is no destination.
+    // A component's journal does not count as a destination.
     let noting = Both(Keeping(queue("journal/a.b.c:", None)), Keeping(away));
     let refusal = intake.submit(&noting, batch("three")).await.unwrap_err();
     assert_eq!(refusal.reason, "queue_full");
@@ -157,7 +157,7 @@ async fn a_full_queue_keeps_nothing_from_another_destination() {
 }
 
 #[test]
-fn a_queue_misses_only_what_another_destination_gets() {
+fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
     use crate::batch::QueueRole::{Backlog, Rest, Share};
 
     let folder = tempfile::tempdir().unwrap();
@@ -173,7 +173,7 @@ fn a_queue_misses_only_what_another_destination_gets() {
             _ => staged,
         }
     };
-    // The first is full.
+    // The first owner's queue is the full one.
     for (owners, may_miss) in [
         (&["copied#1", "copied#2"][..], true),
         (&["shared#1", "shared#2"], false),
@@ -193,14 +193,14 @@ fn a_queue_misses_only_what_another_destination_gets() {
 }
 
 #[tokio::test]
-async fn what_components_count_happens_once_and_only_with_the_batch() {
+async fn processor_counts_apply_once_and_only_on_commit() {
     let folder = tempfile::tempdir().unwrap();
     let (services, intake, to) = life(folder.path(), Duration::from_secs(60));
     let queue = to.0.clone();
     let component = Dropping(to, Counter::default());
     for _ in 0..2 {
         intake.submit(&component, batch("one")).await.unwrap();
-        assert_eq!(component.1.get(), 1, "the second time it is a repetition");
+        assert_eq!(component.1.get(), 1, "the second request is a duplicate");
     }
     let limits = wal::QueueLimits {
         records: Some(1),
@@ -222,9 +222,10 @@ async fn what_components_count_happens_once_and_only_with_the_batch() {
 }
 
 #[test]
-fn a_large_body_is_copied_only_if_it_would_hold_on_to_more() {
+fn large_body_is_copied_only_if_it_would_retain_more_memory() {
     const LARGE: usize = wal::SHARED_BYTES_MIN;
-    // Bytes before the body in its buffer, its own, and behind it; whether these are still in use.
+    // Bytes before the body in its buffer, in the body, and after it; whether the rest is still in
+    // use.
     for (before, length, behind, is_shared, is_copied) in [
         (9, LARGE, 0, false, false),
         (9, LARGE, 0, true, true),
