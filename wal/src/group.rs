@@ -1,8 +1,7 @@
-//! A group: the commits that are written and synced together.
+//! A group: the commits that are written with one fsync.
 //!
-//! A commit is admitted or refused as a whole, against what the queues owe and what the group has
-//! taken in so far. The book changes only when the disk has the group; until then everything is
-//! kept in here, so that a failed write leaves nothing to undo.
+//! Each commit is admitted or refused as a whole, based on the pending data and the group so far.
+//! The index changes only once the group is on disk, so a failed write leaves nothing to undo.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,31 +11,38 @@ use tokio::sync::{Notify, oneshot};
 use crate::book::Book;
 use crate::counts::Counts;
 use crate::error::CommitError;
+use crate::fair_share::{Pool, Usage};
 use crate::notes::Head;
 use crate::once::{Committed, RequestKey};
 use crate::options::{Options, Policy, QueueLimits};
-use crate::queue::{Queue, QueueSet};
+use crate::queue::{Admission, Queue, QueueSet};
 use crate::record::{Draft, Place, Stored};
 use crate::share::Share;
 use crate::tally::Tally;
 
-/// What one caller wants to have committed.
+/// One caller's commit.
 pub(crate) struct Submission {
-    /// Queues, and what they get.
+    /// The records, each with its queues.
     pub(crate) appends: Vec<(QueueSet, Draft)>,
-    /// What is counted with it.
+    /// The counter changes that are part of the commit.
     pub(crate) tallies: Vec<(Tally, u64)>,
-    /// By which a repetition of it is recognised.
+    /// The deduplication key.
     pub(crate) key: Option<RequestKey>,
     pub(crate) waiting: Share,
     pub(crate) reply: Reply,
 }
 
-/// To whom a commit's fate is told.
+/// The channel for a commit's result.
 pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
 
 impl Submission {
-    /// The refusal of a commit to a queue that was removed.
+    /// Bytes of the commit as stored.
+    pub(crate) fn bytes(&self) -> u64 {
+        let drafts = self.appends.iter();
+        drafts.map(|(_, draft)| draft.counts().bytes).sum()
+    }
+
+    /// The error for a commit to a removed queue.
     pub(crate) fn removed(&self, id: u32) -> CommitError {
         let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
         let queue = queues.find(|queue| queue.id == id);
@@ -50,49 +56,82 @@ pub(crate) struct Group {
     pub(crate) records: Vec<Stored>,
     pub(crate) heads: BTreeMap<u32, Head>,
     pub(crate) added: BTreeMap<u32, Counts>,
-    /// What was counted with it, to be taken back if it is not written.
+    /// The counter changes, which are reverted if the write fails.
     pub(crate) tallies: Vec<(Tally, u64)>,
     pub(crate) commits: u64,
-    /// Shares of the memory for waiting commits, kept until the group is written.
+    /// The commits' memory reservations, held until the group is written.
     waiting: Vec<Share>,
-    /// Whom to tell that the group is written, and what that means to them.
+    /// The callers to notify after the write, with their results.
     pub(crate) replies: Vec<(Reply, Committed)>,
-    /// Keys of its commits.
+    /// The deduplication keys of the commits.
     pub(crate) keys: Vec<u128>,
     pub(crate) bytes: u64,
-    /// Bytes owed in the whole log, this group included.
+    /// Pending bytes of the whole WAL, including this group. Exact if there is a budget, and an
+    /// upper bound otherwise.
     live_bytes: u64,
+    budget_bytes: Option<u64>,
+    /// Free disk space above the reserve, before this group is written.
+    disk_bytes: u64,
+    pub(crate) usage: Option<Usage>,
 }
 
 /// Why a commit does not fit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Nothing can be done about it here.
+    /// Eviction cannot help.
     Final(CommitError),
-    /// There is no such queue any more.
+    /// The queue was removed.
     Removed { id: u32 },
-    /// A queue is over its budget by so much.
+    /// A queue would exceed its limits by this much.
     Queue { id: u32, over: Counts },
-    /// The log is over its budget by so many bytes.
+    /// The WAL would exceed its budget by this many bytes.
     Log { over: u64 },
+    /// A queue's fair share has no space for the commit.
+    Share { id: u32 },
 }
 
 impl Group {
-    pub(crate) fn new(book: &Book, options: &Options) -> Self {
-        let mut group = Self::default();
-        group.measure(book, options);
-        group
-    }
-
-    /// Looks at what the log owes, if it has a budget for that.
-    pub(crate) fn measure(&mut self, book: &Book, options: &Options) {
-        if options.budget_bytes.is_some() {
-            self.live_bytes = book.live_bytes() + self.bytes;
+    /// Starts a group. `live_bytes_max` is the previous group's upper bound; it saves visiting every
+    /// stream while there is no budget and the disk has plenty of space.
+    pub(crate) fn new(
+        book: &Book,
+        options: &Options,
+        disk_bytes: u64,
+        live_bytes_max: Option<u64>,
+    ) -> Self {
+        let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
+        let known = live_bytes_max.filter(is_enough);
+        Self {
+            live_bytes: known.unwrap_or_else(|| book.live_bytes()),
+            budget_bytes: options.budget_bytes,
+            disk_bytes,
+            ..Self::default()
         }
     }
 
-    /// The records to write in a frame, and by stream those that are written as a file: there are many
-    /// of them, and their stream is behind.
+    /// Measures the WAL again after records were dropped.
+    pub(crate) fn measure(&mut self, book: &Book) {
+        self.live_bytes = book.live_bytes() + self.bytes;
+        self.usage = None;
+    }
+
+    pub(crate) fn live_bytes_max(&self) -> u64 {
+        self.live_bytes
+    }
+
+    /// Bytes that both the budget and the disk have space for after this group.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let budget = self.budget_bytes.unwrap_or(u64::MAX);
+        let disk = self.disk_bytes.saturating_sub(self.bytes);
+        disk.min(budget.saturating_sub(self.live_bytes))
+    }
+
+    pub(crate) fn added_to(&self, id: u32) -> Counts {
+        self.added.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Splits the records into those for the frame, and by stream those written directly as SST
+    /// files, because there are many and their stream has a backlog.
     pub(crate) fn split(
         &self,
         book: &Book,
@@ -126,22 +165,26 @@ impl Group {
 }
 
 impl Book {
-    /// Whether a commit fits beside what is in the group.
+    /// Checks whether a commit fits in addition to the group. The shares of the queues in
+    /// `compensated` are not checked, because older records were dropped in exchange.
     pub(crate) fn admit(
         &self,
-        group: &Group,
+        group: &mut Group,
         submission: &Submission,
-        options: &Options,
+        compensated: &[u32],
         now_ms: u64,
     ) -> Result<(), Refusal> {
-        let (appends, mut bytes) = (&submission.appends, 0);
+        let (appends, bytes) = (&submission.appends, submission.bytes());
         let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
+        // A share is always within the budget, so the budget only applies to queues without one.
+        let mut needs_budget = false;
         for (queues, draft) in appends {
-            bytes += draft.counts().bytes;
-            for &Queue { id, is_limited, .. } in queues.queues() {
-                match (is_limited, appends.len()) {
-                    (false, _) if self.queues.contains_key(&id) => {}
-                    // The usual commit has nothing to add up.
+            for &Queue { id, admission, .. } in queues.queues() {
+                let queue = self.queues.get(&id).ok_or(Refusal::Removed { id })?;
+                needs_budget |= queue.pool.is_none();
+                match (admission, appends.len()) {
+                    (Admission::Unlimited, _) => {}
+                    // Most commits have one append, and need no totals.
                     (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
                     _ => *wanted.entry(id).or_default() += draft.counts(),
                 }
@@ -150,7 +193,13 @@ impl Book {
         for (id, wanted) in wanted {
             self.admit_queue(id, wanted, group, now_ms)?;
         }
-        let Some(budget) = options.budget_bytes else {
+        for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
+            let is_exempt = admission == Admission::Unlimited || compensated.contains(&id);
+            if !is_exempt && !self.fits_share(id, bytes, admission == Admission::Transfer, group) {
+                return Err(Refusal::Share { id });
+            }
+        }
+        let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
             return Ok(());
         };
         if bytes > budget {
@@ -162,11 +211,12 @@ impl Book {
         }
     }
 
+    /// Checks the limits that were configured for a queue.
     fn admit_queue(
         &self,
         id: u32,
         wanted: Counts,
-        group: &Group,
+        group: &mut Group,
         now_ms: u64,
     ) -> Result<(), Refusal> {
         let Some(queue) = self.queues.get(&id) else {
@@ -176,28 +226,34 @@ impl Book {
         if *limits == QueueLimits::default() {
             return Ok(());
         }
-        let added = |id| group.added.get(id).copied().unwrap_or_default();
         let beside = self.beside(queue);
-        let mut sum = self.owed(queue) + added(&id) + wanted;
-        if let Some((other, state)) = &beside {
-            sum += self.owed(state) + added(other);
-        }
+        let pending = match &queue.pool {
+            Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
+                self.usage(group).of(pool).pending
+            }
+            _ => {
+                let of = |(id, queue)| self.owed(queue) + group.added_to(id);
+                of((id, queue)) + beside.map(of).unwrap_or_default()
+            }
+        };
         let mut over = Counts::default();
-        for (limit, wanted, sum, over) in [
-            (limits.bytes, wanted.bytes, sum.bytes, &mut over.bytes),
+        for (limit, wanted, pending, over) in [
+            (limits.bytes, wanted.bytes, pending.bytes, &mut over.bytes),
             (
                 limits.records,
                 wanted.records,
-                sum.records,
+                pending.records,
                 &mut over.records,
             ),
-            (limits.items, wanted.items, sum.items, &mut over.items),
+            (limits.items, wanted.items, pending.items, &mut over.items),
         ] {
             let Some(limit) = limit else { continue };
-            if wanted > limit {
-                return Err(Refusal::Final(CommitError::TooLarge { limit }));
-            }
-            *over = sum.saturating_sub(limit);
+            *over = match wanted {
+                wanted if wanted <= limit => (pending + wanted).saturating_sub(limit),
+                // Waiting for an empty queue instead would starve it behind smaller commits.
+                _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
+                _ => return Err(Refusal::Final(CommitError::TooLarge { limit })),
+            };
         }
         if over != Counts::default() {
             return Err(Refusal::Queue { id, over });
@@ -216,7 +272,7 @@ impl Book {
         Ok(())
     }
 
-    /// Gives every record of an admitted commit its place.
+    /// Adds an admitted commit to the group, and assigns its sequence numbers.
     pub(crate) fn enter(&mut self, group: &mut Group, submission: Submission) {
         for (queues, draft) in submission.appends {
             if queues.ids().is_empty() {
@@ -239,6 +295,11 @@ impl Book {
             group.records.push(stored);
             for id in queues.ids() {
                 *group.added.entry(*id).or_default() += counts;
+                if let Some(usage) = &mut group.usage
+                    && let Some(pool) = self.queues.get(id).and_then(|queue| queue.pool.as_ref())
+                {
+                    usage.add(pool, counts);
+                }
             }
             group.bytes += counts.bytes;
             group.live_bytes += counts.bytes;
@@ -253,7 +314,7 @@ impl Book {
         group.replies.push((submission.reply, Committed::Appended));
     }
 
-    /// Shows a group that is on disk to its readers; returns whom to wake.
+    /// Makes a durable group visible to readers, and returns those to wake.
     pub(crate) fn publish(&mut self, group: &Group, options: &Options) -> Vec<Arc<Notify>> {
         for (id, added) in &group.added {
             let Some(queue) = self.queues.get(id) else {
@@ -282,7 +343,7 @@ impl Book {
         queues.map(|queue| queue.wake.clone()).collect()
     }
 
-    /// Puts a record into the tails of its queues; a tail that grows too large is turned off.
+    /// Appends a record to the tails of its queues. A tail that grows too large is disabled.
     fn hand_over(&mut self, stored: &Stored, options: &Options) {
         let Some(stream) = self.streams.get(&stored.place.stream) else {
             return;

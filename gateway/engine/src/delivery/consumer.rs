@@ -22,10 +22,7 @@ use std::{
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::{
-    sync::{OwnedSemaphorePermit, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
@@ -49,6 +46,7 @@ use super::{
 };
 use crate::{
     batch::QueueKey,
+    delivery::permits::RequestPermit,
     graph::ComponentContext,
     ledger::{self, Halted},
 };
@@ -104,7 +102,7 @@ pub(crate) struct Outgoing {
 /// Which way a request goes.
 pub(crate) enum Way {
     /// Ahead, in its turn.
-    Ahead(Option<OwnedSemaphorePermit>),
+    Ahead(RequestPermit),
     /// Beside the lane.
     Beside,
     /// Nowhere: it is stored, and settled with what is known of what was refused.
@@ -194,7 +192,7 @@ impl QueueConsumer {
             order: Order::default(),
         };
         let mut end: Option<Result<End, ReadError>> = None;
-        let mut ready: Option<(Outgoing, Option<OwnedSemaphorePermit>)> = None;
+        let mut ready: Option<(Outgoing, RequestPermit)> = None;
         let mut looked: Option<Instant> = None;
         let is_ordered = self.context.form.is_ordered();
         // When the last request began, and whether the one before was answered at once.
@@ -360,12 +358,7 @@ impl QueueConsumer {
     }
 
     /// Sends a request, or holds it if all of it goes beside the lane.
-    fn set_out(
-        self: &Arc<Self>,
-        outgoing: Outgoing,
-        permit: Option<OwnedSemaphorePermit>,
-        traffic: &mut Traffic,
-    ) {
+    fn set_out(self: &Arc<Self>, outgoing: Outgoing, permit: RequestPermit, traffic: &mut Traffic) {
         let position = outgoing.gathered.first_position();
         for contents in [Some(&outgoing.contents), outgoing.apart.as_ref()] {
             contents
