@@ -19,6 +19,7 @@
 mod active;
 mod arguments;
 mod backend;
+mod backlog_rules;
 mod identity;
 mod meters;
 mod outgoing;
@@ -26,10 +27,11 @@ mod outgoing;
 use std::{sync::Arc, time::Duration};
 
 use backend::Backend;
+use backlog_rules::{APPLIED_RULES, BacklogRules};
 use engine::{
     batch::{
-        Batch, Codec, ConsumeFuture, Consumer, Payload, Prometheus, QueueKey, Refusal, Staged,
-        offload,
+        Batch, Codec, ConsumeFuture, Consumer, Metadata, Payload, Prometheus, QueueKey, Refusal,
+        Staged, offload,
     },
     delivery::{self, Endpoints, Family, Pauses, QueueName, Sender, Settings, admit},
     graph::{self, ComponentContext},
@@ -66,6 +68,8 @@ struct Route {
 struct Endpoint {
     sender: Sender,
     meters: Meters,
+    /// Lists its relabelling rules, for the records that it queues.
+    applied_rules: Metadata,
 }
 
 impl graph::Component for Component {
@@ -79,6 +83,7 @@ impl graph::Component for Component {
         let known = known.map(|(key, endpoint)| delivery::Endpoint {
             key: key.clone(),
             is_named: !endpoint.name.is_empty(),
+            target: endpoint.target(),
         });
         let queues = Endpoints::new(ctx.id(), known.collect())?;
         let pauses = Arc::default();
@@ -154,13 +159,16 @@ impl Endpoint {
                 Version::V1 => Codec::Snappy,
                 Version::V2 => Codec::Identity,
             },
-            context_keys: Vec::new(),
+            context_keys: vec![APPLIED_RULES.to_owned()],
         };
-        let backend = Arc::new(Backend::new(endpoint, meters.clone())?);
+        let rules = BacklogRules::new(&endpoint.write_relabel_configs)?;
+        let applied_rules = rules.applied();
+        let backend = Arc::new(Backend::new(endpoint, rules, meters.clone())?);
         admit(ctx, &*backend)?;
         Ok(Self {
             sender: Sender::of(Family::Prometheus, queue, ctx.clone(), settings, backend),
             meters,
+            applied_rules,
         })
     }
 
@@ -185,10 +193,11 @@ impl Component {
         for (route, made) in self.routes.iter().zip(&made) {
             for endpoint in &route.endpoints {
                 for piece in &made.pieces {
-                    let batch = Batch {
+                    let mut batch = Batch {
                         payload: Payload::Prometheus(piece.clone()),
                         ..batch.clone()
                     };
+                    batch.context.metadata = endpoint.applied_rules.clone();
                     staged.merge(endpoint.sender.consume(batch).await?);
                 }
             }

@@ -1,38 +1,45 @@
-//! Which queues belong to which endpoint of a component, also after endpoints were added, changed or removed.
+//! Maps the endpoints of a component to queues, also after endpoints were added, changed or removed.
 //!
-//! A queue is found by its name, so an endpoint keeps the name that it has: that of the component, where it was the
-//! only one, or one with its own name or URL. Which endpoint has the component's name is noted in the log. What is
-//! owed to one that is gone goes to one that has taken its place, or to one of the others: whatever was taken is
-//! sent to somebody.
+//! Queues are found by name, so an endpoint keeps the name that it has: the component's, if it was
+//! the only endpoint, or one derived from its own name or URL. The backlog of a removed endpoint goes
+//! only to a new endpoint that replaces it, one to one. Without such a successor it stays in the WAL
+//! until the endpoint returns or an operator moves or drops it.
+
+mod history;
 
 use std::{
-    collections::BTreeSet,
+    collections::HashMap,
     sync::{Arc, OnceLock},
 };
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{batch::QueueKey, telemetry::redact};
+use self::history::{History, Listed};
+use crate::telemetry::redact;
 
-/// What the names of the notes begin with. No component's name has such a beginning.
-const NOTE: &str = "endpoint";
-
-/// An endpoint, as far as its queues have to do with it.
+/// An endpoint, as far as its queues are concerned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// What it is known by: its name, or else its URL.
+    /// Its name, or else its URL.
     pub key: String,
-    /// Whether that is a name, which an operator has given it.
+    /// Whether the key is a name from the configuration.
     pub is_named: bool,
+    /// Where its data ends up: the URL, tenant and account. It identifies an endpoint whose key has
+    /// changed. Only a hash of it is stored.
+    pub target: String,
 }
 
 impl Endpoint {
-    /// A key without the secrets of its URL. Those that differ in these alone are still told apart.
+    /// A key with the secrets of its URL redacted. Keys that differ only in those stay distinct.
     pub fn shown(key: &str) -> String {
         match redact::text(key) {
             shown if shown == key => key.to_owned(),
             shown => format!("{shown}~{:06x}", xxh3_64(key.as_bytes()) >> 40),
         }
+    }
+
+    fn fingerprint(&self) -> u64 {
+        xxh3_64(self.target.as_bytes())
     }
 }
 
@@ -41,25 +48,24 @@ impl Endpoint {
 pub struct Endpoints {
     component: Arc<str>,
     endpoints: Vec<Endpoint>,
-    /// Found out when there is a log.
-    owners: OnceLock<Owners>,
+    /// Computed at first use, when the WAL is open.
+    mapping: OnceLock<Mapping>,
 }
 
-/// Whose queues an endpoint has.
-#[derive(Debug, PartialEq, Eq)]
-struct Owners {
-    /// The names of the endpoints' queues.
+#[derive(Debug)]
+struct Mapping {
+    /// The queue name of each endpoint.
     names: Vec<Arc<str>>,
-    /// Who gets what is owed to those that are gone.
-    heir: usize,
+    /// The endpoint that delivers the backlog of a removed one, by that one's queue name.
+    successors: HashMap<String, usize>,
 }
 
 /// The name of a destination's queues.
 #[derive(Clone, Debug)]
 pub enum QueueName {
-    /// This one.
+    /// A fixed name.
     Known(Arc<str>),
-    /// That of an endpoint, by its number.
+    /// The name of the endpoint with this index.
     Endpoint(Arc<Endpoints>, usize),
 }
 
@@ -67,109 +73,166 @@ impl Endpoints {
     /// The endpoints of the component with this name.
     ///
     /// # Errors
-    /// If two of them would have the same queues.
+    /// Fails if two of them would share a queue.
     pub fn new(component: &Arc<str>, endpoints: Vec<Endpoint>) -> Result<Arc<Self>, String> {
-        let keys: Vec<String> = endpoints.iter().map(|one| part(&one.key)).collect();
-        let twice = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
-        if let Some(at) = twice {
+        let keys: Vec<String> = endpoints.iter().map(|one| escape(&one.key)).collect();
+        let duplicate = (1..keys.len()).find(|at| keys[..*at].contains(&keys[*at]));
+        if let Some(at) = duplicate {
             let key = redact::text(&endpoints[at].key);
             return Err(format!(
-                "{key:?} is there twice: give each a name of its own"
+                "{key:?} is there twice: give each endpoint a unique name"
             ));
         }
         Ok(Arc::new(Self {
             component: component.clone(),
             endpoints,
-            owners: OnceLock::new(),
+            mapping: OnceLock::new(),
         }))
     }
 
-    fn owners(&self, log: &wal::Log) -> &Owners {
-        self.owners.get_or_init(|| {
-            let queues = log.queues().into_iter();
-            let present = queues.filter_map(|queue| {
-                let (owner, _) = QueueKey::parse(&queue.name)?;
-                self.is_ours(owner).then(|| owner.to_owned())
-            });
-            let prefix = format!("{NOTE}/{}/", self.component);
-            // The last one who had the component's name has the highest count.
-            let notes = log.tallies().into_iter();
-            let noted = notes.filter(|note| note.name().starts_with(&prefix));
-            let noted = noted.max_by_key(wal::Tally::get);
-            let key = noted.as_ref().map(|note| &note.name()[prefix.len()..]);
-            let owners = self.share_out(&present.collect(), key);
-            let plain = owners.names.iter().position(|name| *name == self.component);
-            if let Some(plain) = plain
-                && let plain = part(&self.endpoints[plain].key)
-                && key != Some(&plain)
-                && let Ok(note) = log.tally(&format!("{prefix}{plain}"))
-            {
-                let latest = noted.as_ref().map_or(0, wal::Tally::get);
-                note.add(latest + 1 - note.get().min(latest));
+    fn mapping(&self, log: &wal::Log) -> &Mapping {
+        self.mapping.get_or_init(|| {
+            let mut history = History::load(log, &self.component);
+            let (names, replaced) = self.assign(&history);
+            let list = names
+                .iter()
+                .zip(&self.endpoints)
+                .map(|(name, endpoint)| Listed {
+                    name: name.to_string(),
+                    fingerprint: endpoint.fingerprint(),
+                });
+            let default = names.iter().position(|name| *name == self.component);
+            let default_key = default.map(|at| escape(&self.endpoints[at].key));
+            history.record(log, list.collect(), &replaced, default_key);
+            let successors = history.successors();
+            let is_orphan = |name: &&String| {
+                !successors.contains_key(*name) && names.iter().all(|other| **other != ***name)
+            };
+            for queue in history.pending.iter().filter(is_orphan) {
+                tracing::warn!(
+                    component = %self.component, queue,
+                    "data is queued for an endpoint that was removed and is not sent; restore the \
+                     endpoint, or use `corten queue move` or `corten queue drop`"
+                );
             }
-            owners
+            Mapping { names, successors }
         })
     }
 
-    /// Gives the endpoints their queues. These names are there already, and this endpoint had the component's.
-    fn share_out(&self, present: &BTreeSet<String>, noted: Option<&str>) -> Owners {
-        let name = |key: &str| format!("{}#{}", self.component, part(key));
-        // A queue that is there keeps its name, also one with a secret in it.
-        let own = |endpoint: &Endpoint| match name(&endpoint.key) {
-            whole if present.contains(&whole) => whole,
+    /// Returns the queue name of each endpoint, and the queue names of the removed endpoints, each
+    /// with the index of the endpoint that replaces it.
+    fn assign(&self, history: &History) -> (Vec<Arc<str>>, Vec<(String, usize)>) {
+        let name = |key: &str| format!("{}#{}", self.component, escape(key));
+        // An existing queue keeps its name, even one that contains a secret.
+        let own_name = |endpoint: &Endpoint| match name(&endpoint.key) {
+            whole if history.present.contains(&whole) => whole,
             _ => name(&Endpoint::shown(&endpoint.key)),
         };
-        let has_own = |endpoint: &Endpoint| present.contains(&own(endpoint));
-        let mut unnamed = (0..self.endpoints.len()).filter(|at| !self.endpoints[*at].is_named);
-        let plain = match noted {
-            Some(key) if self.endpoints.iter().any(|one| part(&one.key) == *key) => {
-                unnamed.find(|at| part(&self.endpoints[*at].key) == *key)
-            }
-            // Who had it is gone, or it was never noted. It goes to who has no other queue.
-            _ if self.endpoints.len() == 1 || present.contains(&*self.component) => {
-                unnamed.find(|at| !has_own(&self.endpoints[*at]))
-            }
-            _ => None,
+        let may_take_default = |endpoint: &Endpoint| {
+            !endpoint.is_named && !history.present.contains(&own_name(endpoint))
         };
-        let names: Vec<Arc<str>> = self
+        let has_default_queue = history.present.contains(&*self.component);
+        let mut endpoints = self.endpoints.iter();
+        let mut default = match &history.default_key {
+            Some(key) => endpoints.position(|one| !one.is_named && escape(&one.key) == *key),
+            None if has_default_queue && history.list.is_none() => {
+                endpoints.position(may_take_default)
+            }
+            None => None,
+        };
+        let mut names: Vec<Arc<str>> = self
             .endpoints
             .iter()
-            .enumerate()
-            .map(|(at, endpoint)| match plain == Some(at) {
-                true => self.component.clone(),
-                false => own(endpoint).into(),
-            })
+            .map(|one| own_name(one).into())
             .collect();
-        let is_new = |name: &Arc<str>| !present.contains(&**name);
-        Owners {
-            heir: names.iter().position(is_new).unwrap_or(0),
-            names,
+        if let Some(at) = default {
+            names[at] = self.component.clone();
         }
+        let mut replaced = self.pair(history, &names);
+        if default.is_none() {
+            let takes_over = |(old, new): &mut (String, usize)| {
+                **old == *self.component && may_take_default(&self.endpoints[*new])
+            };
+            default = replaced
+                .extract_if(.., takes_over)
+                .next()
+                .map(|(_, new)| new);
+        }
+        let is_default_unused = !has_default_queue
+            || history.list.is_none() && !history.pending.contains(&*self.component);
+        if default.is_none()
+            && let [only] = self.endpoints.as_slice()
+            && is_default_unused
+            && may_take_default(only)
+            && history.is_new(&names[0])
+        {
+            default = Some(0);
+        }
+        if let Some(at) = default {
+            names[at] = self.component.clone();
+        }
+        (names, replaced)
     }
 
-    fn is_ours(&self, owner: &str) -> bool {
-        let rest = owner.strip_prefix(&*self.component);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('#'))
+    /// Pairs removed endpoints with new ones: first those with the same target, then in order if
+    /// equally many are left, and otherwise those at the same position.
+    fn pair(&self, history: &History, names: &[Arc<str>]) -> Vec<(String, usize)> {
+        let is_removed = |name: &str| names.iter().all(|other| **other != *name);
+        let mut new: Vec<usize> = (0..names.len())
+            .filter(|at| history.is_new(&names[*at]))
+            .collect();
+        let Some(list) = &history.list else {
+            // An earlier version did not record the list, so only an unambiguous pair is safe.
+            let removed: Vec<_> = history
+                .pending
+                .iter()
+                .filter(|name| is_removed(name))
+                .collect();
+            return match (removed.as_slice(), new.as_slice()) {
+                ([old], [new]) => vec![((*old).clone(), *new)],
+                _ => Vec::new(),
+            };
+        };
+        let (mut pairs, mut unmatched) = (Vec::new(), Vec::new());
+        for (position, old) in list
+            .iter()
+            .enumerate()
+            .filter(|(_, old)| is_removed(&old.name))
+        {
+            let is_same = |at: &usize| self.endpoints[*at].fingerprint() == old.fingerprint;
+            match new.iter().position(is_same) {
+                Some(index) => pairs.push((old.name.clone(), new.remove(index))),
+                None => unmatched.push((old.name.clone(), position)),
+            }
+        }
+        if unmatched.len() == new.len() {
+            pairs.extend(unmatched.into_iter().map(|(name, _)| name).zip(new));
+        } else {
+            pairs.extend(
+                unmatched
+                    .into_iter()
+                    .filter(|(_, position)| new.contains(position)),
+            );
+        }
+        pairs
     }
 }
 
 impl QueueName {
-    /// The name in this log.
+    /// The name in this WAL.
     pub(super) fn get(&self, log: &wal::Log) -> Arc<str> {
         match self {
             Self::Known(name) => name.clone(),
-            Self::Endpoint(endpoints, at) => endpoints.owners(log).names[*at].clone(),
+            Self::Endpoint(endpoints, at) => endpoints.mapping(log).names[*at].clone(),
         }
     }
 
-    /// Whether what is owed under another name is sent here, because whom it was for is gone.
+    /// Whether this destination delivers the backlog of the removed endpoint with that queue name.
     pub(super) fn inherits(&self, log: &wal::Log, owner: &str) -> bool {
         match self {
             Self::Known(_) => false,
             Self::Endpoint(endpoints, at) => {
-                let owners = endpoints.owners(log);
-                let is_gone = owners.names.iter().all(|name| **name != *owner);
-                owners.heir == *at && is_gone && endpoints.is_ours(owner)
+                endpoints.mapping(log).successors.get(owner) == Some(at)
             }
         }
     }
@@ -181,125 +244,111 @@ impl From<Arc<str>> for QueueName {
     }
 }
 
-/// A name or URL as a part of a queue's name, in which a slash has a meaning.
-fn part(key: &str) -> String {
+/// Makes a name or URL usable in a queue name, where a slash is a separator.
+fn escape(key: &str) -> String {
     key.replace('/', "|")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::batch::QueueKey;
 
-    fn endpoints(keys: &[&str]) -> Arc<Endpoints> {
-        let endpoint = |key: &&str| Endpoint {
-            key: (*key).to_owned(),
-            is_named: !key.contains(':'),
+    /// Endpoints written as `KEY` or `KEY>TARGET`. A key with a colon is a URL.
+    fn endpoints(list: &str) -> Vec<QueueName> {
+        let endpoint = |text: &str| {
+            let (key, target) = text.split_once('>').unwrap_or((text, text));
+            Endpoint {
+                key: key.to_owned(),
+                is_named: !key.contains(':'),
+                target: target.to_owned(),
+            }
         };
-        let endpoints = keys.iter().map(endpoint).collect();
-        Endpoints::new(&"a.b.c".into(), endpoints).unwrap()
+        let all = Endpoints::new(&"c".into(), list.split(' ').map(endpoint).collect()).unwrap();
+        let indexes = 0..all.endpoints.len();
+        indexes
+            .map(|at| QueueName::Endpoint(all.clone(), at))
+            .collect()
     }
 
-    #[test]
-    fn a_new_queue_has_no_token_in_its_name_and_an_old_one_is_found() {
-        let endpoints = endpoints(&["http://a?token=one", "http://a?token=two"]);
-        let new = endpoints.share_out(&BTreeSet::new(), None).names;
-        assert_ne!(new[0], new[1]);
-        assert!(
-            new.iter()
-                .all(|name| name.starts_with("a.b.c#http:||a?token=(secret)~")),
-            "{new:?}"
-        );
-        let old = "a.b.c#http:||a?token=two";
-        let names = endpoints.share_out(&[old.to_owned()].into(), None).names;
-        assert_eq!(names, [new[0].clone(), old.into()]);
+    async fn enqueue(log: &wal::Log, owner: &str) {
+        let queue = log.queue(&format!("{owner}/logs/"), wal::QueueLimits::default());
+        let append = wal::Append {
+            queues: (&queue.unwrap()).into(),
+            record: wal::Record {
+                payload: "data".into(),
+                attributes: bytes::Bytes::new(),
+                items: 1,
+                accepted_at: std::time::SystemTime::now(),
+            },
+        };
+        log.commit(vec![append]).await.unwrap();
     }
 
-    #[test]
-    fn an_endpoint_keeps_its_queue_whatever_is_written_beside_it() {
-        let (one, two) = ("http://a", "http://b");
-        for (keys, present, noted, names, heir) in [
-            // At first, and by the names that there were before there were notes.
-            (&[one][..], &[][..], None, &["a.b.c"][..], 0),
-            (
-                &[one, two],
-                &[],
-                None,
-                &["a.b.c#http:||a", "a.b.c#http:||b"],
-                0,
-            ),
-            (
-                &[one, two],
-                &["a.b.c"],
-                None,
-                &["a.b.c", "a.b.c#http:||b"],
-                1,
-            ),
-            (&["x", two], &["a.b.c"], None, &["a.b.c#x", "a.b.c"], 0),
-            // Another one before it, or behind it.
-            (
-                &[two, one],
-                &["a.b.c"],
-                Some(one),
-                &["a.b.c#http:||b", "a.b.c"],
-                0,
-            ),
-            (
-                &[one, two],
-                &["a.b.c"],
-                Some(one),
-                &["a.b.c", "a.b.c#http:||b"],
-                1,
-            ),
-            // A new URL takes over.
-            (&[two], &["a.b.c"], Some(one), &["a.b.c"], 0),
-            // One of two is gone: the other one keeps its queue, and empties that one.
-            (
-                &[two],
-                &["a.b.c", "a.b.c#http:||b"],
-                Some(one),
-                &["a.b.c#http:||b"],
-                0,
-            ),
-        ] {
-            let noted = noted.map(part);
-            let present = present.iter().map(|name| (*name).to_owned()).collect();
-            let owners = endpoints(keys).share_out(&present, noted.as_deref());
-            let names = names.iter().map(|name| Arc::from(*name)).collect();
-            assert_eq!(owners, Owners { names, heir }, "{keys:?} {present:?}");
+    /// Loads the first list, queues one record for each of its endpoints, and loads the others.
+    /// Returns for each endpoint of the last list the positions in the first whose record it gets.
+    async fn route(lists: &[&str]) -> Vec<Vec<usize>> {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+        let first: Vec<_> = endpoints(lists[0])
+            .iter()
+            .map(|one| one.get(&log))
+            .collect();
+        for owner in &first {
+            enqueue(&log, owner).await;
+        }
+        let mut routes = Vec::new();
+        // The last list is loaded twice, as after a restart.
+        for list in lists[1..].iter().chain(lists.last()) {
+            let received = |new: &QueueName| {
+                let gets =
+                    |at: &usize| new.get(&log) == first[*at] || new.inherits(&log, &first[*at]);
+                (0..first.len()).filter(gets).collect()
+            };
+            routes = endpoints(list).iter().map(received).collect();
+        }
+        log.close();
+        routes
+    }
+
+    #[tokio::test]
+    async fn backlogs_go_only_to_their_own_endpoint_or_its_replacement() {
+        let table: [(&[&str], &[&[usize]]); 12] = [
+            (&["a:", "b: a:"], &[&[], &[0]]),
+            (&["a:", "b:"], &[&[0]]),
+            (&["vendor own", "vendor"], &[&[0]]),
+            (&["a: b:", "b:"], &[&[1]]),
+            (&["a: b:", "c: d:"], &[&[0], &[1]]),
+            (&["a: b: c:", "b: d:"], &[&[1], &[]]),
+            (&["a:", "b: a:", "c: d:"], &[&[], &[0]]),
+            (&["a b", "c b", "d b"], &[&[0], &[1]]),
+            (&["a b", "b", "b c"], &[&[1], &[]]),
+            (&["a", "b", "a b", "b"], &[&[]]),
+            // Two tenants of one URL, whose keys change when one is added or removed.
+            (&["u:1>one u:2>two", "u:>two"], &[&[1]]),
+            (&["u:>one", "u:2>two u:1>one"], &[&[], &[0]]),
+        ];
+        for (lists, expected) in table {
+            assert_eq!(route(lists).await, expected, "{lists:?}");
         }
     }
 
-    #[test]
-    fn what_was_for_one_that_is_gone_goes_to_who_took_its_place() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
-        let limits = wal::QueueLimits::default();
-        let names = |endpoints: &Arc<Endpoints>| -> Vec<Arc<str>> {
-            let name = |at| QueueName::Endpoint(endpoints.clone(), at).get(&log);
-            (0..endpoints.endpoints.len()).map(name).collect()
-        };
-        let open = |names: &[Arc<str>]| {
-            for name in names {
-                log.queue(&format!("{name}/logs/"), limits).unwrap();
-            }
-        };
-        let first = endpoints(&["http://a"]);
-        open(&names(&first));
-        let both = endpoints(&["http://b", "http://a"]);
-        assert_eq!(names(&both), ["a.b.c#http:||b", "a.b.c"].map(Arc::from));
-        open(&names(&both));
-        let other = endpoints(&["http://c", "http://a"]);
-        assert_eq!(names(&other), ["a.b.c#http:||c", "a.b.c"].map(Arc::from));
-        let heirs = [0, 1].map(|at| {
-            let name = QueueName::Endpoint(other.clone(), at);
-            name.inherits(&log, "a.b.c#http:||b")
-        });
-        assert_eq!(heirs, [true, false]);
-        // A change of the URL is noted, too.
-        let changed = endpoints(&["http://d"]);
-        names(&changed);
-        let again = endpoints(&["http://a", "http://d"]);
-        assert_eq!(&*names(&again)[1], "a.b.c");
+    #[tokio::test]
+    async fn queues_of_earlier_versions_keep_their_names_and_new_ones_have_no_secrets() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+        let old = ["c", "c#http:||a?token=two"];
+        for owner in old {
+            enqueue(&log, owner).await;
+        }
+        let list = endpoints("named http://a?token=two http://b http://a?token=one");
+        let names: Vec<_> = list.iter().map(|one| one.get(&log).to_string()).collect();
+        assert_eq!(names[..3], ["c#named", old[1], old[0]]);
+        assert!(
+            names[3].starts_with("c#http:||a?token=(secret)~"),
+            "{names:?}"
+        );
+        assert!(QueueKey::parse(&format!("{}/logs/", names[3])).is_some());
         log.close();
     }
 }

@@ -278,9 +278,16 @@ pub fn endpoints<'e>(
         return Err(format!("at {host} is there twice, give each a name"));
     }
     let known = keys.into_iter().zip(&endpoints);
-    let known = known.map(|(key, (endpoint, _))| Endpoint {
+    let known = known.map(|(key, (endpoint, tenant))| Endpoint {
         key,
         is_named: !endpoint.name.is_empty(),
+        target: {
+            let account = endpoint.client().basic_auth.map(|account| account.username);
+            format!(
+                "{} {tenant} {account:?} {:?}",
+                endpoint.url, endpoint.headers
+            )
+        },
     });
     Endpoints::new(component, known.collect())
 }

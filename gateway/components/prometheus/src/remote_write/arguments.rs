@@ -220,6 +220,12 @@ impl Endpoint {
         (self.address(), rest)
     }
 
+    /// Where its data ends up, whatever its name is.
+    pub(super) fn target(&self) -> String {
+        let account = self.client().basic_auth.map(|account| account.username);
+        format!("{} {account:?} {:?}", self.address(), self.headers)
+    }
+
     /// The URL without a user.
     pub(super) fn address(&self) -> String {
         user::split(&self.url).0

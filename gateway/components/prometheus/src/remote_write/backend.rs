@@ -17,6 +17,7 @@ use engine::{
         classify::remote_write::{Answer, Judgement},
     },
     net::{client::Body, tenant::TENANT_HEADER},
+    relabel::Rules,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
@@ -25,6 +26,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     arguments::Endpoint,
+    backlog_rules::{BacklogRules, RELABELLED, relabel},
     identity::Identity,
     meters::{CUSTOM_BUCKETS, Meters, raise},
     outgoing::earliest,
@@ -57,6 +59,7 @@ pub(super) struct Backend {
     retries_429: bool,
     age_max: Option<Duration>,
     identity: Option<Identity>,
+    rules: BacklogRules,
     meters: Meters,
 }
 
@@ -71,6 +74,8 @@ struct Made {
     too_old: u64,
     /// Native histograms that were left out because this version does not know their kind.
     custom_buckets: u64,
+    /// Samples dropped by rules that were added after they were queued.
+    relabelled: u64,
 }
 
 impl Backend {
@@ -78,7 +83,11 @@ impl Backend {
     ///
     /// # Errors
     /// A sentence that names the argument or the file at fault.
-    pub(super) fn new(endpoint: &Endpoint, meters: Meters) -> Result<Self, String> {
+    pub(super) fn new(
+        endpoint: &Endpoint,
+        rules: BacklogRules,
+        meters: Meters,
+    ) -> Result<Self, String> {
         let mut client = endpoint.client();
         // Alloy's default for this component: HTTP/2 keeps all requests on one connection.
         client.enable_http2.get_or_insert(false);
@@ -103,6 +112,7 @@ impl Backend {
             retries_429: endpoint.queue_config.retry_on_http_429,
             age_max: Some(age).filter(|age| !age.is_zero()),
             identity: Identity::of(endpoint)?,
+            rules,
             meters,
         })
     }
@@ -110,7 +120,7 @@ impl Backend {
     async fn attempt(&self, request: Request) -> Verdict {
         let mut version = self.present_version();
         loop {
-            let made = match self.make(version, request.frame.clone()).await {
+            let made = match self.make(version, &request).await {
                 Ok(made) => made,
                 Err(message) => return Verdict::refused("unreadable", message),
             };
@@ -147,10 +157,11 @@ impl Backend {
     }
 
     /// The body of a request.
-    async fn make(&self, version: Version, frame: Frame) -> Result<Made, String> {
+    async fn make(&self, version: Version, request: &Request) -> Result<Made, String> {
+        let (frame, rules) = (request.frame.clone(), self.rules.missing(&request.metadata));
         let since = self.age_max.map(earliest);
         let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
-        let made = offload(bytes, move || make(version, &frame, since)).await;
+        let made = offload(bytes, move || make(version, &frame, since, rules.as_ref())).await;
         let made = made.map_err(|error| error.to_string())?;
         made.map_err(|error| error.to_string())
     }
@@ -241,9 +252,10 @@ impl Backend {
 
     /// The verdict on a request of which something was left out.
     fn with_dropped(&self, verdict: Verdict, made: &Made) -> Verdict {
-        let left_out = made.too_old + made.custom_buckets;
+        let left_out = made.too_old + made.custom_buckets + made.relabelled;
         let reason = match (left_out, made.too_old) {
             (0, _) => return verdict,
+            _ if made.relabelled > 0 => RELABELLED,
             (_, 0) => CUSTOM_BUCKETS,
             _ => "too_old",
         };
@@ -279,15 +291,29 @@ impl Destination for Backend {
         Box::pin(self.attempt(request))
     }
 
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.limit)
+    }
+
     fn ready(&self) -> Result<(), String> {
         self.lacks_url.clone().map_or(Ok(()), Err)
     }
 }
 
 /// Makes the body of a request from what the log holds: the same bytes, if nothing has to be changed.
-fn make(version: Version, frame: &Frame, since: Option<i64>) -> Result<Made, CodecError> {
+fn make(
+    version: Version,
+    frame: &Frame,
+    since: Option<i64>,
+    rules: Option<&Rules>,
+) -> Result<Made, CodecError> {
     let mut plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
     let mut is_as_kept = frame.codec == Codec::Snappy && version == Version::V1;
+    let mut relabelled = 0;
+    if let Some(rules) = rules {
+        (plain, relabelled) = relabel(&plain, rules);
+        is_as_kept = false;
+    }
     let mut written = Written {
         metadata: metadata(&plain).count() as u64,
         ..Written::default()
@@ -330,6 +356,7 @@ fn make(version: Version, frame: &Frame, since: Option<i64>) -> Result<Made, Cod
         latest,
         too_old,
         custom_buckets,
+        relabelled,
     })
 }
 
@@ -381,7 +408,7 @@ mod tests {
             plain_length: plain.len() as u64,
         };
         for (version, histograms, left_out) in [(Version::V1, 1, 1), (Version::V2, 2, 0)] {
-            let made = make(version, &frame, None).unwrap();
+            let made = make(version, &frame, None, None).unwrap();
             let found = (made.written.histograms, made.custom_buckets, made.too_old);
             assert_eq!(found, (histograms, left_out, 0));
             assert_eq!(made.written.samples, 1);

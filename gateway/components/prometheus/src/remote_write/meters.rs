@@ -216,7 +216,7 @@ impl Meters {
             for (reason, items) in &queue.dropped {
                 match reason.as_str() {
                     // The one is counted where it happens, and of the other the endpoint has them.
-                    "too_old" | CUSTOM_BUCKETS | "replayed" => {}
+                    "too_old" | CUSTOM_BUCKETS | super::backlog_rules::RELABELLED | "replayed" => {}
                     ours if ours.starts_with("budget_") => {
                         *given_up.entry(ours).or_default() += items
                     }

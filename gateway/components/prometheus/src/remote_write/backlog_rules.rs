@@ -1,0 +1,137 @@
+//! Applies `write_relabel_config` rules to samples that were queued before the rules existed.
+//!
+//! Rules normally run before the WAL. Each record lists the rules that it has passed, so a backlog
+//! cannot bypass a rule that was added later, or the rules of an endpoint that replaces its own. No
+//! rule runs twice, because rules are not idempotent.
+
+use bytes::Bytes;
+use common::blocks::rule::RuleBlock;
+use engine::{
+    batch::Metadata,
+    relabel::{Rule, Rules, Scratch},
+};
+use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The record metadata that lists the hashes of the applied rules. Records of earlier versions lack
+/// it and are sent unchanged.
+pub(super) const APPLIED_RULES: &str = ":rules";
+
+/// The ledger reason of queued samples that a later rule dropped.
+pub(super) const RELABELLED: &str = "write_relabel";
+
+/// The rules of one endpoint.
+#[derive(Clone, Debug)]
+pub(super) struct BacklogRules {
+    /// Each rule with its hash.
+    rules: Vec<(String, Rule)>,
+    applied: Metadata,
+}
+
+impl BacklogRules {
+    pub(super) fn new(blocks: &[RuleBlock]) -> Result<Self, String> {
+        let compile = |block: &RuleBlock| {
+            let rule = block.compile().map_err(|error| format!("rule: {error}"))?;
+            Ok((hash(block), rule))
+        };
+        let rules: Vec<(String, Rule)> =
+            blocks.iter().map(compile).collect::<Result<_, String>>()?;
+        let hashes: Vec<&str> = rules.iter().map(|(hash, _)| hash.as_str()).collect();
+        let applied = Metadata::new([(APPLIED_RULES.to_owned(), hashes.join(","))]);
+        Ok(Self { rules, applied })
+    }
+
+    /// The metadata of a record that has passed all of these rules.
+    pub(super) fn applied(&self) -> Metadata {
+        self.applied.clone()
+    }
+
+    /// The rules that a record with this metadata has not passed, if there are any.
+    pub(super) fn missing(&self, record: &Metadata) -> Option<Rules> {
+        let applied = record.values(APPLIED_RULES).next()?;
+        let is_missing =
+            |(hash, _): &&(String, Rule)| applied.split(',').all(|other| other != hash);
+        let missing = self.rules.iter().filter(is_missing);
+        let missing: Vec<Rule> = missing.map(|(_, rule)| rule.clone()).collect();
+        (!missing.is_empty()).then(|| Rules::new(missing))
+    }
+}
+
+/// Relabels a write request. Returns it with the number of samples that the rules dropped.
+pub(super) fn relabel(plain: &[u8], rules: &Rules) -> (Bytes, u64) {
+    let (mut set, mut scratch, mut labels) = (LabelSet::new(), Scratch::default(), Vec::new());
+    let (mut writer, mut dropped) = (SeriesWriter::new(), 0);
+    for series in series(plain) {
+        set.clear();
+        labels.clear();
+        for (name, value) in series.labels().iter() {
+            set.push(name, value);
+        }
+        if rules.apply(&mut set, &mut scratch)
+            && set.encode(&mut labels).is_ok()
+            && !labels.is_empty()
+        {
+            writer.copy(&labels, series, Parts::ALL);
+        } else {
+            dropped += series.items();
+        }
+    }
+    for family in metadata(plain) {
+        writer.metadata(&family);
+    }
+    (writer.take().0.into(), dropped)
+}
+
+/// The hash is stored in the WAL, so its input must not change.
+fn hash(rule: &RuleBlock) -> String {
+    let fields = [
+        &format!("{:?}", rule.action),
+        &rule.modulus.to_string(),
+        &rule.regex,
+        &rule.replacement,
+        &rule.separator,
+        &rule.source_labels.join(","),
+        &rule.target_label,
+    ];
+    let text = fields.map(String::as_str).join("\0");
+    format!("{:08x}", xxh3_64(text.as_bytes()) >> 32)
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::relabel::Action;
+
+    use super::*;
+
+    fn keep(regex: &str) -> RuleBlock {
+        RuleBlock {
+            action: Action::Keep,
+            modulus: 0,
+            regex: regex.to_owned(),
+            replacement: "$1".to_owned(),
+            separator: ";".to_owned(),
+            source_labels: vec!["__name__".to_owned()],
+            target_label: String::new(),
+        }
+    }
+
+    #[test]
+    fn backlog_passes_exactly_the_rules_that_it_has_not_passed() {
+        let mut writer = SeriesWriter::new();
+        for name in ["public_up", "internal_revenue"] {
+            let (mut set, mut labels) = (LabelSet::new(), Vec::new());
+            set.push("__name__", name);
+            set.encode(&mut labels).unwrap();
+            writer.sample(&labels, 1.0, 5, None);
+        }
+        let body = writer.take().0;
+        let old = BacklogRules::new(&[keep("matches nothing now")]).unwrap();
+        let new = BacklogRules::new(&[keep("matches nothing now"), keep("public_.*")]).unwrap();
+        assert!(new.missing(&new.applied()).is_none());
+        assert!(new.missing(&Metadata::default()).is_none());
+        let (body, dropped) = relabel(&body, &new.missing(&old.applied()).unwrap());
+        assert_eq!((series(&body).count(), dropped), (1, 1));
+        let none = BacklogRules::new(&[]).unwrap();
+        assert_eq!(relabel(&body, &new.missing(&none.applied()).unwrap()).1, 1);
+    }
+}
