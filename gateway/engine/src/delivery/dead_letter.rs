@@ -1,5 +1,7 @@
-//! A dead letter: what a destination refused for good, with why, as a record of the log and back.
+//! A dead letter: data that a backend rejected permanently, with the reason, stored as a WAL
+//! record.
 
+mod eviction;
 pub(super) mod store;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,46 +12,46 @@ use bytes::Bytes;
 use super::record::{self, Attributes, StoredLetter};
 use crate::batch::{CodecError, Frame, Merging, Metadata, QueueKey, Tenant};
 
-/// Bytes of a backend's words that are kept: enough for a sentence, too few to flood a log.
+/// The length to which a backend's error message is truncated.
 pub(super) const WORDS_BYTES_MAX: usize = 512;
 
-/// What a destination refused for good.
+/// Items of one record that a backend rejected permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Letter {
     /// The signal and the tenant.
     pub key: QueueKey,
-    /// The number of the record that it is of, which no other record of the log ever has.
+    /// The sequence number of the original record, which is unique in the WAL.
     pub origin: u64,
-    /// Its first item in that record.
+    /// The number of its first item in that record.
     pub first: u64,
-    /// Log records, data points or spans in it.
+    /// The number of log records, data points or spans.
     pub items: u64,
-    /// A name for counting: `invalid`, `too_large`, ...
+    /// The reason in the ledger, such as `invalid` or `too_large`.
     pub reason: String,
-    /// The backend's words, in one line.
+    /// The backend's error message, on one line.
     pub words: String,
-    /// When it was refused.
+    /// When it was rejected.
     pub refused_at: SystemTime,
     /// When it was accepted from its client.
     pub accepted_at: SystemTime,
-    /// The request that was refused.
+    /// The rejected items as a request body.
     pub frame: Frame,
-    /// The client's headers that the destination needs.
+    /// The client headers that the destination forwards.
     pub metadata: Metadata,
-    /// How the request may be merged.
+    /// The batch settings of the original record.
     pub merging: Option<Merging>,
 }
 
 impl Letter {
-    /// A name that no other dead letter has.
+    /// A unique ID.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)
     }
 
-    /// The request without compression.
+    /// The uncompressed request body.
     ///
     /// # Errors
-    /// If it cannot be decompressed, which cannot happen to a request that was checked.
+    /// Fails if the body cannot be decompressed.
     pub fn plain(&self) -> Result<Bytes, CodecError> {
         let Frame {
             codec,
@@ -59,8 +61,7 @@ impl Letter {
         codec.decompress(bytes, *plain_length)
     }
 
-    /// The letter as those see it who look after it; with its request, in base64 and without
-    /// compression, if that is wanted.
+    /// The JSON for the API and the CLI. `with_body` adds the uncompressed body in base64.
     pub fn to_json(&self, component: &str, with_body: bool) -> serde_json::Value {
         let time = |time| humantime::format_rfc3339_millis(time).to_string();
         let mut json = serde_json::json!({
@@ -83,7 +84,7 @@ impl Letter {
         json
     }
 
-    /// The letter as a record.
+    /// Encodes the letter as a WAL record.
     pub(super) fn encode(&self) -> wal::Record {
         let mut attributes = Attributes::new(&self.frame, &self.metadata, self.merging);
         attributes.letter = Some(StoredLetter {
@@ -98,17 +99,17 @@ impl Letter {
         self.record(&attributes, self.accepted_at)
     }
 
-    /// The record that it was, to be delivered once more. It is as old as this moment: an age beyond
-    /// which data is dropped is not meant for what an operator has just asked for.
+    /// The record with which the letter is replayed. It is timestamped now, so that a queue's age
+    /// limit does not drop it.
     pub(super) fn revive(&self) -> wal::Record {
         let attributes = Attributes::new(&self.frame, &self.metadata, self.merging);
         self.record(&attributes, SystemTime::now())
     }
 
-    /// Reads a letter back.
+    /// Decodes a WAL record.
     ///
     /// # Errors
-    /// A sentence, if it is none or was written by a newer version.
+    /// Fails if it is not a dead letter, or a newer version wrote it.
     pub(super) fn decode(record: &wal::Record) -> Result<Self, String> {
         let newer = || "dead letter has attributes that this version cannot read".to_owned();
         let attributes = record::attributes(record)?;
@@ -148,7 +149,8 @@ fn milliseconds(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A backend's words as they may be kept and shown: one line, bounded, control characters escaped.
+/// Makes a backend's error message safe to store and log: one line, truncated, with control
+/// characters escaped.
 pub(super) fn words(text: &str) -> String {
     let mut words = String::new();
     for character in text.trim().chars() {
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_comes_back_as_it_was() {
+    fn letter_round_trips() {
         let letter = letter();
         assert_eq!(Letter::decode(&letter.encode()).unwrap(), letter);
         assert_eq!(
@@ -213,18 +215,21 @@ mod tests {
             (stored.frame, stored.merging),
             (letter.frame, letter.merging)
         );
-        assert!(Letter::decode(&revived).is_err(), "it is a letter no more");
+        assert!(
+            Letter::decode(&revived).is_err(),
+            "a replayed record is not a dead letter"
+        );
     }
 
     #[test]
-    fn words_are_one_line_and_bounded() {
+    fn error_messages_are_one_bounded_line() {
         for (text, expected) in [
             (" plain \n", "plain"),
             ("two\nlines\u{1b}[31m", "two\\nlines\\u{1b}[31m"),
             ("", ""),
         ] {
             assert_eq!(words(text), expected);
-            assert_eq!(words(expected), expected, "twice is as once");
+            assert_eq!(words(expected), expected, "escaping is idempotent");
         }
         for filler in ["x", "ä", "\n"] {
             let long = words(&format!(".{}.", filler.repeat(1000)));

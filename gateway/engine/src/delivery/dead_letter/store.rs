@@ -1,78 +1,80 @@
-//! What destinations refused for good, kept in the log until an operator has looked at it.
+//! Stores dead letters in the WAL until they are replayed, removed or evicted.
 //!
-//! Each destination has a queue of its own for its dead letters. It is bounded: at the bound the
-//! oldest go, and are counted. A letter stays until it is put back into the queue of its destination,
-//! removed, or pushed out by newer ones.
+//! Each destination has one bounded queue for them, which its tenants [share
+//! fairly](super::eviction).
 //!
-//! A queue's cursor passes its records in order, so what stands before a letter that is taken out is
-//! written again behind the others. That is cheap enough for what is done by hand.
+//! A queue's cursor passes records in order, so removing a letter rewrites the letters before it at
+//! the end of the queue. That is rare enough to be cheap.
 
 use std::{
     collections::{BTreeSet, HashSet},
     time::Duration,
 };
 
-use super::Letter;
+use super::{
+    Letter,
+    eviction::{self, StoredSize},
+};
 use crate::{
     batch::{QueueKey, QueuePlace, Signal, dead_letters_name, dead_letters_of},
     boxed,
 };
 
-/// Bytes of dead letters that are kept for a destination: some thousands of refused requests, which
-/// is more than anybody looks at, and little beside a queue for an outage.
+/// The size limit of a destination's dead letters: some thousand requests, and little compared with
+/// the backlog of an outage.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Dead letters that are kept for a destination: a list that can still be shown.
+/// The most dead letters of a destination, so that they can still be listed.
 const LETTERS_MAX: u64 = 10_000;
 
-/// Bytes and letters that are moved in one commit.
+/// The bytes and letters that are moved in one commit.
 const STEP_BYTES: usize = 4 << 20;
 const STEP_LETTERS: usize = 1000;
 
-/// How long to wait for a letter before asking whether it still exists.
+/// How long to wait for a letter before checking whether it still exists.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The reason under which letters are counted that an operator removed.
+/// The reason for letters that an operator removed.
 const REMOVED: &str = "removed";
 
-/// Which letters are meant. What is not set is not asked about.
+/// A filter for dead letters. Fields that are not set match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// Those of this destination.
+    /// The destination.
     pub component: Option<String>,
-    /// Those of this signal.
+    /// The signal.
     pub signal: Option<Signal>,
-    /// Those of this tenant; the empty name is no tenant.
+    /// The tenant; the empty string selects data without a tenant.
     pub tenant: Option<String>,
-    /// Those with these names.
+    /// The IDs.
     pub ids: BTreeSet<String>,
 }
 
-/// What was done with letters.
+/// The amount that was replayed or removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
-    /// Letters.
+    /// The number of letters.
     pub letters: u64,
-    /// Items in them.
+    /// The number of items in them.
     pub items: u64,
 }
 
-/// A destination's letters at this moment.
+/// The letters of one destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
     /// The destination.
     pub component: String,
-    /// The letters, by the time at which they were refused.
+    /// The letters, in order of rejection.
     pub letters: Vec<Letter>,
 }
 
-/// The dead letters of a log. Cheap to clone.
+/// The dead letters of a WAL. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
     log: wal::Log,
 }
 
-/// What is to be done with the letters that are meant.
+/// What to do with the selected letters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadLetterAction {
     Replay,
@@ -80,11 +82,11 @@ enum DeadLetterAction {
 }
 
 impl Selection {
-    /// The letter in a record of the right component's queue, if it is meant. One that a newer
-    /// version wrote is left alone.
+    /// Decodes a record of a selected destination if its letter matches. Letters that a newer
+    /// version wrote never do.
     fn meant(&self, entry: &wal::Entry) -> Option<Letter> {
         let letter = Letter::decode(&entry.record)
-            .inspect_err(|reason| tracing::warn!("left a dead letter alone: {reason}"))
+            .inspect_err(|reason| tracing::warn!("skipping a dead letter: {reason}"))
             .ok()?;
         let tenant = letter.key.tenant.as_str();
         let is_meant = self.signal.is_none_or(|signal| signal == letter.key.signal)
@@ -95,15 +97,15 @@ impl Selection {
 }
 
 impl DeadLetters {
-    /// The dead letters in this log.
+    /// Accesses the dead letters in this WAL.
     pub fn new(log: wal::Log) -> Self {
         Self { log }
     }
 
-    /// Keeps letters of a destination.
+    /// Stores letters of a destination.
     ///
     /// # Errors
-    /// If the log does not take them; none is kept then.
+    /// Fails if the WAL does not accept them, in which case none is stored.
     pub(crate) async fn write_dead_letters(
         &self,
         component: &str,
@@ -115,13 +117,76 @@ impl DeadLetters {
             queues: (&queue).into(),
             record: letter.encode(),
         };
-        self.log.commit(letters.iter().map(append).collect()).await
+        let appends: Vec<wal::Append> = letters.iter().map(append).collect();
+        let bytes = appends.iter().map(|append| size(&append.record)).sum();
+        let made = self.make_room(&queue, bytes, appends.len() as u64).await;
+        made.map_err(wal::CommitError::Unavailable)?;
+        self.log.commit(appends).await
     }
 
-    /// The letters that are meant, by destination.
+    /// Evicts letters of the largest tenants if these new ones would fill the queue to seven eighths
+    /// of a limit. It then frees a quarter, because eviction reads the whole queue. The rest is
+    /// headroom for concurrent writers; at the limit itself the WAL drops the oldest letters.
+    async fn make_room(&self, queue: &wal::Queue, bytes: u64, letters: u64) -> Result<(), String> {
+        let stats = queue.stats().map_err(words)?;
+        let excess = |used: u64, limit: u64| {
+            if used > limit / 8 * 7 {
+                used - limit / 4 * 3
+            } else {
+                0
+            }
+        };
+        let wanted = (
+            excess(stats.bytes + bytes, BYTES_MAX),
+            excess(stats.records + letters, LETTERS_MAX),
+        );
+        if wanted == (0, 0) {
+            return Ok(());
+        }
+        let mut reading = Reading::new(queue)?;
+        let mut stored = Vec::new();
+        while let Some(entry) = reading.next().await? {
+            if let Ok(letter) = Letter::decode(&entry.record) {
+                stored.push(StoredSize {
+                    position: entry.position,
+                    tenant: letter.key.tenant,
+                    bytes: size(&entry.record),
+                    rejected_at: letter.refused_at,
+                });
+            }
+        }
+        drop(reading);
+        let evicted = eviction::choose(stored, wanted);
+        let Some(last) = evicted.iter().copied().max() else {
+            return Ok(());
+        };
+        let reason = if wanted.0 > 0 {
+            "budget_bytes"
+        } else {
+            "budget_records"
+        };
+        let (mut reading, target) = (Reading::new(queue)?, queue.unlimited());
+        loop {
+            let (step, mut plan) = (reading.step(last).await?, Plan::default());
+            if step.is_empty() {
+                return Ok(());
+            }
+            for entry in step {
+                if evicted.contains(&entry.position) {
+                    plan.ends.push((entry.position, Some(reason)));
+                } else {
+                    plan.append(&target, entry, None);
+                }
+            }
+            self.carry_out(queue, plan, &mut Moved::default()).await?;
+            reading.settled();
+        }
+    }
+
+    /// Lists the selected letters by destination.
     ///
     /// # Errors
-    /// A sentence, if they cannot be read at the moment.
+    /// Fails if they cannot be read at the moment.
     #[boxed]
     pub async fn list(&self, selection: &Selection) -> Result<Vec<Kept>, String> {
         let mut kept = Vec::new();
@@ -129,7 +194,7 @@ impl DeadLetters {
             let mut reading = Reading::new(&queue)?;
             let (mut letters, mut seen) = (Vec::new(), HashSet::new());
             while let Some(entry) = reading.next().await? {
-                // After a crash a letter may be there twice.
+                // A crash can duplicate a letter.
                 if let Some(letter) = selection.meant(&entry)
                     && seen.insert(letter.id())
                 {
@@ -144,7 +209,7 @@ impl DeadLetters {
         Ok(kept)
     }
 
-    /// How many items each destination refused for good that are kept still.
+    /// The number of dead-lettered items of each destination.
     pub fn items(&self) -> Vec<(String, u64)> {
         let stats = self.log.queues().into_iter();
         let kept = stats.filter(|stats| stats.items > 0);
@@ -152,19 +217,19 @@ impl DeadLetters {
             .collect()
     }
 
-    /// Puts letters back into the queues of their destinations.
+    /// Moves the selected letters back to the queues of their destinations.
     ///
     /// # Errors
-    /// A sentence, if some cannot be put back at the moment; they are dead letters still.
+    /// Fails if some cannot be moved at the moment; those remain dead letters.
     #[boxed]
     pub async fn replay(&self, selection: &Selection) -> Result<Moved, String> {
         self.sweep(selection, DeadLetterAction::Replay).await
     }
 
-    /// Removes letters.
+    /// Removes the selected letters.
     ///
     /// # Errors
-    /// A sentence, if some cannot be removed at the moment.
+    /// Fails if some cannot be removed at the moment.
     #[boxed]
     pub async fn remove(&self, selection: &Selection) -> Result<Moved, String> {
         self.sweep(selection, DeadLetterAction::Remove).await
@@ -216,7 +281,7 @@ impl DeadLetters {
         let committed = self.log.commit(plan.appends).await;
         committed.map_err(|error| {
             let Moved { letters, .. } = moved;
-            format!("{error}; {letters} dead letters were moved, the others are where they were")
+            format!("{error}; {letters} dead letters were moved, and the others are unchanged")
         })?;
         for (position, reason) in plan.ends {
             let outcome = match reason {
@@ -230,7 +295,7 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// The queues for dead letters that may hold what is meant.
+    /// The dead letter queues of the selected destinations.
     fn queues(&self, selection: &Selection) -> Vec<(String, wal::Queue)> {
         let stats = self.log.queues().into_iter();
         let queue = |stats: wal::QueueStats| {
@@ -245,7 +310,7 @@ impl DeadLetters {
         stats.filter_map(queue).collect()
     }
 
-    /// The queue for a destination's letters.
+    /// Opens a destination's dead letter queue.
     async fn queue(&self, component: &str) -> Result<wal::Queue, wal::Error> {
         let limits = wal::QueueLimits {
             bytes: Some(BYTES_MAX),
@@ -256,7 +321,7 @@ impl DeadLetters {
         self.open(dead_letters_name(component), limits).await
     }
 
-    /// The queue from which a letter came.
+    /// Opens the queue that a letter came from.
     async fn target(&self, component: &str, key: &QueueKey) -> Result<wal::Queue, String> {
         let name = key.queue_name(component, QueuePlace::First);
         if let Some(queue) = self.log.find_queue(&name) {
@@ -268,13 +333,17 @@ impl DeadLetters {
 
     async fn open(&self, name: String, limits: wal::QueueLimits) -> Result<wal::Queue, wal::Error> {
         let log = self.log.clone();
-        // A new queue is a synced write.
+        // Creating a queue blocks for an fsync.
         let opened = tokio::task::spawn_blocking(move || log.queue(&name, limits)).await;
         opened.unwrap_or(Err(wal::Error::Closed))
     }
 }
 
-/// Where the last letter stands that is meant.
+fn size(record: &wal::Record) -> u64 {
+    (record.payload.len() + record.attributes.len()) as u64
+}
+
+/// The position of the last selected letter.
 async fn last_meant(
     queue: &wal::Queue,
     selection: &Selection,
@@ -289,17 +358,17 @@ async fn last_meant(
     Ok(last)
 }
 
-/// What is to be written and settled in one step.
+/// The records to append and to acknowledge in one step.
 #[derive(Default)]
 struct Plan {
     appends: Vec<wal::Append>,
-    /// Records that end here, and why, if they were not put elsewhere.
+    /// The records to acknowledge, each with a reason if it is dropped and not moved.
     ends: Vec<(wal::Position, Option<&'static str>)>,
     moved: Moved,
 }
 
 impl Plan {
-    /// Puts a record into a queue, as it is or as another.
+    /// Moves an entry to a queue, optionally as another record.
     fn append(&mut self, queue: &wal::Queue, entry: wal::Entry, other: Option<wal::Record>) {
         self.ends.push((entry.position, None));
         self.appends.push(wal::Append {
@@ -309,12 +378,12 @@ impl Plan {
     }
 }
 
-/// Reads what a queue holds at this moment.
+/// Reads the records that a queue holds when the reading starts.
 struct Reading {
     reader: wal::Reader,
-    /// Records that are still to come.
+    /// Records that are not read yet.
     left: u64,
-    /// Records that came and are not settled.
+    /// Records that are read and not acknowledged.
     open: u64,
 }
 
@@ -329,7 +398,7 @@ impl Reading {
         })
     }
 
-    /// The next record, none at the end.
+    /// The next record, or `None` at the end.
     async fn next(&mut self) -> Result<Option<wal::Entry>, String> {
         while self.left > 0 {
             if let Ok(entry) = tokio::time::timeout(READ_WAIT, self.reader.next()).await {
@@ -337,14 +406,14 @@ impl Reading {
                 self.open += 1;
                 return entry.map(Some).map_err(words);
             }
-            // What was pushed out meanwhile does not come.
+            // Records may have been evicted in the meantime.
             let owed = self.reader.queue().stats().map_err(words)?.records;
             self.left = self.left.min(owed.saturating_sub(self.open));
         }
         Ok(None)
     }
 
-    /// As many records as are moved at once, up to this one; none when it was passed.
+    /// The records of one commit, up to `last`; empty once that has been read.
     async fn step(&mut self, last: wal::Position) -> Result<Vec<wal::Entry>, String> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while entries.len() < STEP_LETTERS && bytes < STEP_BYTES {
@@ -360,17 +429,17 @@ impl Reading {
         Ok(entries)
     }
 
-    /// All that came is settled.
+    /// Notes that all records read so far are acknowledged.
     fn settled(&mut self) {
         self.open = 0;
     }
 }
 
-/// Why letters cannot be read now.
+/// The error message for a failed read.
 fn words(error: wal::Error) -> String {
     match error {
         wal::Error::ReaderTaken { .. } => {
-            "somebody else works on these dead letters; try again in a moment".to_owned()
+            "another operation is using these dead letters; try again in a moment".to_owned()
         }
         error => error.to_string(),
     }
@@ -407,7 +476,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn at_the_bound_the_oldest_letters_go_and_are_counted() {
+    async fn oldest_letters_are_evicted_and_counted() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let letters = DeadLetters::new(log.clone());
@@ -424,7 +493,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_letter_that_was_buried_twice_is_replayed_once() {
+    async fn one_tenant_does_not_evict_the_letters_of_another() {
+        for (bytes, count) in [(4, LETTERS_MAX + 500), (1 << 20, 80)] {
+            let directory = tempfile::tempdir().unwrap();
+            let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+            let letters = DeadLetters::new(log.clone());
+            let mut quiet = letter(0);
+            quiet.key.tenant = Tenant::new("quiet").unwrap();
+            letters.write_dead_letters("x", &[quiet]).await.unwrap();
+            let body = bytes::Bytes::from(vec![0; bytes]);
+            let mut noisy: Vec<_> = (1..=count).map(letter).collect();
+            noisy
+                .iter_mut()
+                .for_each(|letter| letter.frame.bytes = body.clone());
+            for some in noisy.chunks(count as usize / 20) {
+                letters.write_dead_letters("x", some).await.unwrap();
+            }
+            let kept = letters
+                .list(&Selection::default())
+                .await
+                .unwrap()
+                .remove(0)
+                .letters;
+            let origins: BTreeSet<u64> = kept.iter().map(|letter| letter.origin).collect();
+            assert!(origins.contains(&0) && origins.contains(&count) && !origins.contains(&1));
+            log.close();
+        }
+    }
+
+    #[tokio::test]
+    async fn duplicate_letter_is_replayed_once() {
         let folder = tempfile::tempdir().unwrap();
         let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
         let letters = DeadLetters::new(log.clone());
