@@ -292,7 +292,6 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
                  max_segment_age = \"1h\"\n\t}}\n}}\n"
             ),
             &[
-                "5 warning drain_timeout has no effect: what is not sent",
                 "9 warning enabled has no effect: lines are always on disk",
                 "10 warning max_segment_age has no effect: what is not sent stays",
             ][..],

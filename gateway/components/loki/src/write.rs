@@ -45,6 +45,7 @@ pub struct Component {
     ctx: ComponentContext,
     external_labels: Vec<(String, String)>,
     max_streams: usize,
+    drain_timeout: Option<std::time::Duration>,
     ends: Vec<End>,
 }
 
@@ -86,6 +87,7 @@ impl graph::Component for Component {
         }
         Ok(Self {
             ctx,
+            drain_timeout: arguments.drain_timeout(),
             external_labels: arguments.external_labels.into_iter().collect(),
             max_streams: usize::try_from(arguments.max_streams).unwrap_or(usize::MAX),
             ends,
@@ -103,6 +105,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let shutdown = self.ctx.services().shutdown();
+        shutdown.set_timeout(self.ctx.id(), self.drain_timeout);
         let runs = self.ends.iter().map(|end| end.sender.run(stop.clone()));
         match self.ends.is_empty() {
             true => stop.cancelled().await,

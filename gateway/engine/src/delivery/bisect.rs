@@ -6,3 +6,4 @@ pub(super) mod progress;
 pub(super) mod queue;
 pub(super) mod rate_limiter;
 pub(super) mod recently_rejected;
+pub(super) mod sub_request;

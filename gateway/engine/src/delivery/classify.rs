@@ -1,10 +1,10 @@
-//! What a backend's answer means for the data: the tables of OTLP, and where we leave them.
+//! Classifies the responses of OTLP backends, following the specification except as described here.
 //!
-//! OTLP allows a client to drop what is answered with 500, 408, `UNKNOWN` or `INTERNAL`. A gateway
-//! has acknowledged that data, and such answers are mostly a backend's own passing trouble, so they
-//! are retried with the usual back-off, until it is proved that the backend takes everything else. Answers
-//! about us rather than about the data (credentials, path, method, encoding) pause the destination. Only what
-//! names the data as bad is refused; what that says of the other items of the request is in [`refusals`].
+//! OTLP lets a client drop data on 500, 408, `UNKNOWN` or `INTERNAL`. A gateway has acknowledged
+//! that data, and such errors are usually transient, so they are retried until the backend is seen
+//! to accept other data. Errors about the client (credentials, path, method, encoding) pause the
+//! destination. Only errors about the data are rejections; [`refusals`] tells what happened to the
+//! other items of the request.
 
 pub mod refusals;
 pub mod remote_write;
@@ -18,14 +18,14 @@ use tonic::Code;
 use super::{Refused, Verdict, dead_letter::words};
 use refusals::{Fault, Known, Rest, look_up};
 
-/// The longest that a backend can send us away for. Whoever says a year means "not now".
+/// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-/// Bytes of an answer in which items are looked for that it names: Loki names each line that it refuses.
+/// How much of a response is searched for rejected items. Loki names each line that it rejects.
 const SAID_BYTES_MAX: usize = 64 << 10;
 
-/// Texts with which gRPC servers in Go, C++, Java, .NET and Rust, and HTTP servers in Go, say that
-/// the message was too long, under a code or status that also means other things.
+/// Phrases with which gRPC servers in Go, C++, Java, .NET and Rust, and HTTP servers in Go, report
+/// an oversized message under a status that has other meanings too.
 const TOO_LARGE_WORDS: [&str; 6] = [
     "larger than",
     "length too large",
@@ -35,47 +35,47 @@ const TOO_LARGE_WORDS: [&str; 6] = [
     "message too large",
 ];
 
-/// Bytes in which a page says that it is one.
+/// How much of a body is searched for an HTML tag.
 const PAGE_BYTES: usize = 4096;
 
-/// Words with which Tempo and Mimir say that a request is above what their rate limits ever let through at
-/// once. They ask to come back with it all the same.
+/// Phrases with which Tempo and Mimir report a request that exceeds the burst of their rate limit.
+/// They ask for a retry, which cannot succeed.
 const ABOVE_BURST_WORDS: [&str; 2] = ["exceeds ingestion limit", "ingestion burst size limit"];
 
-/// Words with which they say that the limit is zero: whoever sets other limits for a tenant and forgets this one has
-/// that, and nothing is small enough for it. It is waited for.
+/// Phrases for a burst of zero, which results from an incomplete tenant override. No request is
+/// small enough, so it is retried until the limit is fixed.
 const NO_BURST_WORDS: [&str; 2] = ["burst: 0 bytes", "burst size limit, set to 0,"];
 
-/// Words with which Loki says that a stream gets more than it may. It has stored what it could of that, and all
-/// other streams.
+/// Loki's phrase for a stream over its rate limit. Loki has stored part of that stream and all
+/// others.
 const STREAM_RATE_WORDS: &str = "Per stream rate limit exceeded";
 
-/// The status with which Loki says that it threw lines away because an operator has blocked them, where nobody has
-/// set another one.
+/// Loki's default status for lines that it discards because an operator has blocked ingestion.
 const BLOCKED: u16 = 260;
 
-/// Its words for that, under any status.
+/// The phrase for blocked ingestion, under any status.
 const BLOCKED_WORDS: &str = "ingestion blocked for user";
 
-/// What stands in them where only some streams are blocked.
+/// Part of that message if only some streams are blocked.
 const BLOCKED_POLICY_WORDS: &str = "(policy: ";
 
-/// Words with which Tempo up to version 2 says that it holds as many unfinished traces as it may: a matter
-/// of seconds, under a code that is final by OTLP.
+/// The phrase with which Tempo up to version 2 reports its limit of live traces. That passes within
+/// seconds, although OTLP defines the code as permanent.
 const LIVE_TRACES_WORDS: &str = "LIVE_TRACES_EXCEEDED";
 
-/// Words with which Grafana's backends say that a request names no tenant. Tempo has them under a code
-/// that asks to come back.
+/// The phrase with which Grafana's backends report a missing tenant. Tempo uses a retryable code
+/// for it.
 const NO_TENANT_WORDS: &str = "no org id";
 
-/// Words with which servers in Go say, as a bad request, that they expect TLS. Others say so on a page.
+/// The body of the 400 with which Go servers reject plain HTTP on a TLS port. Other servers return
+/// an HTML page.
 const NO_TLS_WORDS: &[u8] = b"Client sent an HTTP request to an HTTPS server";
 
-/// The status with which Mimir says that a request was given up on its way: by a proxy that waited no longer, or
-/// because one of its parts ended.
+/// Mimir's status for a request that was cancelled, by a proxy's timeout or by a component that
+/// shut down.
 const CANCELED: u16 = 499;
 
-/// The verdict on a gRPC call's status or, if it went well, on its answer's message.
+/// Classifies the error status or the response message of a gRPC call.
 pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> Verdict {
     let status = match result {
         Ok(message) => return success(PartialSuccess::decode(message).unwrap_or_default()),
@@ -97,8 +97,8 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> Verdict {
             Verdict::Retry { after, message }
         }
         Code::ResourceExhausted if is_limit(&known) => refused("refused", message, said, known),
-        // RESOURCE_EXHAUSTED without RetryInfo is final by OTLP, but Tempo has a switch that leaves
-        // RetryInfo out of what is nothing but a rate limit.
+        // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
+        // configured to omit RetryInfo from rate limit errors.
         Code::OutOfRange | Code::Unavailable | Code::ResourceExhausted => {
             Verdict::Retry { after, message }
         }
@@ -116,8 +116,14 @@ pub fn grpc(signal: Signal, result: Result<&[u8], &tonic::Status>) -> Verdict {
     }
 }
 
-/// Whether a backend that asks to come back does so because of a limit for whatever comes of some series or
-/// streams: it has stored the others, and says the same as long as the limit is exceeded.
+/// Whether a message built here reports 503 or `UNAVAILABLE`, which is also what a proxy returns
+/// when a request crashes the backend.
+pub(super) fn is_unavailable(message: &str) -> bool {
+    message.starts_with("HTTP status 503") || message.starts_with("gRPC status Unavailable")
+}
+
+/// Whether a retryable status reports a series or stream limit. The backend has stored the other
+/// items, and repeats the error while the limit is exceeded.
 fn is_limit(known: &Known) -> bool {
     known.rest == Rest::Stored && known.fault == Fault::Origin
 }
@@ -132,7 +138,7 @@ fn refused(reason: &'static str, message: String, said: &str, known: Known) -> V
     Verdict::Refused(refused.known(known))
 }
 
-/// The verdict on the answer to an OTLP request over HTTP.
+/// Classifies the response to an OTLP/HTTP request.
 pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Verdict {
     if status.is_success() && status.as_u16() != BLOCKED {
         return http_success(signal, headers, body);
@@ -151,7 +157,7 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
             refused("blocked_ingestion", message, &said, known)
         }
         _ if is_blocked => Verdict::Dropped {
-            // All of them.
+            // All items.
             items: u64::MAX,
             reason: "blocked_ingestion",
             message,
@@ -167,7 +173,8 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
         502 | 504 | CANCELED => Verdict::Unanswered { after, message },
         500 if known.is_rollback() => refused("refused", message, &said, known),
         500 | 506..=599 => Verdict::Failed { after, message },
-        // A redirect would carry data and credentials to a place that nobody configured.
+        // Following a redirect would send data and credentials to an address that is not
+        // configured.
         300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
             Verdict::Pause { message }
         }
@@ -177,15 +184,15 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
     }
 }
 
-/// Whether a refusal comes from a server or proxy that has not looked at the data: it wants TLS, a certificate or
-/// another host.
+/// Whether an error comes from a server or proxy that has not read the data, because it requires
+/// TLS, a client certificate or another host name.
 fn is_stranger(headers: &HeaderMap, body: &[u8]) -> bool {
     is_page(headers, body) || body.starts_with(NO_TLS_WORDS)
 }
 
 fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> Verdict {
     if is_page(headers, body) {
-        let message = "the endpoint answered with a web page, so it is no OTLP server".to_owned();
+        let message = "the endpoint responded with a web page; it is not an OTLP server".to_owned();
         return Verdict::Pause { message };
     }
     let partial = match content_type(headers) {
@@ -196,8 +203,8 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> Verdict {
     success(partial.unwrap_or_default())
 }
 
-/// Whether a success is a page for people: a login or a portal, which answers 200 to everything and keeps
-/// nothing. The type alone says nothing, for web frameworks give it to every answer.
+/// Whether a response is a web page, such as a login page that returns 200 for every request. The
+/// content type alone is no evidence, because web frameworks set it by default.
 fn is_page(headers: &HeaderMap, body: &[u8]) -> bool {
     let start = &body[..body.len().min(PAGE_BYTES)].to_ascii_lowercase();
     let has = |tag: &[u8]| start.windows(tag.len()).any(|found| found == tag);
@@ -210,14 +217,15 @@ fn success(partial: PartialSuccess) -> Verdict {
         Ok(rejected) if rejected > 0 => Verdict::Partial { rejected, message },
         _ => {
             if !message.is_empty() {
-                tracing::warn!("backend took everything, with a warning: {message}");
+                tracing::warn!("backend accepted all data with a warning: {message}");
             }
             Verdict::Delivered
         }
     }
 }
 
-/// What an HTTP answer says in its body: a `Status`, or text. Loki gives a `Status` no type of its own.
+/// The error message in an HTTP body, which is a `Status` or text. Loki sends a `Status` as
+/// `application/octet-stream`.
 fn http_words(headers: &HeaderMap, body: &[u8]) -> String {
     let said = match content_type(headers) {
         "application/x-protobuf" | "application/octet-stream" => status::Status::decode(body).ok(),
@@ -245,8 +253,8 @@ fn is_above_burst(words: &str) -> bool {
     ABOVE_BURST_WORDS.iter().any(has) && !NO_BURST_WORDS.iter().any(has)
 }
 
-/// Whether Loki says that a request has more bytes than its tenant may send in a second. It is not said what may come
-/// at once, and with less it comes through sooner.
+/// Whether Loki reports a request that is larger than the tenant's limit per second. Loki does not
+/// report the burst, and a smaller request succeeds sooner.
 fn is_above_rate(words: &str) -> bool {
     let number = |before: &str| -> Option<u64> {
         let (_, after) = words.split_once(before)?;
@@ -263,7 +271,7 @@ fn is_size(words: &str) -> bool {
     TOO_LARGE_WORDS.iter().any(|text| words.contains(text))
 }
 
-/// `Retry-After`: seconds or a date, brought into [0, 1 h]. What is neither is as if it were absent.
+/// Parses `Retry-After` as seconds or a date, clamped to [0, 1 h]. Other values are ignored.
 fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let value = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
     let digits = value.strip_prefix(['-', '+']).unwrap_or(value);
@@ -305,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn every_grpc_code_has_its_verdict() {
+    fn classifies_every_grpc_code() {
         for (code, text, verdict) in [
             (Code::Cancelled, "", "unanswered"),
             (Code::Unknown, "", "failed"),
@@ -353,7 +361,7 @@ mod tests {
                 "Error, decoded message length too large: found 9",
                 "too large",
             ),
-            // The size of something else than the message.
+            // The size of something other than the message.
             (
                 Code::InvalidArgument,
                 "attribute larger than 2048",
@@ -369,9 +377,9 @@ mod tests {
         }
     }
 
-    /// Tempo's own words, as its distributor and the ingesters of older versions write them.
+    /// The messages of Tempo's distributor, and of the ingesters of older versions.
     #[test]
-    fn tempos_answers_have_their_verdicts() {
+    fn classifies_tempo_errors() {
         const RATE: &str = "RATE_LIMITED: ingestion rate limit (local: 15000000 bytes/s, global: 0 \
                             bytes/s, burst: 20000000 bytes) exceeded while adding 42 bytes for user a. \
                             consider increasing the limit or reducing ingestion rate.";
@@ -409,7 +417,7 @@ mod tests {
                 400,
                 "invalid",
             ),
-            // Without the header X-Scope-OrgID where there are tenants.
+            // A multi-tenant Tempo without the X-Scope-OrgID header.
             (Code::Unavailable, "no org id", None, 503, "pause"),
         ] {
             let mut said = status::Status::new(code as i32, text);
@@ -423,7 +431,7 @@ mod tests {
             if let Verdict::Retry { after, .. } = found {
                 assert_eq!(after, delay, "{text}");
             }
-            // Tempo's HTTP server knows no status for it but 500.
+            // Tempo's HTTP server maps this code to 500.
             let over_http = if text == LARGE { "failed" } else { verdict };
             let found = on(http_status, "application/x-protobuf", details);
             assert_eq!(name(&found), over_http, "{text}");
@@ -444,7 +452,7 @@ mod tests {
         }
     }
 
-    /// The verdict on an answer about traces.
+    /// Classifies an HTTP response to a traces request.
     fn on(status: u16, content_type: &str, body: impl AsRef<[u8]>) -> Verdict {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
@@ -457,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_lokis_rate_is_cut() {
+    fn request_above_loki_rate_limit_is_split() {
         for (lines, bytes, expected) in [
             (201, 380_007, "too large"),
             (1, 380_007, "retry"),
@@ -473,9 +481,9 @@ mod tests {
         }
     }
 
-    /// Loki says that with a success of its own unless its operator has chosen another status.
+    /// Loki reports this with a 2xx status by default.
     #[test]
-    fn what_loki_has_blocked_is_none_that_it_has() {
+    fn blocked_ingestion_is_not_delivered() {
         const ALL: &str =
             "ingestion blocked for user 'a' until '2030-01-01T00:00:00Z' with status code";
         const SOME: &str = "ingestion blocked for user 'a' (policy: 'b') until '2030-01-01T00:00:00Z' with \
@@ -499,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn every_http_status_has_its_verdict() {
+    fn classifies_every_http_status() {
         let mut table = vec![
             (200, "delivered"),
             (202, "delivered"),
@@ -552,9 +560,8 @@ mod tests {
         }
     }
 
-    /// None of these has looked at the data.
     #[test]
-    fn a_refusal_by_who_is_no_backend_says_nothing_of_the_data() {
+    fn proxy_errors_pause_instead_of_rejecting_data() {
         const PAGE: &str =
             "<html>\r\n<head><title>400 The plain HTTP request was sent to HTTPS port</title>";
         const GO: &str = "Client sent an HTTP request to an HTTPS server.\n";
@@ -606,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backends_words_are_kept_within_bounds() {
+    fn error_messages_are_truncated_and_escaped() {
         let Verdict::Refused(Refused { message, .. }) = on(
             400,
             "text/plain",
@@ -620,7 +627,7 @@ mod tests {
         );
         assert!(message.len() < WORDS_BYTES_MAX + 50 && !message.contains('\x1b'));
         let status = status::Status::new(3, "bad span").encode();
-        // As Loki gives it.
+        // Loki's content type.
         let Verdict::Refused(Refused { message, .. }) =
             on(400, "application/octet-stream", &status)
         else {

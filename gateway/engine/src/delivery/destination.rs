@@ -1,4 +1,4 @@
-//! What an exporter has to know: how to make one attempt, and what the answer means.
+//! The interface of an exporter: one attempt to send a request, and the meaning of the response.
 
 use std::{
     future::Future,
@@ -14,36 +14,41 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// An attempt under way.
+/// An attempt in progress.
 pub type SendFuture<'a> = Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
 
 /// A backend.
 pub trait Destination: Send + Sync + 'static {
-    /// Makes one attempt to deliver the request. Never retries: when, how often and in what pieces
-    /// is decided by the sender.
+    /// Makes one attempt to deliver the request. The sender decides about retries and splitting.
     fn send(&self, request: Request) -> SendFuture<'_>;
 
-    /// Looks whether all is there with which it sends. Before that nothing is sent, and everything waits.
+    /// Checks that everything needed for sending is available. Until then, data stays queued.
     ///
     /// # Errors
-    /// What is missing.
+    /// Returns what is missing.
     fn ready(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// Whether it sends a body in parts, so that they need not be joined: see [`Request::preceding`].
+    /// Whether it can send a body in parts, which saves a copy. See [`Request::preceding`].
     fn takes_parts(&self) -> bool {
         false
     }
 
-    /// Hears of items of a tenant that will never arrive, with about how many bytes they have.
+    /// The timeout of an attempt. With one, the bytes in flight adapt to the link's throughput.
+    fn timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Reports items of a tenant that will not be delivered, with their approximate size.
     fn lost(&self, _tenant: &Tenant, _reason: &str, _items: u64, _bytes: u64) {}
 }
 
-/// Whether senders to this destination may stand there: what works is not given up for what does not.
+/// Checks that a destination may replace the component's current one. A healthy component is not
+/// replaced by one that is not ready.
 ///
 /// # Errors
-/// What it lacks.
+/// Returns what the destination is missing.
 pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(), String> {
     match ctx.works() {
         true => destination.ready(),
@@ -51,35 +56,34 @@ pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(
     }
 }
 
-/// A request, ready for the wire.
+/// A request that is ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// What is in it.
+    /// The signal of its data.
     pub signal: Signal,
-    /// The body in the codec that the destination asked for.
+    /// The body, in the destination's codec.
     pub frame: Frame,
-    /// Parts of the body that come before the frame's bytes; only for a destination that takes parts.
+    /// Parts of the body that precede the frame's bytes. Empty unless [`Destination::takes_parts`].
     pub preceding: Vec<Bytes>,
-    /// Log records, data points or spans in it.
+    /// The number of log records, data points or spans.
     pub items: u64,
-    /// Whose data it is.
+    /// The tenant of its data.
     pub tenant: Tenant,
-    /// The client's headers that the destination asked for.
+    /// The client headers that the destination forwards.
     pub metadata: Metadata,
-    /// When the first of it was accepted.
+    /// When its first record was accepted.
     pub accepted_at: SystemTime,
-    /// Whether the backend may have some of it already: an attempt before was not answered, or ended
-    /// with the process. What it then refuses as out of order or as a duplicate is no loss.
+    /// Whether an earlier attempt with an unknown outcome may have stored some of it.
     pub again: bool,
-    /// How often in a row it came back before.
+    /// The number of consecutive failed attempts before this one.
     pub attempt: u32,
 }
 
 impl Request {
-    /// Which of OTLP's messages it is.
+    /// The OTLP signal of the request.
     ///
     /// # Errors
-    /// What becomes of a request for which OTLP has none.
+    /// Returns a rejection if OTLP does not support the signal.
     pub fn otlp(&self) -> Result<protos::Signal, Verdict> {
         self.signal.otlp().ok_or_else(|| {
             let message = format!("OTLP has no message for {}", self.signal);
@@ -88,96 +92,95 @@ impl Request {
     }
 }
 
-/// What a backend's answer means for the data.
+/// The meaning of a backend's response for the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The backend has it.
+    /// The backend stored it.
     Delivered,
-    /// The backend has it, but for some items that it refuses for good.
+    /// The backend stored it, except for some items that it rejected permanently.
     Partial {
-        /// How many it refused.
+        /// The number of rejected items.
         rejected: u64,
-        /// Its words.
+        /// The backend's error message.
         message: String,
     },
-    /// The backend has it, but for some items that nobody wants it to have any more.
+    /// The backend stored it, except for items that a configured rule drops.
     Dropped {
-        /// How many these are.
+        /// The number of dropped items.
         items: u64,
-        /// A name for counting: `too_old`, ...
+        /// The reason in the ledger, such as `too_old`.
         reason: &'static str,
-        /// Why, in words for the log; empty where it needs none.
+        /// A message to log; empty if none is needed.
         message: String,
     },
-    /// Not now: nothing of it was taken.
+    /// A retryable failure. Nothing was stored.
     Retry {
-        /// When the backend wants to hear of it again, if it said so.
+        /// The delay that the backend requested.
         after: Option<Duration>,
-        /// Its words.
+        /// The error message.
         message: String,
     },
-    /// Not now, as far as some streams are concerned that get more than they may: the backend has the others, and
-    /// what else there is for it does not wait.
+    /// Some streams exceed their rate limit. The backend stored the others, and other requests need
+    /// not wait.
     Throttled {
-        /// When the backend wants to hear of it again, if it said so.
+        /// The delay that the backend requested.
         after: Option<Duration>,
-        /// Its words.
+        /// The backend's error message.
         message: String,
     },
-    /// Nobody knows whether it was taken: there was no answer, or one that leaves it open. It is sent again.
+    /// There was no response, or one that leaves open whether the data was stored. It is retried.
     Unanswered {
-        /// When the backend wants to hear of it again, if it said so.
+        /// The delay that the backend requested.
         after: Option<Duration>,
-        /// What happened.
+        /// The error message.
         message: String,
     },
-    /// It failed over this, and a client of the protocol may give it up: `INTERNAL`, `UNKNOWN`, 500.
-    /// Mostly that is a passing trouble of the backend's own, and sometimes this very data's doing.
+    /// An internal error of the backend (`INTERNAL`, `UNKNOWN`, 500). The protocol allows dropping
+    /// the data, but it is retried, because the error is usually transient.
     Failed {
-        /// When the backend wants to hear of it again, if it said so.
+        /// The delay that the backend requested.
         after: Option<Duration>,
-        /// Its words.
+        /// The backend's error message.
         message: String,
     },
-    /// Not in one piece.
+    /// The request is too large.
     TooLarge {
-        /// The backend's words.
+        /// The backend's error message.
         message: String,
     },
-    /// Never, as far as something in it is concerned.
+    /// The backend rejected at least one item permanently.
     Refused(Refused),
-    /// The backend will take nothing from us until an operator acts: wrong credentials, wrong path.
+    /// The backend accepts nothing until an operator fixes the credentials or the URL.
     Pause {
-        /// The backend's words.
+        /// The error message.
         message: String,
     },
-    /// It was not sent, because something that it needs is missing on our side: a file with a password, a
-    /// token.
+    /// The request was not sent, because something such as a password file or a token is missing.
     Unready {
         /// What is missing.
         message: String,
     },
 }
 
-/// What a backend says that refuses something for good.
+/// A permanent rejection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refused {
-    /// A name for counting: `invalid`, `unsupported`, ...
+    /// The reason in the ledger, such as `invalid` or `unsupported`.
     pub reason: &'static str,
-    /// The backend's words, as they are shown and kept.
+    /// The error message that is logged and stored.
     pub message: String,
-    /// All of its words, as far as they were read: they may name what is refused.
+    /// The untruncated error message, which may name the rejected items.
     pub said: String,
-    /// What became of the rest.
+    /// What happened to the valid items.
     pub rest: Rest,
-    /// What is at fault.
+    /// The cause.
     pub fault: Fault,
-    /// How many items it has stored, if it said so.
+    /// The number of stored items, if the backend reported it.
     pub stored: Option<u64>,
 }
 
 impl Refused {
-    /// The same with what is known of a refusal in such words.
+    /// Adds what the error message reveals.
     #[must_use]
     pub fn known(self, known: Known) -> Self {
         Self {
@@ -190,7 +193,7 @@ impl Refused {
 }
 
 impl Verdict {
-    /// A refusal of which no more is known.
+    /// A rejection about which nothing more is known.
     pub fn refused(reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
         Self::Refused(Refused {
@@ -200,7 +203,7 @@ impl Verdict {
         })
     }
 
-    /// Whether the backend has said what it makes of the request.
+    /// Whether the backend processed the request.
     pub(super) fn is_answer(&self) -> bool {
         !matches!(
             self,
@@ -212,8 +215,69 @@ impl Verdict {
         )
     }
 
-    /// What to make of an exchange that ended without an answer. Where there was not even a connection,
-    /// nothing can have been taken.
+    /// Whether the backend stored the request, or the valid part of it.
+    pub(super) fn is_accepted(&self) -> bool {
+        matches!(self, Self::Delivered | Self::Partial { .. })
+    }
+
+    /// Whether the backend may have stored any of the request.
+    pub(super) fn may_have_stored(&self) -> bool {
+        match self {
+            Self::Retry { .. }
+            | Self::TooLarge { .. }
+            | Self::Pause { .. }
+            | Self::Unready { .. } => false,
+            Self::Refused(rejection) => rejection.rest != Rest::Refused,
+            _ => true,
+        }
+    }
+
+    /// Whether this is a failure that the request's data may have caused. Rate limits, requested
+    /// delays and connection failures are not.
+    pub(super) fn may_be_poison(&self) -> bool {
+        match self {
+            _ if self.retry_after().is_some_and(|after| !after.is_zero()) => false,
+            Self::Retry { message, .. } => super::classify::is_unavailable(message),
+            Self::Unanswered { .. } | Self::Failed { .. } | Self::Pause { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Whether no connection could be established.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Retry { message, .. } if message.starts_with(NOT_CONNECTED))
+    }
+
+    /// The delay that the backend requested.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Retry { after, .. }
+            | Self::Throttled { after, .. }
+            | Self::Unanswered { after, .. }
+            | Self::Failed { after, .. } => *after,
+            _ => None,
+        }
+    }
+
+    /// The error message; empty for a success.
+    pub(super) fn message(&self) -> &str {
+        match self {
+            Self::Delivered => "",
+            Self::Partial { message, .. }
+            | Self::Dropped { message, .. }
+            | Self::Retry { message, .. }
+            | Self::Throttled { message, .. }
+            | Self::Unanswered { message, .. }
+            | Self::Failed { message, .. }
+            | Self::TooLarge { message }
+            | Self::Refused(Refused { message, .. })
+            | Self::Pause { message }
+            | Self::Unready { message } => message,
+        }
+    }
+
+    /// The verdict for an attempt without a response. Without a connection, nothing can have been
+    /// stored.
     pub fn no_answer(message: impl Into<String>) -> Self {
         let (after, message) = (None, message.into());
         match message.starts_with(NOT_CONNECTED) {
@@ -223,7 +287,7 @@ impl Verdict {
     }
 }
 
-/// How the sentence begins that says why there is no connection.
+/// The prefix of the error message for a failed connection.
 const NOT_CONNECTED: &str = "cannot connect to ";
 
 #[cfg(test)]
@@ -231,7 +295,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_never_sent_was_never_taken() {
+    async fn refused_connection_stores_nothing() {
         use crate::net::{client, dial};
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
@@ -249,7 +313,7 @@ mod tests {
         let fault = client.send(request, Duration::from_secs(5)).await;
         let verdict = Verdict::no_answer(fault.unwrap_err().to_string());
         assert!(matches!(verdict, Verdict::Retry { .. }), "{verdict:?}");
-        let verdict = Verdict::no_answer("the answer broke off");
+        let verdict = Verdict::no_answer("the response was truncated");
         assert!(matches!(verdict, Verdict::Unanswered { .. }));
     }
 }

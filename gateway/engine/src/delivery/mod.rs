@@ -16,6 +16,7 @@ mod destination;
 mod endpoints;
 mod intake;
 mod operations;
+mod otlp_series;
 mod pair;
 mod pauses;
 mod payload_format;
@@ -25,6 +26,7 @@ mod repeat;
 pub mod search;
 mod sender;
 mod settings;
+mod tenant_header;
 #[cfg(test)]
 mod tests;
 

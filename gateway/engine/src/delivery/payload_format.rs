@@ -1,18 +1,24 @@
-//! What delivery has to know of a family of payloads: how requests become one, how one is cut, and who is in it.
+//! The operations of delivery that depend on the payload format: merging, splitting and ordering.
 //!
-//! Everything else on the way out is the same for all of them. Items are counted from the front of a
-//! request, from 0.
+//! Items are numbered from 0, in the order of the request.
 
-use std::{num::NonZeroU64, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    num::NonZeroU64,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use protos::{Grain, Metric, Signal, loki, prometheus};
+use protos::{Grain, Signal, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::bisect::item_order::{Run, SplitBoundary};
+use super::{
+    bisect::item_order::{Run, SplitBoundary},
+    otlp_series,
+};
 use crate::batch;
 
-/// The families of payloads that are delivered.
+/// A family of payload formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Family {
     /// OTLP.
@@ -20,48 +26,45 @@ pub enum Family {
     Otlp,
     /// Prometheus series.
     Prometheus,
-    /// Loki's streams.
+    /// Loki streams.
     Loki,
-    /// Profiles for Pyroscope.
+    /// Pyroscope profiles.
     Pyroscope,
 }
 
-/// The family of a queue's payloads.
+/// The format of a queue's payloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PayloadFormat {
-    /// OTLP requests of a signal, encoded.
+    /// Encoded OTLP requests of a signal.
     Otlp(Signal),
-    /// Write requests as Corten keeps them.
+    /// Write requests in Corten's internal encoding.
     Prometheus,
-    /// Loki's push requests, encoded.
+    /// Encoded Loki push requests.
     Loki,
-    /// Profiles, each in a request of its own that is sent as it is.
+    /// Profiles, one per request, which are sent unchanged.
     Profile,
 }
 
-/// Whether fresh data may be sent before what has piled up.
+/// Whether new data may be sent ahead of a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Passing {
-    /// The oldest goes first: destinations refuse what is older than what they have.
+    /// No, because backends reject data that is older than what they have.
     Never,
-    /// As long as the backlog is not older than this.
+    /// Only while the backlog is younger than this.
     Before(Duration),
-    /// The destination does not mind.
+    /// Yes.
     Always,
 }
 
-/// How far behind the newest line of a stream a line may be that Loki takes: half of
-/// `max_chunk_age`, which is 2 h where nobody has set it. With a backlog that comes near to it fresh
-/// logs do not go first, or what has piled up would be refused for good. Half of it is left for
-/// sending the backlog.
+/// Loki accepts lines up to an hour (half of its default `max_chunk_age`) behind the newest of
+/// their stream. Half of that hour is reserved for sending the backlog.
 const LOGS_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// How old a profile may be that Pyroscope takes, unless it is told otherwise: half of an hour, for the
-/// same reason.
+/// Half of the hour after which Pyroscope rejects a profile by default.
 const PROFILES_BEHIND_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl PayloadFormat {
-    /// The form of what a queue for this signal holds.
+    /// The format of a queue for this signal.
     pub(super) fn of(family: Family, signal: batch::Signal) -> Self {
         match (family, signal.otlp()) {
             (Family::Otlp, Some(signal)) => Self::Otlp(signal),
@@ -71,8 +74,8 @@ impl PayloadFormat {
         }
     }
 
-    /// Whether fresh data may pass a backlog, as the destinations of this family need it. OTLP metrics
-    /// become series of which Mimir takes samples in order alone, unless it is told otherwise.
+    /// Whether new data may be sent ahead of a backlog. OTLP metrics become series, which Mimir by
+    /// default accepts only in order.
     pub(super) fn passing(self) -> Passing {
         match self {
             Self::Otlp(Signal::Metrics) | Self::Prometheus | Self::Loki => Passing::Never,
@@ -82,10 +85,11 @@ impl PayloadFormat {
         }
     }
 
-    /// What must arrive in the order in which it came, as numbers: two requests that have one in common
-    /// are not under way at once. Nothing where order is of no importance.
+    /// The keys of a request's series or streams. Requests that share a key are not sent
+    /// concurrently. Empty if order does not matter.
     pub(super) fn order(self, body: &Bytes) -> Vec<u64> {
         match self {
+            Self::Otlp(Signal::Metrics) => otlp_series::order_keys(body),
             Self::Otlp(_) | Self::Profile => Vec::new(),
             Self::Prometheus => prometheus::series_hashes(body).collect(),
             Self::Loki => loki::streams(body)
@@ -94,17 +98,25 @@ impl PayloadFormat {
         }
     }
 
-    /// Whether order matters.
-    pub(super) fn is_ordered(self) -> bool {
-        matches!(self, Self::Prometheus | Self::Loki)
+    /// The key under which [`PayloadFormat::order`] lists the origin with this identity.
+    pub(super) fn order_key(self, origin: u64) -> u64 {
+        match self {
+            Self::Otlp(Signal::Metrics) => otlp_series::order_key(origin),
+            _ => origin,
+        }
     }
 
-    /// Whether requests behind each other are one with everything in them.
+    /// Whether order matters.
+    pub(super) fn is_ordered(self) -> bool {
+        self.has_series() || self == Self::Loki
+    }
+
+    /// Whether concatenated requests form a valid request.
     pub(super) fn is_joined_as_it_is(self) -> bool {
         matches!(self, Self::Otlp(_) | Self::Prometheus)
     }
 
-    /// One request with everything in these, in their order.
+    /// Merges requests, keeping their order.
     pub(super) fn merge(self, bodies: &[Bytes]) -> Bytes {
         match self {
             Self::Otlp(_) | Self::Prometheus | Self::Profile => protos::merge(bodies),
@@ -112,14 +124,13 @@ impl PayloadFormat {
         }
     }
 
-    /// Whether a backend refuses what is older than what it has of the same series: then what is left of a
-    /// refused request must arrive before anything newer, and what is there already is refused when it comes
-    /// again.
+    /// Whether backends reject samples that are older than the newest of their series. The rest of
+    /// a rejected request must then arrive before anything newer, and duplicates are rejected.
     pub(super) fn has_series(self) -> bool {
-        matches!(self, Self::Prometheus)
+        matches!(self, Self::Prometheus | Self::Otlp(Signal::Metrics))
     }
 
-    /// The signal, as far as backends' words differ by it.
+    /// The signal by which error messages are looked up.
     pub(super) fn signal(self) -> Signal {
         match self {
             Self::Otlp(signal) => signal,
@@ -129,7 +140,7 @@ impl PayloadFormat {
         }
     }
 
-    /// The request with those items of another that are wanted, and what is around them.
+    /// Copies the wanted items of a request, with their resources, scopes or labels.
     pub(super) fn select(self, body: &Bytes, wanted: impl Fn(u64) -> bool) -> Bytes {
         match self {
             Self::Otlp(signal) => {
@@ -147,27 +158,44 @@ impl PayloadFormat {
         }
     }
 
-    /// Of each sample its series, its time and its value, as a number. Nothing where order is of no importance.
-    pub(super) fn moments(self, body: &Bytes) -> Vec<(u64, i64, u64)> {
-        if !self.has_series() {
-            return Vec::new();
-        }
-        let of = |series: prometheus::SeriesView<'_>| {
-            let identity = xxh64(series.labels().encoded(), 0);
-            let samples = series
-                .samples()
-                .map(|one| (one.timestamp, one.value.to_bits()));
-            let histograms = series.histograms();
-            let histograms = histograms.map(|one| (one.timestamp(), xxh64(one.encoded(), 0)));
-            let moments = samples.chain(histograms);
-            moments
-                .map(|(time, value)| (identity, time, value))
-                .collect::<Vec<_>>()
+    /// The samples of a request, in item order. Empty for formats without series.
+    pub(super) fn samples(self, body: &Bytes) -> Vec<Sample> {
+        let mut samples = Vec::new();
+        let mut push = |series, time, value| {
+            samples.push(Sample {
+                series,
+                time,
+                value,
+            })
         };
-        prometheus::series(body).flat_map(of).collect()
+        match self {
+            Self::Prometheus => {
+                for series in prometheus::series(body) {
+                    let identity = xxh64(series.labels().encoded(), 0);
+                    for sample in series.samples() {
+                        push(identity, sample.timestamp, sample.value.to_bits());
+                    }
+                    for histogram in series.histograms() {
+                        push(
+                            identity,
+                            histogram.timestamp(),
+                            xxh64(histogram.encoded(), 0),
+                        );
+                    }
+                }
+            }
+            Self::Otlp(Signal::Metrics) => {
+                for (series, point) in otlp_series::points(body) {
+                    let milliseconds = (point.time_unix_nano() / 1_000_000) as i64;
+                    push(series, milliseconds, xxh64(point.bytes(), 0));
+                }
+            }
+            Self::Otlp(_) | Self::Loki | Self::Profile => {}
+        }
+        samples
     }
 
-    /// The items of a request in runs of one origin.
+    /// The items of a request, as runs of one origin.
     pub(super) fn runs(self, body: &Bytes) -> Vec<Run> {
         let run = |identity: &[u8], items, joint| Run {
             identity: xxh64(identity, 0),
@@ -175,16 +203,20 @@ impl PayloadFormat {
             joint,
         };
         match self {
-            Self::Otlp(signal) => {
+            Self::Otlp(Signal::Metrics) => otlp_series::points(body)
+                .map(|(identity, _)| Run {
+                    identity,
+                    items: 1,
+                    joint: SplitBoundary::Origin,
+                })
+                .collect(),
+            Self::Otlp(_) => {
                 let mut runs = Vec::new();
                 for resource in protos::resources(body) {
                     let mut joint = SplitBoundary::Origin;
                     for scope in resource.scopes() {
-                        let items = scope.entries().map(|entry| match signal {
-                            Signal::Logs | Signal::Traces => 1,
-                            Signal::Metrics => Metric::new(entry).count_points(),
-                        });
-                        runs.push(run(resource.identity(), items.sum(), joint));
+                        let items = scope.entries().count() as u64;
+                        runs.push(run(resource.identity(), items, joint));
                         joint = SplitBoundary::Part;
                     }
                 }
@@ -209,7 +241,8 @@ impl PayloadFormat {
         }
     }
 
-    /// Where to cut a request into pieces of at most so many bytes, as far as that is possible.
+    /// The item numbers at which to split a request into parts of at most `bytes_max`, as far as
+    /// possible.
     pub(super) fn joints(self, body: &Bytes, bytes_max: NonZeroU64) -> Vec<u64> {
         let bytes_max = usize::try_from(bytes_max.get()).unwrap_or(usize::MAX);
         let parts = match self {
@@ -224,7 +257,32 @@ impl PayloadFormat {
     }
 }
 
-/// The sum up to and including each number.
+/// A sample, histogram or data point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sample {
+    pub(crate) series: u64,
+    /// Milliseconds since the Unix epoch.
+    pub(crate) time: i64,
+    /// The bits of the value, or a hash of it.
+    value: u64,
+}
+
+/// The numbers of the samples that are older than an earlier one of their series, or have the same
+/// timestamp and another value. Most backends reject these.
+pub(super) fn late_samples(samples: &[Sample]) -> HashSet<u64> {
+    let (mut late, mut newest) = (HashSet::new(), HashMap::new());
+    for (item, sample) in (0..).zip(samples) {
+        let last = newest.entry(sample.series).or_insert(sample);
+        if sample.time < last.time || sample.time == last.time && sample.value != last.value {
+            late.insert(item);
+        } else {
+            *last = sample;
+        }
+    }
+    late
+}
+
+/// The running totals of the numbers.
 fn sums(numbers: impl Iterator<Item = u64>) -> Vec<u64> {
     let mut sum = 0;
     let add = |number| {
@@ -245,7 +303,7 @@ mod tests {
 
     const FORM: PayloadFormat = PayloadFormat::Otlp(Signal::Logs);
 
-    /// Records in scopes in resources: how many in each.
+    /// A request with this many records in each scope of each resource.
     fn logs(resources: &[&[u64]]) -> Bytes {
         let mut number = 0;
         let mut scope = |records: &u64| ScopeLogs {
@@ -280,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_needs_no_order_may_be_passed() {
+    fn only_unordered_formats_let_new_data_pass() {
         for (family, signal, expected) in [
             (Family::Otlp, Signal::Traces, Passing::Always),
             (Family::Otlp, Signal::Logs, Passing::Before(LOGS_BEHIND_MAX)),
@@ -294,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_selected_is_there_and_nothing_else() {
+    fn select_copies_exactly_the_wanted_items() {
         let body = logs(&[&[3, 1], &[2]]);
         for start in 0..6 {
             for end in start + 1..=6 {
@@ -307,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_a_scope_of_a_resource() {
+    fn each_scope_is_a_run() {
         let runs = FORM.runs(&logs(&[&[3, 1], &[2]]));
         let found: Vec<_> = runs.iter().map(|run| (run.items, run.joint)).collect();
         let expected = [
@@ -319,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_cut_by_bytes() {
+    fn splits_by_bytes() {
         let body = logs(&[&[100]]);
         let half = NonZeroU64::new(body.len() as u64 / 2).unwrap();
         let joints = FORM.joints(&body, half);

@@ -19,15 +19,15 @@ use super::{
     arrivals::Arrivals,
     bisect::rate_limiter::BisectionRateLimiter,
     consumer::{
-        QueueConsumer, concurrency::AdaptiveConcurrency, merged_request,
-        request_sender::RequestSender,
+        QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
+        merged_request, request_sender::RequestSender,
     },
     endpoints::QueueName,
     pair::{QueuePair, QueueSlot},
     pauses::Pauses,
     payload_format::PayloadFormat,
     permits::QueuePermits,
-    record,
+    record, tenant_header,
 };
 use crate::{
     batch::{
@@ -151,7 +151,10 @@ impl Sender {
             codec: self.settings.codec,
             permits,
             pace: pace.clone(),
-            suspects: Arc::default(),
+            suspects: Mutex::default(),
+            context_keys: self.settings.context_keys.clone(),
+            link: LinkWindow::new(self.destination.timeout()),
+            health: BackendHealth::default(),
         }
     }
 
@@ -259,7 +262,8 @@ impl Sender {
             signal: batch.signal(),
             tenant: batch.context.tenant.clone(),
         };
-        let metadata = batch.context.metadata.only(&self.settings.context_keys);
+        let forwarded = &self.settings.context_keys;
+        let metadata = tenant_header::for_record(&batch.context.metadata, &key.tenant, forwarded);
         let record = record::encode(frame, batch.items(), &metadata, &batch.context);
         self.stage_record(key, record).await
     }
@@ -340,7 +344,11 @@ impl Sender {
             preceding: Vec::new(),
             items,
             tenant: tenant.clone(),
-            metadata: batch.context.metadata.only(&self.settings.context_keys),
+            metadata: tenant_header::for_request(
+                &batch.context.metadata,
+                &tenant,
+                &self.settings.context_keys,
+            ),
             accepted_at: SystemTime::now(),
             again: false,
             attempt: 0,

@@ -1,7 +1,8 @@
-//! Stories of a batch between its source and its backend, on a real log.
+//! Tests of delivery from the intake to a mock backend, on a real WAL.
 
 mod backends;
 mod outage;
+mod simulation;
 
 use std::{
     collections::VecDeque,
@@ -36,25 +37,25 @@ use crate::{
     telemetry::Logs,
 };
 
-/// A backend that answers as it was told, and remembers what it took.
+/// A backend with scripted responses that records what it accepts.
 #[derive(Default)]
 struct Backend {
     answers: Mutex<VecDeque<Verdict>>,
-    /// Bodies of more items than this are too large; 0 is no bound.
+    /// Requests with more items are too large; 0 is unlimited.
     items_max: u64,
-    /// Bodies of more items than this are told to come back; 0 is no bound.
+    /// Requests with more items get a retryable error; 0 is unlimited.
     later_above: u64,
-    /// Whether everybody is told to come back.
+    /// Whether every request gets a retryable error.
     down: AtomicBool,
-    /// From this record on nothing is answered; 0 is no bound.
+    /// Records from this number on get no response; 0 disables that.
     stalls_from: AtomicU64,
-    /// A tenant who is always told to come back.
+    /// A tenant that always gets a retryable error.
     refuses: &'static str,
-    /// Records for which a whole request is refused.
+    /// Records that cause the whole request to be rejected.
     bad: Vec<u64>,
-    /// Records over which the backend fails.
+    /// Records that cause an internal error.
     breaks: Vec<u64>,
-    /// The answer to a request that is a repetition, if there is one of its own.
+    /// The response to a request that may be a duplicate.
     to_repetitions: Option<Verdict>,
     requests: Mutex<Vec<Request>>,
     taken: Mutex<Vec<u64>>,
@@ -71,12 +72,12 @@ impl Backend {
         })
     }
 
-    /// The records that it has taken, in order.
+    /// The accepted records, in order.
     fn taken(&self) -> Vec<u64> {
         self.taken.lock().unwrap().clone()
     }
 
-    /// All attempts, as (tenant, times of the records).
+    /// All attempts, as the tenant and the record numbers.
     fn attempts(&self) -> Vec<(String, Vec<u64>)> {
         let requests = self.requests.lock().unwrap();
         requests
@@ -137,7 +138,7 @@ impl Destination for Backend {
     }
 }
 
-/// The numbers of the records in a request, which are their times.
+/// The numbers of a request's records, which are stored as their timestamps.
 fn numbers(request: &Request) -> Vec<u64> {
     let plain = request
         .frame
@@ -196,7 +197,7 @@ impl Rig {
         Self::start(folder, wal::Options::new(""), backend, settings)
     }
 
-    /// A log with these options, but for its folder.
+    /// A rig with these WAL options and a temporary directory.
     fn with(options: wal::Options, backend: &Arc<Backend>, settings: Settings) -> Self {
         Self::start(tempfile::tempdir().unwrap(), options, backend, settings)
     }
@@ -264,7 +265,7 @@ impl Rig {
         stats
     }
 
-    /// Waits until nothing is owed, in the clock of the test.
+    /// Waits until the queue is empty.
     async fn drained(&self, tenant: &str) -> wal::QueueStats {
         for _ in 0..100_000 {
             let stats = self.stats(tenant);
@@ -276,7 +277,7 @@ impl Rig {
         panic!("not drained: {:?}", self.stats(tenant));
     }
 
-    /// Stops the sender and closes the log; gives back where it was.
+    /// Stops the sender, closes the WAL and returns its directory.
     async fn end(mut self) -> tempfile::TempDir {
         self.stop.cancel();
         if let Some(running) = self.running.take() {
@@ -314,7 +315,7 @@ fn later() -> Verdict {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_is_merged_and_arrives_in_order() {
+async fn queued_records_are_merged_in_order() {
     let backend = Backend::answering([]);
     let mut rig = Rig::new(&backend, settings());
     for number in 0..10 {
@@ -339,7 +340,7 @@ async fn what_waits_is_merged_and_arrives_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_failed_is_sent_again_as_it_was_and_first_as_a_probe() {
+async fn retry_keeps_request_bounds_and_starts_with_one_request() {
     let backend = Backend::answering([later(), later(), later(), later(), later()]);
     let merging = Some(Merging {
         items: 2,
@@ -360,16 +361,13 @@ async fn a_request_that_failed_is_sent_again_as_it_was_and_first_as_a_probe() {
     let stats = rig.drained("a").await;
     assert_eq!(stats.delivered, 8);
     let attempts = backend.attempts();
-    // Four at once fail, one probe fails, and then each of the four goes through once.
+    // Four concurrent requests fail, one retry fails, and then each of the four succeeds.
     assert_eq!(attempts.len(), 9, "{attempts:?}");
     let mut bounds: Vec<_> = attempts
         .iter()
         .map(|(_, numbers)| numbers.clone())
         .collect();
-    assert_eq!(
-        bounds[4], bounds[5],
-        "the probe is the first request, again"
-    );
+    assert_eq!(bounds[4], bounds[5], "the first request is retried first");
     bounds.sort();
     bounds.dedup();
     assert_eq!(
@@ -381,7 +379,7 @@ async fn a_request_that_failed_is_sent_again_as_it_was_and_first_as_a_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_that_a_backend_asks_for_is_kept() {
+async fn retry_after_is_honoured() {
     let wait = Duration::from_secs(300);
     let busy = Verdict::Retry {
         after: Some(wait),
@@ -399,7 +397,7 @@ async fn the_pause_that_a_backend_asks_for_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_too_large_is_cut_until_it_fits_and_only_what_never_fits_is_dropped() {
+async fn oversized_request_is_split_until_it_fits() {
     let backend = Arc::new(Backend {
         items_max: 3,
         ..Backend::default()
@@ -419,7 +417,7 @@ async fn what_is_too_large_is_cut_until_it_fits_and_only_what_never_fits_is_drop
 }
 
 #[tokio::test(start_paused = true)]
-async fn pieces_that_arrived_are_not_sent_again() {
+async fn delivered_parts_are_not_resent() {
     let large = Verdict::TooLarge {
         message: String::new(),
     };
@@ -441,7 +439,7 @@ async fn pieces_that_arrived_are_not_sent_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_refused_for_good_is_counted_by_reason() {
+async fn rejections_are_counted_by_reason() {
     let invalid = || Verdict::refused("invalid", "bad");
     let backend = Backend::answering([
         invalid(),
@@ -476,7 +474,7 @@ async fn what_is_refused_for_good_is_counted_by_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_clients_bad_data_does_not_cost_anothers() {
+async fn invalid_data_of_one_client_does_not_affect_others() {
     let backend = Arc::new(Backend {
         bad: vec![11],
         ..Backend::default()
@@ -496,11 +494,11 @@ async fn one_clients_bad_data_does_not_cost_anothers() {
         .map(|(_, numbers)| numbers)
         .collect();
     let expected = [
-        // All four records of the log, then the first two, then each of these, ...
+        // All four records, then the first two, then the first, ...
         vec![0, 1, 2, 10, 11, 12, 20, 21, 22, 30, 31, 32],
         vec![0, 1, 2, 10, 11, 12],
         vec![0, 1, 2],
-        // ... then the items of the one that must be bad, and what was not looked at yet.
+        // ... then the items of the second, which must be invalid, and then the rest.
         vec![10],
         vec![11],
         vec![12],
@@ -512,7 +510,7 @@ async fn one_clients_bad_data_does_not_cost_anothers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_bad_items_become_dead_letters_and_replay_delivers_them_once() {
+async fn only_invalid_items_become_dead_letters_and_replay_once() {
     let bad = vec![5, 77, 78];
     let backend = Arc::new(Backend {
         bad: bad.clone(),
@@ -552,7 +550,7 @@ async fn only_the_bad_items_become_dead_letters_and_replay_delivers_them_once() 
     }
     assert_eq!((items, found), (3, bad));
 
-    // The backend has mended its ways; the letters outlive the process, and go once.
+    // The letters survive a restart and are replayed once to a backend that now accepts them.
     let folder = rig.end().await;
     let backend = Backend::answering([]);
     let mut rig = Rig::in_folder(folder, &backend, gzip);
@@ -585,7 +583,7 @@ async fn only_the_bad_items_become_dead_letters_and_replay_delivers_them_once() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn dead_letters_are_removed_one_by_one_and_stay_removed() {
+async fn removed_dead_letters_stay_removed() {
     let backend = Arc::new(Backend {
         bad: (0..6).collect(),
         ..Backend::default()
@@ -622,9 +620,9 @@ async fn dead_letters_are_removed_one_by_one_and_stay_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_left_after_a_setback_is_looked_through_all_the_same() {
+async fn bisection_resumes_after_a_retryable_failure() {
     let invalid = || Verdict::refused("invalid", "bad");
-    // The whole is refused; its first half is taken; the second has to wait, and is bad throughout.
+    // The request is rejected. Its first half is accepted; the second is retried and then rejected.
     let backend =
         Backend::answering([invalid(), Verdict::Delivered, later(), invalid(), invalid()]);
     let mut rig = Rig::new(&backend, settings());
@@ -640,13 +638,13 @@ async fn what_is_left_after_a_setback_is_looked_through_all_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_above_its_limit_holds_up_no_others() {
+async fn throttled_stream_does_not_delay_others() {
     let _clock = backends::steady(5);
     let throttled = || Verdict::Throttled {
         after: Some(Duration::from_secs(10)),
         message: "one stream gets too much".into(),
     };
-    // As it comes, and once more beside the others.
+    // Once on the main path and once off it.
     let backend = Backend::answering([throttled(), throttled()]);
     let mut rig = Rig::new(&backend, settings());
     rig.run();
@@ -678,7 +676,7 @@ async fn wrong_credentials_never_drop_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_earlier_configuration_queued_is_sent_without_a_queue_too() {
+async fn existing_queue_is_delivered_when_queueing_is_disabled() {
     let mut rig = Rig::new(&Backend::answering([]), settings());
     rig.submit("a", logs([1]), 1).await.unwrap();
     let folder = {
@@ -696,7 +694,7 @@ async fn what_an_earlier_configuration_queued_is_sent_without_a_queue_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_is_given_up_only_when_the_operator_says_so() {
+async fn data_is_dropped_only_if_retry_settings_allow() {
     let endless = || Backend::answering(std::iter::repeat_with(later).take(10_000));
     let mut bounded = settings();
     bounded.retry.max_elapsed = Some(Duration::from_secs(60));
@@ -713,7 +711,7 @@ async fn data_is_given_up_only_when_the_operator_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_tenants_trouble_is_no_other_tenants() {
+async fn failing_tenant_does_not_block_others() {
     let backend = Arc::new(Backend {
         refuses: "noisy",
         ..Backend::default()
@@ -733,7 +731,7 @@ async fn one_tenants_trouble_is_no_other_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_owed_outlives_the_sender() {
+async fn queued_data_survives_a_restart() {
     let backend = Backend::answering(std::iter::repeat_with(later).take(1000));
     let mut rig = Rig::new(&backend, settings());
     rig.run();
@@ -752,7 +750,7 @@ async fn what_is_owed_outlives_the_sender() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_sends_the_client_away_and_loses_nothing() {
+async fn full_queue_applies_backpressure() {
     let mut bounded = settings();
     bounded.queue.as_mut().unwrap().size = QueueSize::Requests(2);
     let mut rig = Rig::new(&Backend::answering([]), bounded);
@@ -770,7 +768,7 @@ async fn a_full_queue_sends_the_client_away_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_queue_the_client_hears_the_backend() {
+async fn without_a_queue_the_client_gets_the_backend_response() {
     let wait = Duration::from_secs(9);
     let backend = Backend::answering([
         Verdict::Delivered,
@@ -799,7 +797,7 @@ async fn without_a_queue_the_client_hears_the_backend() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frame_in_the_destinations_codec_is_passed_on_untouched() {
+async fn frame_in_the_destination_codec_is_not_recompressed() {
     let mut gzip = settings();
     gzip.codec = Codec::Gzip;
     let backend = Backend::answering([]);
@@ -827,9 +825,9 @@ async fn a_frame_in_the_destinations_codec_is_passed_on_untouched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lane_that_waits_for_its_turn_forgets_nothing() {
-    // Three lanes share two places at the backend, and no request may be merged with the one after
-    // it: so gathering is interrupted with a record in hand, again and again.
+async fn waiting_for_a_permit_loses_no_record() {
+    // Three consumers share two permits and merge nothing, so building a request is often cancelled
+    // while it holds a record.
     let backend = Backend::answering([]);
     let mut narrow = settings();
     narrow.queue.as_mut().unwrap().consumers = 2;
@@ -859,7 +857,7 @@ async fn a_lane_that_waits_for_its_turn_forgets_nothing() {
 }
 
 #[tokio::test]
-async fn invented_tenants_find_an_end_and_harm_no_real_one() {
+async fn tenant_limit_refuses_only_new_tenants() {
     let rig = Rig::new(&Backend::answering([]), settings());
     rig.submit("real", logs([1]), 1).await.unwrap();
     rig.sender.fill(&Tenant::new("invented").unwrap());

@@ -37,8 +37,9 @@ pub struct Wal {
         unused = "lines are always on disk before they are acknowledged"
     )]
     pub enabled: bool,
-    /// How long the log is sent when the process ends.
-    #[attr(unused = "what is not sent at the end of the process stays in the WAL")]
+    /// How long queued lines are still sent at shutdown. Overrides `--storage.drain-timeout` for
+    /// this component. Lines that are left stay in the WAL.
+    #[attr]
     pub drain_timeout: Option<Duration>,
     /// How rarely the log is read.
     #[attr(unused = "lines are sent as they come, and the WAL is not read at intervals")]
@@ -84,8 +85,9 @@ pub struct QueueConfig {
     /// it.
     #[attr]
     pub capacity: Option<ByteSize>,
-    /// How long the queue is sent when the process ends.
-    #[attr(unused = "what is not sent at the end of the process stays in the WAL")]
+    /// How long queued lines are still sent at shutdown. The longest `drain_timeout` in the
+    /// component overrides `--storage.drain-timeout` for it. Lines that are left stay in the WAL.
+    #[attr]
     pub drain_timeout: Option<Duration>,
     /// Requests under way at once to the endpoint. No two of them have a stream in common, so that
     /// none gets out of order.
@@ -103,6 +105,17 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         let queues = self.queues(&"".into());
         queues.map(drop).map_err(|message| ("endpoint", message))
+    }
+
+    /// The longest `drain_timeout` that is set.
+    pub(super) fn drain_timeout(&self) -> Option<Duration> {
+        let queues = self
+            .endpoints
+            .iter()
+            .map(|one| one.queue_config.drain_timeout);
+        queues
+            .chain(self.wal.iter().map(|wal| wal.drain_timeout))
+            .max()?
     }
 
     /// The endpoints as those of this component.
@@ -211,5 +224,14 @@ mod tests {
         ] {
             arguments(taken).unwrap();
         }
+    }
+
+    #[test]
+    fn longest_drain_timeout_applies() {
+        let endpoint =
+            "endpoint {\n url = \"http://a\"\n queue_config { drain_timeout = \"9s\" }\n}";
+        let both = arguments(&format!("{endpoint}\nwal {{ drain_timeout = \"2s\" }}")).unwrap();
+        assert_eq!(both.drain_timeout(), Some(Duration::from_secs(9)));
+        assert_eq!(arguments("").unwrap().drain_timeout(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! One attempt at a Loki, and what its answer means.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use common::blocks::push_endpoint::Pusher;
 use engine::{
@@ -17,6 +17,7 @@ use super::{arguments::Endpoint, metrics::WriteMetrics};
 pub(super) struct Backend {
     pusher: Pusher,
     retries_429: bool,
+    timeout: Duration,
     metrics: WriteMetrics,
 }
 
@@ -29,6 +30,7 @@ impl Backend {
         Ok(Self {
             pusher: Pusher::new(&endpoint.push)?,
             retries_429: endpoint.push.retry_on_http_429,
+            timeout: endpoint.push.remote_timeout,
             metrics,
         })
     }
@@ -84,6 +86,10 @@ impl Backend {
 impl Destination for Backend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.timeout)
     }
 
     fn ready(&self) -> Result<(), String> {

@@ -369,6 +369,10 @@ impl Destination for Backend {
         true
     }
 
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.timeout)
+    }
+
     fn ready(&self) -> Result<(), String> {
         match self.has_endpoint {
             true => ready(self.tls.as_ref()),

@@ -340,6 +340,10 @@ impl Destination for Backend {
         Box::pin(self.attempt(request))
     }
 
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.timeout)
+    }
+
     fn ready(&self) -> Result<(), String> {
         ready(self.tls.as_ref())
     }

@@ -1,5 +1,5 @@
-//! Which items a backend's own words speak of: what it names, or what breaks the rule that it cites, needs no
-//! further request to be found.
+//! Finds the items that a backend's error message names, or that break a rule it cites. Those need
+//! no bisection.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,37 +8,38 @@ use protos::{Signal, Span, loki, prometheus};
 
 use crate::delivery::{classify::refusals::look_up, payload_format::PayloadFormat};
 
-/// What the words say of the items that were refused.
+/// The conditions that an error message states about the rejected items.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Rules<'w> {
     rules: Vec<Rule<'w>>,
 }
 
-/// What is true of an item that was refused.
+/// A condition that holds for a rejected item.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule<'w> {
-    /// Tempo: its trace id has not 16 bytes, or is zero.
+    /// Tempo: the trace ID is not 16 bytes long, or is zero.
     TraceId,
-    /// Tempo: its span id has not eight bytes, or is zero.
+    /// Tempo: the span ID is not 8 bytes long, or is zero.
     SpanId,
-    /// Loki: its line has more bytes.
+    /// Loki: the line is longer than this many bytes.
     Longer(u64),
-    /// Loki: it is older than this second.
+    /// Loki: the line is older than this Unix second.
     Before(u64),
-    /// Loki: it is of a later second than this one.
+    /// Loki: the line is newer than this Unix second.
     After(u64),
-    /// Loki: it is of this stream, and of this second.
+    /// Loki: the line is in this stream and this second.
     At(&'w str, u64),
-    /// Loki: it is of this stream, and older than this second.
+    /// Loki: the line is in this stream and older than this second.
     Behind(&'w str, u64),
-    /// Loki: it is of this stream.
+    /// Loki: the line is in this stream.
     Stream(&'w str),
-    /// Mimir and Cortex: it has this time, in milliseconds, and its series is the one behind it.
+    /// Mimir and Cortex: the sample has this timestamp in milliseconds, and the text starts with
+    /// its series.
     Sample(u64, &'w str),
 }
 
 impl<'w> Rules<'w> {
-    /// What these words say.
+    /// Parses an error message.
     pub(crate) fn read(form: PayloadFormat, words: &'w str) -> Self {
         let mut rules = Vec::new();
         match form.signal() {
@@ -71,12 +72,12 @@ impl<'w> Rules<'w> {
         Self { rules }
     }
 
-    /// Whether they say nothing of use.
+    /// Whether the message identifies no items.
     pub(crate) fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// The items of a request of which they speak.
+    /// The numbers of the items in a request that match a rule.
     pub(crate) fn of(&self, form: PayloadFormat, body: &Bytes) -> Vec<u64> {
         let any = |fits: &dyn Fn(&Rule<'w>) -> bool| self.rules.iter().any(fits);
         let mut items = Vec::new();
@@ -119,7 +120,8 @@ impl<'w> Rules<'w> {
             }
             PayloadFormat::Prometheus => {
                 for series in prometheus::series(body) {
-                    // As Go writes labels, with the name before the braces or within.
+                    // Go formats a series with the metric name either before the braces or within
+                    // them.
                     let mut shown: Option<[String; 2]> = None;
                     let mut is_this = |text: &str| {
                         let shown = shown.get_or_insert_with(|| show(series.labels()));
@@ -149,11 +151,11 @@ impl<'w> Rules<'w> {
     }
 }
 
-/// What stands in Loki's answers between how often it has said something and what that was, where it says several
-/// things: `1 errors like: ...; 2 errors like: ...`.
+/// Separates a count from its error when Loki reports several:
+/// `1 errors like: ...; 2 errors like: ...`.
 const LIKE: &str = " errors like: ";
 
-/// What an answer says, apart by what it is about: the name for counting that, and the words.
+/// Splits an error message by cause, and returns the reason and the text of each.
 pub(crate) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
     let Some((_, mut rest)) = words.split_once(LIKE) else {
         return vec![(look_up(signal, words).reason, words.to_owned())];
@@ -178,15 +180,15 @@ pub(crate) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static st
     found
 }
 
-/// Whether an id has another length than it should, or is zero.
+/// Whether an ID has the wrong length or is zero.
 fn is_wrong(id: &[u8], bytes: usize) -> bool {
     id.len() != bytes || id.iter().all(|byte| *byte == 0)
 }
 
-/// What Loki says of lines (`pkg/validation/validate.go`, `pkg/ingester/stream.go`): of each that it refuses in its
-/// distributor, and of some that it refuses later.
+/// Parses Loki's errors (`pkg/validation/validate.go`, `pkg/ingester/stream.go`). They name every
+/// line that the distributor rejects, and some that the ingester rejects.
 fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
-    // Of a stream the labels stand before what is said of it, in quotes.
+    // The quoted labels of a stream precede its error.
     let stream = |before: &'w str| {
         let (_, labels) = before.trim_end().rsplit_once("stream '")?;
         labels.strip_suffix('\'')
@@ -234,13 +236,13 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
     }
 }
 
-/// What stands before and behind each place of a text.
+/// The text before and after each occurrence of `text`.
 fn found<'w>(words: &'w str, text: &'static str) -> impl Iterator<Item = (&'w str, &'w str)> {
     let places = words.match_indices(text);
     places.map(move |(place, _)| (&words[..place], &words[place + text.len()..]))
 }
 
-/// The time at the beginning of a text, as Go writes it by RFC 3339.
+/// Parses the RFC 3339 timestamp at the start of a string.
 fn time(text: &str) -> Option<SystemTime> {
     let end = text.find('Z')?;
     humantime::parse_rfc3339(text.get(..=end)?).ok()
@@ -255,12 +257,12 @@ fn milliseconds(text: &str) -> Option<u64> {
     u64::try_from(since.as_millis()).ok()
 }
 
-/// Whether the name of a series, or the series, goes on with this letter.
+/// Whether this character continues a metric name or a series.
 fn is_in_name(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | ':' | '{')
 }
 
-/// A series as Go writes it: `{__name__="up", job="a"}`, and `up{job="a"}` since 2024.
+/// Formats a series as Go does: `{__name__="up", job="a"}`, and `up{job="a"}` since 2024.
 fn show(labels: prometheus::Labels<'_>) -> [String; 2] {
     let (mut all, mut others) = (Vec::new(), Vec::new());
     for (name, value) in labels.iter() {
@@ -285,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loki_names_the_lines_that_it_refuses() {
+    fn finds_lines_named_by_loki() {
         const DAY: i64 = 86_400_000_000_000;
         let mut writer = loki::Writer::default();
         for (labels, days) in [(r#"{job="a"}"#, [1, 9]), (r#"{job="b"}"#, [2, 5])] {
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_loki_says_at_once_is_told_apart() {
+    fn splits_combined_loki_errors_by_reason() {
         let said = "1 errors like: stream '{a=\"b\"}' has label value too long: 'x'; 12 errors like: entry for \
                     stream '{a=\"c\"}' has timestamp too new: 1970-01-03T00:00:00Z; 1 errors like: stream \
                     '{a=\"d\"}' has label value too long: 'y'\n";
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn mimir_and_cortex_name_a_sample() {
+    fn finds_sample_named_by_mimir_and_cortex() {
         let mut writer = SeriesWriter::new();
         for job in ["a", "b"] {
             let mut labels = LabelSet::new();
@@ -378,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn tempo_cites_its_rules_for_ids() {
+    fn finds_spans_with_ids_that_tempo_rejects() {
         use protos::otlp::{
             ExportTraceServiceRequest, Message,
             trace::v1::{ResourceSpans, ScopeSpans, Span},

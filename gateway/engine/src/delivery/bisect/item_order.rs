@@ -1,59 +1,60 @@
-//! Who is in a request: its items in the order in which it is looked through when something in it was refused.
+//! The order in which the items of a rejected request are bisected.
 //!
-//! Requests are merged of many clients', and mostly one of them is at fault. So a request is cut between
-//! clients first, then between resources, series or streams, and only then between items. Where a backend needs
-//! the samples of a series in their order, the items of each series stand together, so that two parts of a
-//! request have no series in common and may go at once.
+//! A request is merged from several client requests, and usually only one of them is at fault. So
+//! it is split between records first, then between resources, series or streams, and only then
+//! between items. If the backend needs the samples of a series in order, each series is made
+//! contiguous, so that two parts share no series and can be sent concurrently.
 
 use std::{cmp::Reverse, collections::HashMap, ops::Range};
 
-/// How much speaks for a cut between two items.
+/// What separates two neighbouring items. A greater boundary is a better place to split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SplitBoundary {
-    /// They have everything in common.
+    /// Nothing.
     Item,
-    /// They are of two scopes.
+    /// They are in different scopes.
     Part,
-    /// They are of two resources, series or streams.
+    /// They are in different resources, series or streams.
     Origin,
-    /// They came in two requests.
+    /// They are in different records.
     Record,
 }
 
-/// Items behind each other that have one origin.
+/// Consecutive items of one resource, series or stream, which is called their origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// The same for the same resource, series or stream.
+    /// A hash of the origin.
     pub(crate) identity: u64,
     pub(crate) items: u64,
-    /// What speaks for a cut before it.
+    /// The boundary before the run.
     pub(crate) joint: SplitBoundary,
 }
 
-/// The order in which the items of a request are looked through. A place is where an item stands in it.
+/// A permutation of a request's items. An index is a position in the permutation; an item number is
+/// a position in the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ItemOrder {
-    /// The item at each place.
+    /// The item number at each index.
     items: Vec<u32>,
-    /// The run that each item is in.
+    /// The run of each item.
     runs_of: Vec<u32>,
     runs: Vec<Placed>,
-    /// Whether each series stands together.
+    /// Whether each series is contiguous.
     by_series: bool,
 }
 
-/// A run in its record.
+/// A run and its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Placed {
     identity: u64,
     joint: SplitBoundary,
     record: u32,
-    /// The first run of the same identity.
+    /// The first run with the same identity.
     first: u32,
 }
 
 impl ItemOrder {
-    /// The items of these records as they are.
+    /// The items of these records in their original order.
     pub(crate) fn new(records: impl IntoIterator<Item = Vec<Run>>, by_series: bool) -> Self {
         let (mut runs, mut runs_of) = (Vec::new(), Vec::new());
         let mut firsts = HashMap::new();
@@ -78,7 +79,8 @@ impl ItemOrder {
         }
     }
 
-    /// Puts the items in these places in order: those that are apart behind the others. Gives where they begin.
+    /// Sorts a range, moving the items for which `apart(item, identity)` holds to its end. Returns
+    /// the index of the first of those.
     pub(crate) fn arrange(&mut self, places: &Range<u64>, apart: impl Fn(u64, u64) -> bool) -> u64 {
         let is_apart = |item: u32| apart(u64::from(item), self.run(item).identity);
         let mut keyed: Vec<(bool, u32, u32)> = self.items[range(places)]
@@ -100,8 +102,8 @@ impl ItemOrder {
         places.start + begins
     }
 
-    /// Where to cut these places in two: between what has least in common, as near to the middle as may be. None
-    /// if they cannot be cut between two that have no more than this in common.
+    /// The index at which to split a range: the greatest boundary, and among equals the one nearest
+    /// to the middle. Returns `None` if there is no boundary of at least `least`.
     pub(crate) fn middle(&self, places: &Range<u64>, least: SplitBoundary) -> Option<u64> {
         let middle = places.start + (places.end - places.start) / 2;
         (places.start + 1..places.end)
@@ -111,7 +113,7 @@ impl ItemOrder {
             .map(|(.., place)| place)
     }
 
-    /// The items in these places, in their own order.
+    /// The item numbers in a range, ascending.
     pub(crate) fn items(&self, places: &Range<u64>) -> Vec<u64> {
         let mut items: Vec<u64> = self.items[range(places)]
             .iter()
@@ -121,7 +123,7 @@ impl ItemOrder {
         items
     }
 
-    /// The last item of each series in these places, in their own order.
+    /// The number of the last item of each series in a range, ascending.
     pub(crate) fn newest(&self, places: &Range<u64>) -> Vec<u64> {
         let is_last =
             |place: &u64| *place + 1 == places.end || self.joint(*place + 1) > SplitBoundary::Item;
@@ -133,13 +135,24 @@ impl ItemOrder {
         items
     }
 
-    /// The identity of each item in these places.
+    /// The indexes in this range whose sample is not the newest of its series.
+    pub(crate) fn older(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
+        let followed = range.start..range.end.saturating_sub(1);
+        followed.filter(|index| self.joint(index + 1) == SplitBoundary::Item)
+    }
+
+    /// The identity of the resource, series or stream of the item with this number.
+    pub(crate) fn origin_of(&self, item: u64) -> u64 {
+        self.run(item as u32).identity
+    }
+
+    /// The identity of each item in a range.
     pub(crate) fn origins(&self, places: &Range<u64>) -> impl Iterator<Item = u64> {
         let items = self.items[range(places)].iter();
         items.map(|item| self.run(*item).identity)
     }
 
-    /// Whether two parts of the request end and begin with the same series, so that they must not go at once.
+    /// Whether the earlier of two ranges ends with the series that the later one starts with.
     pub(crate) fn share_series(&self, one: &Range<u64>, other: &Range<u64>) -> bool {
         let (first, second) = if one.start < other.start {
             (one, other)
@@ -150,7 +163,7 @@ impl ItemOrder {
         first_of(first.end - 1) == first_of(second.start)
     }
 
-    /// Whether the items of each series stand together.
+    /// Whether each series is contiguous.
     pub(crate) fn is_by_series(&self) -> bool {
         self.by_series
     }
@@ -197,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_looked_for_by_client_then_origin_then_part_then_item() {
+    fn splits_by_record_then_origin_then_scope_then_item() {
         use SplitBoundary::{Origin, Part};
         for (records, expected) in [
             (
@@ -225,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_stands_together_and_what_is_apart_behind_the_others() {
+    fn arranging_groups_series_and_moves_selected_items_last() {
         // Two scrapes of three series.
         let scrape = || {
             (1..=3)

@@ -1,9 +1,8 @@
-//! What goes beside a lane: requests in which something was refused, and what is of origins that were refused
-//! lately. The lane goes on meanwhile.
+//! Holds the requests that are bisected in parallel with a consumer's main path.
 //!
-//! Nothing newer overtakes samples that wait here, where the backend would refuse them then: such series, and only
-//! they, wait with them. Where the backend has stored what is good, and it is only to be found out what was
-//! refused, they wait for a moment at most.
+//! Newer samples must not overtake samples that wait here, so requests with the same series wait
+//! too. That wait is limited when the backend has already stored the valid samples, and it ends
+//! when only poison data is left.
 
 use std::{
     collections::VecDeque,
@@ -19,196 +18,288 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::delivery::consumer::{
-    Job, Outgoing, QueueConsumer, Way, order::Order, retry::RetryState,
+    QueueConsumer,
+    order::InFlightOrder,
+    retry::{RetryState, RetryableFailure},
+    task::{Outgoing, RequestTask, TaskKind},
 };
 
-/// Requests that are looked through at once.
-const AT_ONCE: usize = 4;
+/// Requests that are bisected concurrently.
+const CONCURRENCY: usize = 4;
 
-/// Bytes of requests, as stored, that may be held here. Above that the lane waits, too.
+/// The stored size of the requests held here, above which the main path waits.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// How long others may wait in a row until it is found out what of a request was refused that is stored.
-const PATIENCE_MAX: Duration = Duration::from_secs(2);
+/// The longest that newer samples wait at a time for a verification.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The part of the time that they may wait in the long run.
-const PATIENCE_PART: u32 = 5;
+/// In the long run they wait for at most one part in this many of the time.
+const WAIT_SHARE: u32 = 5;
 
-/// How long what was refused may stay unexplained.
-const EXPLAIN_MAX: Duration = Duration::from_secs(30);
+/// How long an interrupted verification is kept for other requests to explain its rejection.
+const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 
-/// What is held beside a lane.
+/// The first and the longest delay between bisection rounds of a request that keeps failing.
+const PARK_MIN: Duration = Duration::from_secs(1);
+const PARK_MAX: Duration = Duration::from_secs(30);
+
+/// Failed rounds after which newer samples may overtake a request that is not proven to be poison.
+const ROUNDS_BEFORE_OVERTAKING: u32 = 3;
+
 pub(crate) struct BisectionQueue {
     waiting: VecDeque<Outgoing>,
-    /// What is stored, and others did not wait until it was found out what of it was refused; with when that was.
-    /// Later ones may tell.
-    unexplained: VecDeque<(Instant, Outgoing)>,
-    pub(crate) running: FuturesUnordered<Job>,
-    /// How the requests that are looked through are told to end, and whether they are stored.
-    signals: Vec<(Signal, bool)>,
-    /// Ends all of them.
+    /// Interrupted verifications, with the time of the interruption.
+    deferred: VecDeque<(Instant, Outgoing)>,
+    parked: Vec<Parked>,
+    pub(crate) running: FuturesUnordered<RequestTask>,
+    /// The running bisections, and whether each is only a verification.
+    interrupts: Vec<(Interrupt, bool)>,
+    /// Ends all bisections.
     end: CancellationToken,
-    patience: Patience,
+    budget: WaitBudget,
     bytes: u64,
 }
 
-/// Tells a search to end before all is found out.
-#[derive(Clone, Debug)]
-pub(crate) struct Signal {
-    pub(crate) end: CancellationToken,
-    /// Whether it is settled with what is known by then.
-    explains: Arc<AtomicBool>,
+/// A request that keeps failing, between two bisection rounds.
+struct Parked {
+    outgoing: Outgoing,
+    failure: RetryableFailure,
+    since: Instant,
 }
 
-/// How long others still wait for what is only to be found out.
+/// Ends a bisection before it is complete.
+#[derive(Clone, Debug)]
+pub(crate) struct Interrupt {
+    pub(crate) end: CancellationToken,
+    is_final: Arc<AtomicBool>,
+}
+
+/// How much longer newer samples wait for verifications.
 #[derive(Debug)]
-struct Patience {
+struct WaitBudget {
     left: Duration,
-    looked: Instant,
-    waits: bool,
+    updated: Instant,
+    is_waiting: bool,
 }
 
 impl BisectionQueue {
     pub(crate) fn new() -> Self {
         Self {
             waiting: VecDeque::new(),
-            unexplained: VecDeque::new(),
+            deferred: VecDeque::new(),
+            parked: Vec::new(),
             running: FuturesUnordered::new(),
-            signals: Vec::new(),
+            interrupts: Vec::new(),
             end: CancellationToken::new(),
-            patience: Patience {
-                left: PATIENCE_MAX,
-                looked: Instant::now(),
-                waits: false,
+            budget: WaitBudget {
+                left: WAIT_MAX,
+                updated: Instant::now(),
+                is_waiting: false,
             },
             bytes: 0,
         }
     }
 
-    /// Holds a request.
-    pub(crate) fn hold(&mut self, outgoing: Outgoing) {
-        self.bytes += outgoing.gathered.stored_bytes();
+    pub(crate) fn push(&mut self, outgoing: Outgoing) {
+        self.bytes += outgoing.request.stored_bytes();
         self.waiting.push_back(outgoing);
     }
 
-    /// A request is no longer looked through.
-    pub(crate) fn ended(&mut self, outgoing: &Outgoing) {
-        self.bytes -= outgoing.gathered.stored_bytes();
-        self.signals.retain(|(signal, _)| !signal.is_of(outgoing));
+    /// Releases a request whose task has ended.
+    pub(crate) fn release(&mut self, outgoing: &Outgoing) {
+        self.bytes -= outgoing.request.stored_bytes();
+        self.interrupts.retain(|(other, _)| !other.is_of(outgoing));
     }
 
-    /// Whether there is room for more.
     pub(crate) fn has_room(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
-    /// Begins to look through what waits, as far as its order allows it.
-    pub(crate) fn start(&mut self, lane: &Arc<QueueConsumer>, order: &Order) {
-        while self.running.len() < AT_ONCE {
-            let may_go = |outgoing: &Outgoing| outgoing.is_first(order);
-            let Some(next) = self.waiting.iter().position(may_go) else {
-                return;
-            };
-            let Some(outgoing) = self.waiting.remove(next) else {
-                return;
-            };
-            self.look_through(lane, outgoing);
-        }
-    }
-
-    fn look_through(&mut self, lane: &Arc<QueueConsumer>, mut outgoing: Outgoing) {
-        let signal = Signal {
-            end: self.end.child_token(),
-            explains: Arc::default(),
-        };
-        outgoing.signal = Some(signal.clone());
-        self.signals.push((signal, is_stored(&outgoing)));
-        self.running.push(lane.job(outgoing, Way::Beside));
-    }
-
-    /// Until when others wait, if some do, for what is only to be found out.
-    pub(crate) fn patience(&mut self, is_blocked: bool) -> Option<Instant> {
-        let goes_on =
-            |(signal, is_stored): &(Signal, bool)| *is_stored && !signal.end.is_cancelled();
-        let is_stored = self.signals.iter().any(goes_on) || self.waiting.iter().any(is_stored);
-        self.patience.look(is_blocked && is_stored)
-    }
-
-    /// Holds a request that is stored until others have told what of it was refused.
-    pub(crate) fn explain_later(&mut self, outgoing: Outgoing) {
-        self.bytes += outgoing.gathered.stored_bytes();
-        self.unexplained.push_back((Instant::now(), outgoing));
-    }
-
-    /// Settles what is stored with what is known, when no more is to be expected.
-    pub(crate) fn explain(&mut self, lane: &Arc<QueueConsumer>, is_idle: bool) {
-        let is_idle = is_idle && self.running.is_empty() && self.waiting.is_empty();
-        let is_due = |(since, _): &mut (Instant, Outgoing)| {
-            is_idle || since.elapsed() >= EXPLAIN_MAX || self.bytes >= BYTES_MAX / 2
-        };
-        while let Some((_, outgoing)) = self.unexplained.pop_front_if(is_due) {
-            self.running.push(lane.job(outgoing, Way::Explained));
-        }
-    }
-
-    /// Ends the searches in what is stored, because others wait for them.
-    pub(crate) fn hurry(&mut self, lane: &Arc<QueueConsumer>) {
-        while let Some(next) = self.waiting.iter().position(is_stored)
+    /// Starts the bisections that the order of samples allows. `is_blocked` is whether the main
+    /// path waits for a request held here.
+    pub(crate) fn start(
+        &mut self,
+        consumer: &Arc<QueueConsumer>,
+        order: &InFlightOrder,
+        is_blocked: bool,
+    ) {
+        let (now, is_blocked) = (Instant::now(), is_blocked || !self.waiting.is_empty());
+        let is_due = |parked: &mut Parked| parked.due(is_blocked) <= now;
+        let due = self.parked.extract_if(.., is_due);
+        self.waiting.extend(due.map(|parked| parked.outgoing));
+        while self.running.len() < CONCURRENCY
+            && let Some(next) = self.waiting.iter().position(|one| one.is_first(order))
             && let Some(outgoing) = self.waiting.remove(next)
         {
-            self.look_through(lane, outgoing);
-        }
-        for (signal, _) in self.signals.iter().filter(|(_, is_stored)| *is_stored) {
-            signal.explains.store(true, Ordering::Relaxed);
-            signal.end.cancel();
+            self.run(consumer, outgoing);
         }
     }
 
-    /// Ends everything, and notes how far it had come.
-    pub(crate) fn end(&mut self, lane: &Arc<QueueConsumer>, course: &mut RetryState) {
-        self.end.cancel();
-        for (_, outgoing) in self.unexplained.drain(..) {
-            self.running.push(lane.job(outgoing, Way::Explained));
+    fn run(&mut self, consumer: &Arc<QueueConsumer>, mut outgoing: Outgoing) {
+        let interrupt = Interrupt {
+            end: self.end.child_token(),
+            is_final: Arc::default(),
+        };
+        outgoing.interrupt = Some(interrupt.clone());
+        self.interrupts
+            .push((interrupt.clone(), is_verifying(&outgoing)));
+        self.running
+            .push(consumer.spawn(outgoing, TaskKind::Bisect(interrupt)));
+    }
+
+    /// Holds a request whose bisection round ended with failures, until its next round. Newer
+    /// samples stop waiting for it once it is proven to be poison, or when they have waited through
+    /// several rounds: the backend has failed it just now, so an outage would fail them too.
+    pub(crate) fn park(
+        &mut self,
+        (mut outgoing, failure): (Outgoing, RetryableFailure),
+        accepted: u64,
+        order: &mut InFlightOrder,
+        is_blocked: bool,
+    ) {
+        outgoing.failed_rounds += 1;
+        let is_overdue = outgoing.failed_rounds >= ROUNDS_BEFORE_OVERTAKING
+            && (is_blocked || !self.waiting.is_empty());
+        if is_overdue || outgoing.progress.is_proven_poison(accepted) {
+            outgoing.leave(order);
         }
-        for outgoing in self.waiting.drain(..) {
-            self.bytes -= outgoing.gathered.stored_bytes();
-            // What was not even begun is gathered anew.
+        self.bytes += outgoing.request.stored_bytes();
+        self.parked.push(Parked {
+            outgoing,
+            failure,
+            since: Instant::now(),
+        });
+    }
+
+    /// When the next parked request is due.
+    pub(crate) fn next_round(&self, is_blocked: bool) -> Option<Instant> {
+        let is_blocked = is_blocked || !self.waiting.is_empty();
+        self.parked.iter().map(|one| one.due(is_blocked)).min()
+    }
+
+    /// Frees memory when parked requests fill the queue, by dead-lettering one that is proven to be
+    /// poison without its remaining retries.
+    ///
+    /// # Errors
+    /// Returns a failure if none is proven, in which case the consumer should back off.
+    pub(crate) fn make_room(
+        &mut self,
+        consumer: &Arc<QueueConsumer>,
+        accepted: u64,
+    ) -> Result<(), RetryableFailure> {
+        if self.has_room() || !self.running.is_empty() {
+            return Ok(());
+        }
+        let is_poison = |parked: &Parked| parked.outgoing.progress.is_proven_poison(accepted);
+        let Some(index) = self.parked.iter().position(is_poison) else {
+            let first = self.parked.first();
+            return first.map_or(Ok(()), |parked| Err(parked.failure.clone()));
+        };
+        let parked = self.parked.remove(index);
+        let kind = TaskKind::DeadLetter(parked.failure.message);
+        self.running.push(consumer.spawn(parked.outgoing, kind));
+        Ok(())
+    }
+
+    /// Until when the main path waits, if it is waiting for a verification.
+    pub(crate) fn wait_deadline(&mut self, is_blocked: bool) -> Option<Instant> {
+        let is_running = |(interrupt, is_verifying): &(Interrupt, bool)| {
+            *is_verifying && !interrupt.end.is_cancelled()
+        };
+        let verifies =
+            self.interrupts.iter().any(is_running) || self.waiting.iter().any(is_verifying);
+        self.budget.update(is_blocked && verifies)
+    }
+
+    /// Holds an interrupted verification, whose rejection later requests may explain.
+    pub(crate) fn defer(&mut self, outgoing: Outgoing) {
+        self.bytes += outgoing.request.stored_bytes();
+        self.deferred.push_back((Instant::now(), outgoing));
+    }
+
+    /// Concludes the deferred verifications about which nothing more will be learned.
+    pub(crate) fn conclude_deferred(&mut self, consumer: &Arc<QueueConsumer>, is_idle: bool) {
+        let is_idle = is_idle && self.running.is_empty() && self.waiting.is_empty();
+        let is_due = |(since, _): &mut (Instant, Outgoing)| {
+            is_idle || since.elapsed() >= DEFERRAL_MAX || self.bytes >= BYTES_MAX / 2
+        };
+        while let Some((_, outgoing)) = self.deferred.pop_front_if(is_due) {
+            self.running
+                .push(consumer.spawn(outgoing, TaskKind::Conclude));
+        }
+    }
+
+    /// Interrupts all verifications, because newer samples have waited long enough.
+    pub(crate) fn interrupt_verifications(&mut self, consumer: &Arc<QueueConsumer>) {
+        while let Some(next) = self.waiting.iter().position(is_verifying)
+            && let Some(outgoing) = self.waiting.remove(next)
+        {
+            self.run(consumer, outgoing);
+        }
+        for (interrupt, _) in self.interrupts.iter().filter(|(_, verifies)| *verifies) {
+            interrupt.is_final.store(true, Ordering::Relaxed);
+            interrupt.end.cancel();
+        }
+    }
+
+    /// Ends all bisections and saves their progress.
+    pub(crate) fn end(&mut self, consumer: &Arc<QueueConsumer>, state: &mut RetryState) {
+        self.end.cancel();
+        for (_, outgoing) in self.deferred.drain(..) {
+            self.running
+                .push(consumer.spawn(outgoing, TaskKind::Conclude));
+        }
+        let parked = self.parked.drain(..).map(|parked| parked.outgoing);
+        for outgoing in self.waiting.drain(..).chain(parked) {
+            self.bytes -= outgoing.request.stored_bytes();
+            // A request that was never sent is rebuilt from scratch.
             if outgoing.progress.last.is_some() {
-                let first = outgoing.gathered.first_position();
-                course.again.insert(first, outgoing.progress);
+                state.save(outgoing.request.first_position(), outgoing.progress);
             }
         }
     }
 }
 
-/// Whether it is only to be found out what of a request was refused.
-fn is_stored(outgoing: &Outgoing) -> bool {
-    outgoing.gathered.form.has_series() && outgoing.progress.is_stored()
+/// Whether a request is resent only to find out which of its samples were rejected.
+fn is_verifying(outgoing: &Outgoing) -> bool {
+    outgoing.request.form.has_series() && outgoing.progress.is_verifying()
 }
 
-impl Signal {
-    /// Whether the search ends for good with what is known.
-    pub(crate) fn explains(&self) -> bool {
-        self.explains.load(Ordering::Relaxed)
+impl Parked {
+    fn due(&self, is_blocked: bool) -> Instant {
+        let doublings = self.outgoing.failed_rounds.saturating_sub(1).min(5);
+        if is_blocked && self.outgoing.holds_order {
+            self.since + PARK_MIN
+        } else {
+            self.since + (PARK_MIN * (1 << doublings)).min(PARK_MAX)
+        }
+    }
+}
+
+impl Interrupt {
+    /// Whether the bisection will not be resumed.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_final.load(Ordering::Relaxed)
     }
 
     fn is_of(&self, outgoing: &Outgoing) -> bool {
-        let own = outgoing.signal.as_ref();
-        own.is_some_and(|own| Arc::ptr_eq(&own.explains, &self.explains))
+        let own = outgoing.interrupt.as_ref();
+        own.is_some_and(|own| Arc::ptr_eq(&own.is_final, &self.is_final))
     }
 }
 
-impl Patience {
-    /// Notes whether somebody waits from now on. Gives until when.
-    fn look(&mut self, waits: bool) -> Option<Instant> {
+impl WaitBudget {
+    /// Records whether samples are waiting from now on, and returns until when they may.
+    fn update(&mut self, is_waiting: bool) -> Option<Instant> {
         let now = Instant::now();
-        let passed = now - self.looked;
-        self.left = match self.waits {
-            true => self.left.saturating_sub(passed),
-            false => (self.left + passed / PATIENCE_PART).min(PATIENCE_MAX),
+        let elapsed = now - self.updated;
+        self.left = if self.is_waiting {
+            self.left.saturating_sub(elapsed)
+        } else {
+            (self.left + elapsed / WAIT_SHARE).min(WAIT_MAX)
         };
-        (self.looked, self.waits) = (now, waits);
-        waits.then(|| now + self.left)
+        (self.updated, self.is_waiting) = (now, is_waiting);
+        is_waiting.then(|| now + self.left)
     }
 }
 
@@ -217,16 +308,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn others_wait_for_a_part_of_the_time_at_most() {
-        let mut patience = BisectionQueue::new().patience;
-        let began = Instant::now();
-        assert_eq!(patience.look(false), None);
-        assert_eq!(patience.look(true), Some(began + PATIENCE_MAX));
-        tokio::time::sleep(PATIENCE_MAX).await;
-        assert_eq!(patience.look(true), Some(Instant::now()), "that was it");
-        patience.look(false);
+    async fn wait_budget_refills_at_a_fifth_of_the_time() {
+        let mut budget = BisectionQueue::new().budget;
+        let start = Instant::now();
+        assert_eq!(budget.update(false), None);
+        assert_eq!(budget.update(true), Some(start + WAIT_MAX));
+        tokio::time::sleep(WAIT_MAX).await;
+        assert_eq!(budget.update(true), Some(Instant::now()), "exhausted");
+        budget.update(false);
         tokio::time::sleep(Duration::from_secs(5)).await;
         let until = Instant::now() + Duration::from_secs(1);
-        assert_eq!(patience.look(true), Some(until));
+        assert_eq!(budget.update(true), Some(until));
     }
 }

@@ -1,5 +1,4 @@
-//! How fast what was refused is looked through: beside everything else, and at the cost of so many requests a
-//! second.
+//! Limits the rate of the requests that bisections send to a destination.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -11,18 +10,16 @@ use tokio::{
     time::Instant,
 };
 
-/// The least time between two requests: so a destination gets at most two hundred a second, and mostly these are
-/// small.
+/// The minimum interval between requests, which allows 200 per second. Most of them are small.
 const BETWEEN: Duration = Duration::from_millis(5);
 
-/// Requests that may be under way at once, of all tenants.
+/// The most requests in flight, over all tenants.
 const AT_ONCE: usize = 16;
 
-/// The pace at which a destination is asked about what it refused.
 #[derive(Debug)]
 pub(crate) struct BisectionRateLimiter {
     places: Semaphore,
-    /// When the next request may go.
+    /// When the next request may start.
     next: Mutex<Instant>,
 }
 
@@ -36,9 +33,9 @@ impl Default for BisectionRateLimiter {
 }
 
 impl BisectionRateLimiter {
-    /// Waits for the turn of a request, which lasts for as long as this is held.
+    /// Waits until a request may start. Hold the result until the request has ended.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        // Closed only when the process ends.
+        // The semaphore is never closed.
         let permit = self.places.acquire().await.ok();
         let turn = {
             let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
@@ -56,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_destination_is_asked_so_often_a_second_and_no_more() {
+    async fn allows_200_requests_per_second() {
         let (pace, began) = (BisectionRateLimiter::default(), Instant::now());
         let ask = async || {
             let _turn = pace.turn().await;

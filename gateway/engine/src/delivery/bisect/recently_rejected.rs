@@ -1,5 +1,5 @@
-//! Resources, series and streams whose items a backend refused lately. What comes of them goes in a request of
-//! its own, so that it does not hold up, or cost, what comes of others.
+//! Remembers the resources, series and streams whose items a backend rejected recently. New items
+//! of these suspects are sent separately, so that they do not delay or fail other data.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,72 +11,73 @@ use tokio::time::Instant;
 
 use super::item_order::ItemOrder;
 
-/// How long after its last refusal an origin is taken for what it was: longer than the intervals at which most
-/// things are measured, and short enough for a limit that was raised.
+/// How long an entry is valid: longer than common scrape intervals, and short enough to notice a
+/// raised limit.
 const MEMORY: Duration = Duration::from_secs(5 * 60);
 
-/// Origins that are remembered: those of some hundred requests.
+/// The most origins that are remembered, which covers some hundred requests.
 const SUSPECTS_MAX: usize = 100_000;
 
-/// The origins whose items were refused, and when that was found out.
+/// The origins whose items were rejected, and when that was found.
 #[derive(Debug, Default)]
 pub(crate) struct RecentlyRejected {
     known: HashMap<u64, Instant>,
-    /// Origins of which it was found out that they are not refused, and when: they are not asked about again when
-    /// something beside them is.
+    /// Origins that were found to be accepted, and when. A later bisection skips them.
     good: HashMap<u64, Instant>,
-    /// Those of `known` whose items were refused for their time alone: the next one may be in time.
+    /// The origins in `known` that were rejected only for a timestamp, so their next item may be
+    /// valid.
     late: HashSet<u64>,
-    /// The words with which a rule was cited by which whole requests are refused, and when.
+    /// An error message that cited a rule for which whole requests are rejected, and when it came.
     cited: Option<(String, Instant)>,
-    /// How often they have changed.
+    /// A version number.
     changes: u64,
 }
 
 impl RecentlyRejected {
-    /// Whether there are none.
+    /// Whether there are no suspects.
     pub(crate) fn is_empty(&self) -> bool {
         self.known.is_empty() && self.cited().is_none()
     }
 
-    /// Whether items of this origin are taken, as far as is known.
+    /// Whether this origin's items were accepted recently.
     pub(crate) fn has_cleared(&self, identity: u64) -> bool {
         let found = self.good.get(&identity);
         found.is_some_and(|since| since.elapsed() < MEMORY)
     }
 
-    /// Words that cite a rule: what breaks it is refused, and everything beside it.
+    /// The recent error message that cited a rule, if any. An item that breaks the rule fails its
+    /// whole request.
     pub(crate) fn cited(&self) -> Option<&str> {
         let cited = self.cited.as_ref();
         let cited = cited.filter(|(_, since)| since.elapsed() < MEMORY);
         cited.map(|(words, _)| words.as_str())
     }
 
-    /// Notes such words.
+    /// Remembers an error message that cites a rule.
     pub(crate) fn cite(&mut self, words: &str) {
         self.changes += u64::from(self.cited() != Some(words));
         self.cited = Some((words.to_owned(), Instant::now()));
     }
 
-    /// A number that is another one after each change.
+    /// A number that changes whenever the suspects do.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Whether items of this origin are refused, as far as is known.
+    /// Whether this origin's items were rejected recently.
     pub(crate) fn has(&self, identity: u64) -> bool {
         let found = self.known.get(&identity);
         found.is_some_and(|since| since.elapsed() < MEMORY)
     }
 
-    /// Whether whatever comes of this origin is refused, as far as is known.
+    /// Whether this origin was rejected recently for a reason that also applies to its next items.
     pub(crate) fn is_refused(&self, identity: u64) -> bool {
         self.has(identity) && !self.late.contains(&identity)
     }
 
-    /// Learns from a request in which something was refused, in these places, for its time or not, and others are not
-    /// judged yet. An
-    /// origin most of whose items were taken is none to suspect.
+    /// Learns from a bisected request. `refused` holds the rejected ranges, each with whether the
+    /// timestamp was the cause, and `open` those with an unknown outcome. An origin becomes a
+    /// suspect if most of its items were rejected.
     pub(crate) fn learn<'r>(
         &mut self,
         layout: &ItemOrder,
@@ -102,7 +103,7 @@ impl RecentlyRejected {
         }
         let now = Instant::now();
         if counts.values().all(|(_, refused)| *refused == 0) {
-            // One of those that were cleared may be at fault by now.
+            // Nothing was found, so an origin that was skipped may be the cause.
             self.good.clear();
         }
         for (identity, (all, refused)) in counts {
@@ -118,7 +119,7 @@ impl RecentlyRejected {
             match refused * 2 > all {
                 true if was_known || self.known.len() < SUSPECTS_MAX => {
                     let since = self.known.entry(identity).or_insert(now);
-                    // It was proved once more.
+                    // The rejection is confirmed, so an expired entry is renewed.
                     if since.elapsed() >= MEMORY {
                         *since = now;
                     }
@@ -146,7 +147,7 @@ mod tests {
     };
 
     #[tokio::test(start_paused = true)]
-    async fn an_origin_is_suspected_for_as_long_as_its_items_are_refused() {
+    async fn origin_is_suspect_while_its_items_are_rejected() {
         let run = |identity, items| Run {
             identity,
             items,
@@ -154,14 +155,14 @@ mod tests {
         };
         let layout = ItemOrder::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
         let mut suspects = RecentlyRejected::default();
-        // One line of ten, and the only one.
+        // One of ten items of origin 1 is rejected, and the only item of origin 2.
         suspects.learn(
             &layout,
             12,
             [(&(0..1), false), (&(10..11), true)],
             [&(11..12)],
         );
-        assert!(!suspects.is_refused(2), "the next one may be in time");
+        assert!(!suspects.is_refused(2), "its next item may be valid");
         assert_eq!([1, 2, 3].map(|one| suspects.has_cleared(one)), [false; 3]);
         assert_eq!([1, 2, 3].map(|one| suspects.has(one)), [false, true, false]);
         let changes = suspects.changes();
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(cleared, [true, false, true]);
         assert_eq!(suspects.changes(), changes);
         tokio::time::sleep(MEMORY).await;
-        assert!(!suspects.has(2), "it is to be proved once more");
+        assert!(!suspects.has(2), "the entry has expired");
         suspects.learn(&layout, 12, [], []);
         assert!(suspects.is_empty() && suspects.changes() > changes);
     }

@@ -1,48 +1,49 @@
-//! What backends do with a request in which they refuse something: one table, taken from their sources.
+//! What each backend does with a request in which it rejects some items, as read from its source
+//! code.
 //!
-//! Two questions decide what a refusal costs. Did the backend store what is good beside it? Then nothing
-//! has to be sent again, and it is only to be found out what was refused. And what does it say when it is
-//! sent something that it has? Prometheus's storage refuses the older samples of a series then, so that such an answer
-//! says nothing against them.
+//! Two facts determine the cost of a rejection. If the backend stores the valid items, they need
+//! not be resent, and only the rejected ones must be found. And Prometheus's storage rejects a
+//! repeat of all but the newest sample of a series, so such a rejection of a retry does not show
+//! that the samples are missing.
 
 use protos::Signal;
 
-/// The reason for which series are refused that have later samples already.
+/// The reason for samples that are older than the newest of their series.
 pub const OUT_OF_ORDER: &str = "out_of_order";
 
-/// What became of the good items of a request in which some were refused.
+/// What happened to the valid items of a request in which some were rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rest {
     /// They are stored.
     Stored,
-    /// None of them is: the request was rolled back.
+    /// The request was rolled back.
     Refused,
-    /// That is not known, so they have to be sent again, and may be there already.
+    /// Unknown. They must be resent, and may then be duplicates.
     #[default]
     Unknown,
 }
 
-/// What is at fault.
+/// The cause of a rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fault {
     /// The item itself.
     #[default]
     Item,
-    /// Its series or stream: whatever comes of that is refused, until a limit or a client changes.
+    /// Its series or stream. All its items are rejected until a limit or the client changes.
     Origin,
-    /// Its time: the backend has it already, or something later of the same series.
+    /// Its timestamp. The backend already has the item, or a newer one of the same series.
     Stale,
 }
 
-/// A row: words in lower case that stand in an answer, and what they mean.
+/// A lower-case phrase of an error message, and its reason and meaning.
 struct Row(&'static str, &'static str, Rest, Fault);
 
 use Fault::{Item, Origin, Stale};
 use Rest::{Refused, Stored};
 
-/// Backends for series: remote write, and OTLP metrics, which become series there.
+/// Metrics backends, for remote write and OTLP.
 const SERIES: &[Row] = &[
-    // Mimir: `pkg/distributor` and `pkg/ingester` leave out what is refused and store the rest.
+    // Mimir: `pkg/distributor` and `pkg/ingester` skip rejected samples and store the rest.
     Row(
         "err-mimir-max-series-per-user",
         "series_limit",
@@ -80,7 +81,7 @@ const SERIES: &[Row] = &[
         Stored,
         Item,
     ),
-    // It looks at one series of a request before it takes any.
+    // Mimir checks one series of the request before it stores any.
     Row(
         "err-mimir-too-many-ha-clusters",
         "ha_cluster_limit",
@@ -88,7 +89,7 @@ const SERIES: &[Row] = &[
         Origin,
     ),
     Row("err-mimir-", "invalid", Stored, Origin),
-    // Cortex, from which Mimir came, has the same ways and other words.
+    // Cortex, Mimir's ancestor, behaves alike with other messages.
     Row("per-user series limit", "series_limit", Stored, Origin),
     Row("per-metric series limit", "series_limit", Stored, Origin),
     Row("per-labelset series limit", "series_limit", Stored, Origin),
@@ -107,7 +108,7 @@ const SERIES: &[Row] = &[
     ),
     Row("err: out of bounds", OUT_OF_ORDER, Stored, Stale),
     Row("err: too old sample", OUT_OF_ORDER, Stored, Stale),
-    // What else its storage says of a sample is about histograms.
+    // The other errors of its storage that name a sample are about histograms.
     Row(". timestamp=", "invalid", Stored, Item),
     Row(
         "timestamp too old: ",
@@ -125,14 +126,14 @@ const SERIES: &[Row] = &[
         Origin,
     ),
     Row("series has too many labels", "invalid", Stored, Origin),
-    // For that alone it takes nothing of the request.
+    // Only this error fails the whole request.
     Row("empty labels found", "invalid", Refused, Origin),
     Row("sample invalid label", "invalid", Stored, Origin),
     Row("sample invalid metric name", "invalid", Stored, Origin),
     Row("sample missing metric name", "invalid", Stored, Origin),
     Row("duplicate label name: ", "invalid", Stored, Origin),
     Row("labels not sorted: ", "invalid", Stored, Origin),
-    // Thanos: `pkg/receive/writer.go` appends what it can, and calls everything else a conflict.
+    // Thanos: `pkg/receive/writer.go` appends what it can and reports the rest as a conflict.
     Row("conflict", OUT_OF_ORDER, Stored, Stale),
     // Prometheus: `storage/remote/write_handler.go` rolls back at the first error.
     Row("out of order", OUT_OF_ORDER, Refused, Stale),
@@ -142,8 +143,8 @@ const SERIES: &[Row] = &[
     Row("out of bounds", OUT_OF_ORDER, Refused, Stale),
 ];
 
-/// Loki: `pkg/loghttp/push` reads all labels before anything is stored; `pkg/distributor` and
-/// `pkg/ingester` leave out what is refused. The reasons are those of its own metrics.
+/// Loki: `pkg/loghttp/push` parses all labels before anything is stored; `pkg/distributor` and
+/// `pkg/ingester` skip rejected lines. The reasons are those of Loki's metrics.
 const STREAMS: &[Row] = &[
     Row("couldn't parse labels", "invalid_labels", Refused, Origin),
     Row(
@@ -226,32 +227,32 @@ const STREAMS: &[Row] = &[
     ),
 ];
 
-/// Tempo: `modules/distributor` looks at all ids before anything is stored.
+/// Tempo: `modules/distributor` validates all IDs before anything is stored.
 const SPANS: &[Row] = &[
     Row("trace ids must be 128 bit", "invalid", Refused, Item),
     Row("span ids must be 64 bit", "invalid", Refused, Item),
 ];
 
-/// What is known of a refusal.
+/// What an error message reveals about a rejection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// A name for counting, if the words have one.
+    /// The reason for the ledger, if the message is recognised.
     pub reason: Option<&'static str>,
-    /// What became of the rest.
+    /// What happened to the valid items.
     pub rest: Rest,
-    /// What is at fault.
+    /// The cause.
     pub fault: Fault,
 }
 
 impl Known {
-    /// Whether Prometheus has rolled a request back because of a sample's time. Some versions say 500 to that,
-    /// for as long as the sample comes.
+    /// Whether Prometheus rolled the request back because of a timestamp. Some versions return 500
+    /// for that, on every retry.
     pub fn is_rollback(&self) -> bool {
         self.rest == Refused && self.fault == Stale
     }
 }
 
-/// What the words say with which a backend refuses something of this signal.
+/// Looks up an error message of a backend for this signal.
 pub fn look_up(signal: Signal, words: &str) -> Known {
     let words = words.to_ascii_lowercase();
     let table = match signal {
@@ -267,7 +268,7 @@ pub fn look_up(signal: Signal, words: &str) -> Known {
     })
 }
 
-/// Whether the words complain of exemplars alone, beside which all samples are stored.
+/// Whether an error is only about exemplars, in which case all samples are stored.
 pub fn is_about_exemplars(words: &str) -> bool {
     let words = words.to_ascii_lowercase();
     words.contains("exemplar") && !words.contains("sample")
@@ -278,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_backend_is_known_by_its_words() {
+    fn recognises_each_backend_by_its_message() {
         for (signal, words, reason, rest, fault) in [
             (
                 Signal::Metrics,
@@ -390,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exemplar_is_no_sample() {
+    fn exemplar_errors_are_told_from_sample_errors() {
         assert!(is_about_exemplars("out of order exemplar"));
         assert!(!is_about_exemplars(
             "out of order sample, duplicate exemplar"

@@ -1,9 +1,8 @@
-//! What the answer to a remote write means for the data: the tables of 1.0 and 2.0, and where we leave
-//! them.
+//! Classifies the responses to remote write 1.0 and 2.0.
 //!
-//! The specification has 4xx dropped. As for OTLP, answers about us rather than about the data
-//! (credentials, path, message) pause the destination. A 400 is looked into: what the endpoint has done with
-//! the rest of the request depends on which one it is, and its words tell (see [`super::refusals`]).
+//! The specification drops data on 4xx. Corten instead pauses the destination for errors about the
+//! client (credentials, path, message type), as for OTLP. After a 400, the error message tells what
+//! happened to the rest of the request (see [`super::refusals`]).
 
 use std::time::SystemTime;
 
@@ -18,46 +17,46 @@ use super::{
 };
 use crate::delivery::{Refused, Verdict, dead_letter::words};
 
-/// The headers in which an endpoint that knows 2.0 says what it has written.
+/// The headers in which a 2.0 endpoint reports how many samples it wrote.
 const WRITTEN: [&str; 2] = [
     "x-prometheus-remote-write-samples-written",
     "x-prometheus-remote-write-histograms-written",
 ];
 
-/// The third of them, which says nothing of samples.
+/// The header that counts exemplars.
 const EXEMPLARS_WRITTEN: &str = "x-prometheus-remote-write-exemplars-written";
 
-/// An answer, and what was sent.
+/// A response, with what is needed of its request.
 #[derive(Debug)]
 pub struct Answer {
     /// The version of the request.
     pub sent: Version,
     /// Samples and histograms in the request.
     pub items: u64,
-    /// The answer's status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its headers.
+    /// The response headers.
     pub headers: HeaderMap,
-    /// Its body, as far as it was read.
+    /// The body, as far as it was read.
     pub body: Bytes,
-    /// Whether a rate limit is a reason to wait.
+    /// Whether 429 is retried.
     pub retries_429: bool,
 }
 
-/// What an answer means.
+/// The meaning of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// This.
+    /// An outcome for the data.
     Known(Verdict),
-    /// The endpoint does not know the message of 2.0.
+    /// The endpoint does not support remote write 2.0.
     UnknownMessage {
-        /// Its words.
+        /// The error message.
         message: String,
     },
 }
 
 impl Answer {
-    /// What the answer means for the data.
+    /// Classifies the response.
     pub fn judge(&self) -> Judgement {
         if self.status.is_success() {
             return self.success();
@@ -75,7 +74,7 @@ impl Answer {
 
     fn success(&self) -> Judgement {
         if is_page(&self.headers, &self.body) {
-            let message = "the endpoint answered with a web page, so it takes no remote write";
+            let message = "the endpoint responded with a web page; it does not accept remote write";
             return Judgement::Known(Verdict::Pause {
                 message: message.to_owned(),
             });
@@ -84,24 +83,24 @@ impl Answer {
             return Judgement::Known(Verdict::Delivered);
         }
         let Some(written) = self.written() else {
-            // An endpoint of 1.0 that did not look at the type has read an empty request.
+            // A 1.0 endpoint that ignores the content type has decoded an empty request.
             let message = format!(
-                "HTTP status {} without a word on what was written",
+                "HTTP status {} without the headers that count written samples",
                 self.status
             );
             return Judgement::UnknownMessage { message };
         };
         Judgement::Known(match self.items.saturating_sub(written) {
             0 => Verdict::Delivered,
-            // Endpoints that get the same from two replicas write it once and say so.
+            // An endpoint that deduplicates replicas reports fewer samples too.
             rejected => Verdict::Partial {
                 rejected,
-                message: "the endpoint says that it has written fewer samples".to_owned(),
+                message: "the endpoint reports fewer written samples than were sent".to_owned(),
             },
         })
     }
 
-    /// How many samples and histograms an endpoint that knows 2.0 has written; nothing if it does not say.
+    /// The number of samples and histograms that a 2.0 endpoint reports as written.
     fn written(&self) -> Option<u64> {
         let count = |name| -> Option<u64> {
             let value = self.headers.get(name)?;
@@ -138,10 +137,12 @@ impl Answer {
             }
             _ if is_stranger(&self.headers, &self.body) => Verdict::Pause { message },
             400 | 409 if is_about_exemplars(said) => {
-                tracing::debug!("the endpoint refuses an exemplar, and has the samples: {message}");
+                tracing::debug!(
+                    "the endpoint rejected an exemplar and stored the samples: {message}"
+                );
                 Verdict::Delivered
             }
-            // Only Thanos says that, and it keeps what is good.
+            // Only Thanos returns 409, and it stores the valid samples.
             409 => {
                 let known = Known {
                     reason: Some("out_of_order"),
@@ -166,7 +167,7 @@ impl Answer {
         };
         let refused = refused.known(known);
         Verdict::Refused(Refused {
-            // By 2.0 whoever says what it has written has kept that.
+            // In 2.0, the samples that are reported as written are stored.
             rest: stored.map_or(refused.rest, |_| Rest::Stored),
             ..refused
         })
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn every_status_has_its_verdict() {
+    fn classifies_every_status() {
         for status in 200..600 {
             let expected = match status {
                 200..300 => "delivered",
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn words_tell_a_400_apart() {
+    fn classifies_400_by_its_message() {
         for (body, expected, rest) in [
             ("out of order sample", "out_of_order", Rest::Refused),
             (
@@ -259,9 +260,8 @@ mod tests {
         }
     }
 
-    /// None of these has looked at the data.
     #[test]
-    fn a_refusal_by_who_is_no_backend_says_nothing_of_the_data() {
+    fn proxy_errors_pause_instead_of_rejecting_data() {
         let go = answer(400, "Client sent an HTTP request to an HTTPS server.\n");
         assert_eq!(word(&go.judge()), "pause");
         let mut page = answer(400, "<html><title>400 No required SSL certificate was sent");
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_500_over_a_samples_time_is_a_refusal() {
+    fn timestamp_error_with_status_500_is_a_rejection() {
         for (body, expected) in [
             ("too old sample\n", "out_of_order"),
             (
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_above_a_limit_is_refused_under_whatever_status() {
+    fn series_limit_is_a_rejection_under_any_status() {
         let body = "exceeded the active series limit, set to 1. 3 series were rejected from this \
                     request of a total of 5 (err-mimir-max-active-series)";
         for retries_429 in [true, false] {
@@ -302,34 +302,34 @@ mod tests {
     }
 
     #[test]
-    fn what_2_0_has_written_beside_a_refusal_is_stored() {
+    fn written_count_of_v2_marks_the_rest_as_stored() {
         let mut answer = answer(400, "out of order sample for series {a=\"b\"}");
         answer.sent = Version::V2;
         let name = "x-prometheus-remote-write-samples-written";
         answer.headers.insert(name, "4".parse().unwrap());
         let Judgement::Known(Verdict::Refused(refused)) = answer.judge() else {
-            panic!("it is refused");
+            panic!("expected a rejection");
         };
         assert_eq!((refused.rest, refused.stored), (Rest::Stored, Some(4)));
     }
 
     #[test]
-    fn a_rate_limit_is_waited_for_unless_that_is_not_wanted() {
+    fn rate_limit_is_retried_unless_disabled() {
         let mut limited = answer(429, "");
         limited.headers.insert("retry-after", "7".parse().unwrap());
         let Judgement::Known(Verdict::Retry { after, .. }) = limited.judge() else {
-            panic!("429 is to be tried again");
+            panic!("expected a retry");
         };
         assert_eq!(after.unwrap().as_secs(), 7);
         limited.retries_429 = false;
         let Judgement::Known(Verdict::Dropped { items, .. }) = limited.judge() else {
-            panic!("429 is to be given up");
+            panic!("expected a drop");
         };
         assert_eq!(items, 5);
     }
 
     #[test]
-    fn success_of_2_0_needs_a_word_on_what_was_written() {
+    fn v2_success_requires_written_headers() {
         for (headers, expected) in [
             (&[][..], "unknown message"),
             (&[("samples", "5")], "delivered"),

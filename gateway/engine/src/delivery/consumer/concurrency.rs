@@ -1,10 +1,9 @@
-//! How many requests of a signal and a tenant may be under way at once: found out from the backend's answers, so
-//! that nobody has to tune it.
+//! Adapts the number of requests in flight for a signal and tenant to the backend's responses.
 //!
-//! The limit grows by one for each round of answers that come as fast as usual while all of it is
-//! used, and shrinks when they become slow or say "not now" (as TCP does it). After a setback one
-//! request goes as a probe, and then the window opens by doubling: the slower the longer the outage
-//! was, and each lane in its own time, so that a backend that comes back is not stormed.
+//! As in TCP, the limit grows by one for each round of responses with normal latency in which it
+//! was fully used, and shrinks when responses are slow or fail. After a failure one request is
+//! sent, and then the window doubles in steps. The steps are longer after a long outage and have
+//! jitter, so that a recovering backend is not flooded.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -19,34 +18,33 @@ use tokio::time::Instant;
 
 use crate::{batch::QueueKey, telemetry::Metrics};
 
-/// The fewest requests under way: with none, nothing would be found out.
+/// The lowest limit.
 const FLOOR: usize = 1;
 
-/// The limit at the beginning, if the ceiling is not below: the Collector's number of consumers.
+/// The initial limit, unless the ceiling is lower. It is the Collector's default `num_consumers`.
 const START: usize = 10;
 
-/// What is left of the limit when the backend says "not now".
+/// The factor applied to the limit after a retryable failure.
 const SETBACK_FACTOR: f64 = 0.5;
 
-/// What is left of the limit after a round that was slow.
+/// The factor applied to the limit after a slow round.
 const SLOW_FACTOR: f64 = 0.9;
 
-/// A round is slow when it takes this many deviations longer than usual ...
+/// A round is slow if its latency is this many deviations above the baseline ...
 const DEVIATIONS: f64 = 4.0;
 
-/// ... and at least this much: what is faster says nothing about the backend.
+/// ... and at least this much above it, because smaller differences are noise.
 const SLACK: Duration = Duration::from_millis(10);
 
 /// The shortest round.
 const ROUND_MIN: Duration = Duration::from_millis(50);
 
-/// The window doubles in steps of this part of the outage ...
+/// The window doubles at intervals of the outage's length divided by this ...
 const RAMP_PART: u32 = 16;
 
-/// ... but at least this often: ten requests at once are reached within about seven seconds.
+/// ... but at least this often, which reaches ten requests within about seven seconds.
 const RAMP_STEP_MAX: Duration = Duration::from_secs(2);
 
-/// Whose limit it is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     component: String,
@@ -54,12 +52,12 @@ struct Labels {
     tenant: String,
 }
 
-/// A limit that is found out.
+/// An adaptive limit of requests in flight.
 #[derive(Debug)]
 pub(crate) struct AdaptiveConcurrency {
     ceiling: usize,
     state: Mutex<State>,
-    /// What is shown of it, together with other limits of the same name.
+    /// Exposes the window, summed with other limits that have the same labels.
     gauge: Gauge,
 }
 
@@ -72,7 +70,7 @@ struct State {
     shown: i64,
 }
 
-/// The way back up after a setback.
+/// The growth of the window after a failure.
 #[derive(Debug)]
 struct Ramp {
     window: usize,
@@ -81,14 +79,14 @@ struct Ramp {
     due: Instant,
 }
 
-/// How long answers take as a rule, in seconds.
+/// The usual latency, in seconds.
 #[derive(Clone, Copy, Debug)]
 struct BaselineLatency {
     mean: f64,
     deviation: f64,
 }
 
-/// Answers that are judged together.
+/// Responses that are evaluated together.
 #[derive(Debug)]
 struct Round {
     ends: Instant,
@@ -99,12 +97,12 @@ struct Round {
 }
 
 impl AdaptiveConcurrency {
-    /// The limit of a signal and a tenant, shown under their names.
+    /// Creates the limit of a signal and tenant, and registers its metric.
     pub(crate) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
         let family: Family<Labels, Gauge> = metrics.family(
             "corten_queue_concurrency_limit",
-            "Requests that a queue may have under way at its destination, as found out from the \
-             destination's answers",
+            "Number of requests that a queue may have in flight, adapted to the destination's \
+             responses",
         );
         let labels = Labels {
             component: component.to_owned(),
@@ -114,7 +112,6 @@ impl AdaptiveConcurrency {
         Self::new(ceiling, family.get_or_create(&labels).clone())
     }
 
-    /// A limit that never exceeds the ceiling, and is shown in this gauge.
     fn new(ceiling: usize, gauge: Gauge) -> Self {
         let ceiling = ceiling.max(FLOOR);
         let state = State {
@@ -133,12 +130,12 @@ impl AdaptiveConcurrency {
         limit
     }
 
-    /// How many requests may be under way now.
+    /// The number of requests that may be in flight now.
     pub(crate) fn window(&self) -> usize {
         self.lock().window()
     }
 
-    /// Notes that so many requests are under way.
+    /// Records the number of requests in flight.
     pub(crate) fn in_use(&self, requests: usize) {
         let mut state = self.lock();
         if requests >= state.window() {
@@ -146,7 +143,7 @@ impl AdaptiveConcurrency {
         }
     }
 
-    /// The backend has answered, and not with "not now", after this time.
+    /// Records the latency of a request that the backend processed.
     pub(crate) fn answered(&self, after: Duration) {
         let mut state = self.lock();
         state.round.seconds += after.as_secs_f64();
@@ -171,7 +168,7 @@ impl AdaptiveConcurrency {
         self.show(&mut state);
     }
 
-    /// A request went through, the first one after such an outage, if there was one.
+    /// Records a success, with the length of the outage that it ends, if any.
     pub(crate) fn succeeded(&self, outage: Option<Duration>) {
         let mut state = self.lock();
         let Some(ramp) = &mut state.ramp else {
@@ -191,8 +188,8 @@ impl AdaptiveConcurrency {
         self.show(&mut state);
     }
 
-    /// A request came back. Only the first one of an outage says something about how much the
-    /// backend bears; those after it are probes.
+    /// Records a failure. Only the first of an outage indicates overload (`is_load`) and lowers the
+    /// limit.
     pub(crate) fn set_back(&self, is_load: bool) {
         let mut state = self.lock();
         if is_load {
@@ -268,7 +265,7 @@ impl Round {
 mod tests {
     use super::*;
 
-    /// One round in which the whole window is used and every answer takes this long.
+    /// Runs one round that uses the whole window, with this latency.
     async fn round(limit: &AdaptiveConcurrency, latency: Duration) {
         let began = Instant::now();
         while began.elapsed() < latency.max(ROUND_MIN) {
@@ -279,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_limit_grows_to_its_ceiling_while_answers_are_fast() {
+    async fn grows_to_the_ceiling_while_responses_are_fast() {
         let gauge = Gauge::default();
         let limit = AdaptiveConcurrency::new(16, gauge.clone());
         assert_eq!((limit.window(), gauge.get()), (10, 10));
@@ -292,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_answers_shrink_it_step_by_step_and_never_to_nothing() {
+    async fn slow_responses_shrink_it_to_the_floor() {
         let limit = AdaptiveConcurrency::new(10, Gauge::default());
         for _ in 0..10 {
             round(&limit, Duration::from_millis(20)).await;
@@ -309,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_does_not_grow_by_what_is_not_used() {
+    async fn does_not_grow_while_unused() {
         let limit = AdaptiveConcurrency::new(100, Gauge::default());
         for _ in 0..20 {
             limit.in_use(3);
@@ -320,16 +317,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_an_outage_one_probes_and_the_window_opens_slowly() {
+    async fn ramps_up_slowly_after_a_long_outage() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
         limit.set_back(true);
         limit.set_back(false);
         assert_eq!(limit.window(), 1);
         let began = Instant::now();
         limit.succeeded(Some(Duration::from_secs(3600)));
-        assert_eq!(limit.window(), 2, "the probe went through");
+        assert_eq!(limit.window(), 2, "the first retry succeeded");
         limit.succeeded(None);
-        assert_eq!(limit.window(), 2, "too soon for more");
+        assert_eq!(limit.window(), 2, "the next step is not due yet");
         while limit.window() < 4 {
             tokio::time::sleep(Duration::from_millis(100)).await;
             limit.succeeded(None);
@@ -338,11 +335,11 @@ mod tests {
         for _ in 0..20 {
             round(&limit, Duration::from_millis(20)).await;
         }
-        assert_eq!(limit.window(), 8, "and then it grows again");
+        assert_eq!(limit.window(), 8, "the limit grows again");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_moment_of_trouble_costs_a_moment() {
+    async fn ramps_up_at_once_after_a_brief_failure() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
         limit.set_back(true);
         for _ in 0..3 {

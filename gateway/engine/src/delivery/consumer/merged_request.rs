@@ -1,15 +1,11 @@
-//! Makes one request of neighbouring records: merged where that is lossless, recompressed only
-//! where the destination speaks another codec.
+//! Builds one request from consecutive records. They are recompressed only if the destination needs
+//! another codec.
 
-use std::{
-    collections::{HashMap, HashSet},
-    num::NonZeroU64,
-    ops::Range,
-};
+use std::{collections::HashSet, num::NonZeroU64, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::order::Contents;
+use super::order::OrderKeys;
 use crate::{
     batch::{Codec, CodecError, Frame, Merging, offload},
     delivery::{
@@ -17,13 +13,14 @@ use crate::{
             error_parser::Rules,
             item_order::{ItemOrder, Run, SplitBoundary},
             progress::Progress,
+            sub_request::SubRequest,
         },
-        payload_format::PayloadFormat,
+        payload_format::{PayloadFormat, Sample},
         record::{self, Stored},
     },
 };
 
-/// Neighbouring records on their way into one request.
+/// Consecutive records that are sent as one request.
 #[derive(Debug)]
 pub(crate) struct MergedRequest {
     pub(crate) form: PayloadFormat,
@@ -35,7 +32,7 @@ pub(crate) struct MergedRequest {
 }
 
 impl MergedRequest {
-    /// Starts with a record. Others are added as long as there are no more bytes than this.
+    /// Starts with one record. More can be added up to `bytes_max` uncompressed bytes.
     pub(crate) fn new(
         form: PayloadFormat,
         bytes_max: u64,
@@ -54,34 +51,34 @@ impl MergedRequest {
         })
     }
 
-    /// What must arrive in order, of what is in it.
-    pub(crate) fn contents(&self) -> Contents {
+    /// The series or streams whose order must be kept.
+    pub(crate) fn contents(&self) -> OrderKeys {
         let frames = self.records.iter().map(|record| record.frame.clone());
-        Contents::new(self.form, frames.collect())
+        OrderKeys::new(self.form, frames.collect())
     }
 
-    /// Items in all records.
+    /// The number of items in all records.
     pub(crate) fn items(&self) -> u64 {
         self.items
     }
 
-    /// Bytes of all records, without compression.
+    /// The uncompressed size.
     pub(crate) fn plain_bytes(&self) -> u64 {
         self.plain_bytes
     }
 
-    /// Bytes of all records, as stored.
+    /// The size in the WAL.
     pub(crate) fn stored_bytes(&self) -> u64 {
         let bytes = self.records.iter().map(|record| record.frame.bytes.len());
         bytes.sum::<usize>() as u64
     }
 
-    /// The first record, whose wishes count for all.
+    /// The first record, whose headers and batch settings apply to the request.
     pub(crate) fn first(&self) -> &Stored {
         &self.records[0]
     }
 
-    /// Whether the request should not wait for more, which goes in a codec.
+    /// Whether the request should be sent without waiting for more records.
     pub(crate) fn is_full(&self, codec: Codec, fallback: Option<Merging>) -> bool {
         let first = self.first();
         let is_enough = match first.merging.or(fallback) {
@@ -91,7 +88,7 @@ impl MergedRequest {
         is_enough || self.plain_bytes >= self.bytes_max
     }
 
-    /// Adds the next record if it may go into the same request.
+    /// Adds the next record if it can be merged, and returns whether it did.
     pub(crate) fn add(
         &mut self,
         entry: &wal::Entry,
@@ -103,7 +100,7 @@ impl MergedRequest {
         };
         let first = self.first();
         let merging = first.merging.or(fallback);
-        // Unless the operator asked for merging.
+        // Compressed records are forwarded as they are, unless batching is configured.
         let apart = merging.is_none() && (first.is_ready(codec) || next.is_ready(codec));
         let items_max = merging.map_or(0, |merging| merging.items_max);
         let too_many = items_max > 0 && self.items + next.items > items_max;
@@ -116,7 +113,7 @@ impl MergedRequest {
         true
     }
 
-    /// Adds a record that was in the request when it was first made.
+    /// Adds a record that belonged to the request at its first attempt.
     ///
     /// # Errors
     /// As [`record::decode`].
@@ -133,7 +130,7 @@ impl MergedRequest {
         self.records.push(next);
     }
 
-    /// The body without compression.
+    /// The uncompressed body.
     fn plain(&self) -> Result<Bytes, CodecError> {
         if let [only] = self.records.as_slice() {
             return only.plain();
@@ -142,7 +139,7 @@ impl MergedRequest {
         Ok(self.form.merge(&bodies?))
     }
 
-    /// The body of some of the items.
+    /// The uncompressed body of a range of items.
     pub(crate) fn body(&self, items: &Range<u64>) -> Result<Bytes, CodecError> {
         match *items == (0..self.items) {
             true => self.plain(),
@@ -150,7 +147,7 @@ impl MergedRequest {
         }
     }
 
-    /// The body of these items, which are in order.
+    /// The uncompressed body of these items, which must be ascending.
     pub(crate) fn select(&self, items: &[u64]) -> Result<Bytes, CodecError> {
         let mut bodies = Vec::new();
         for (record, span) in self.spans() {
@@ -168,7 +165,7 @@ impl MergedRequest {
         Ok(self.form.merge(&bodies))
     }
 
-    /// These items in a codec.
+    /// The compressed body of these items, which must be ascending.
     pub(crate) async fn frame_with(
         &self,
         items: &[u64],
@@ -182,8 +179,7 @@ impl MergedRequest {
         }
     }
 
-    /// The body of some of the items in a codec; of a whole record, the very frame that it holds if
-    /// that is in the codec.
+    /// The compressed body of a range of items. A whole record in that codec is not recompressed.
     pub(crate) async fn frame_of(
         &self,
         items: &Range<u64>,
@@ -200,7 +196,7 @@ impl MergedRequest {
         }
     }
 
-    /// Who is in it. What cannot be read is of nobody.
+    /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
     pub(crate) fn layout(&self) -> ItemOrder {
         let runs = |record: &Stored| {
             let runs = record.plain().map(|plain| self.form.runs(&plain));
@@ -219,7 +215,7 @@ impl MergedRequest {
         ItemOrder::new(self.records.iter().map(runs), self.form.has_series())
     }
 
-    /// The items of which a backend's words speak.
+    /// The items that an error message identifies.
     pub(crate) fn named(&self, words: &str) -> HashSet<u64> {
         let rules = Rules::read(self.form, words);
         let mut named = HashSet::new();
@@ -234,31 +230,50 @@ impl MergedRequest {
         named
     }
 
-    /// The items that are older than one before them of the same series, or differ from it and are of the same time:
-    /// most backends refuse these.
-    pub(crate) fn late(&self) -> HashSet<u64> {
-        let (mut late, mut newest) = (HashSet::new(), HashMap::new());
-        for (record, span) in self.spans() {
-            let Ok(plain) = record.plain() else { continue };
-            for (item, (series, time, value)) in span.zip(self.form.moments(&plain)) {
-                let last = newest.entry(series).or_insert((time, value));
-                if time < last.0 || time == last.0 && value != last.1 {
-                    late.insert(item);
-                } else {
-                    *last = (time, value);
-                }
-            }
+    /// The samples of the request by item number. Empty if the format has none, or a record is
+    /// unreadable.
+    pub(crate) fn samples(&self) -> Vec<Sample> {
+        if !self.form.has_series() {
+            return Vec::new();
         }
-        late
+        let bodies: Result<Vec<Bytes>, _> = self.records.iter().map(Stored::plain).collect();
+        let bodies = bodies.unwrap_or_default();
+        bodies
+            .iter()
+            .flat_map(|body| self.form.samples(body))
+            .collect()
     }
 
-    /// What became of the items of each record, if not all of them were delivered.
+    /// Returns the item order of the request's progress, creating it at first use. `current` is a
+    /// sub-request that is not among the pending ones. Finished ranges keep their items.
+    pub(crate) fn ensure_order(
+        &self,
+        progress: &mut Progress,
+        current: Option<&SubRequest>,
+    ) -> Arc<ItemOrder> {
+        if let Some(order) = &progress.order {
+            return order.clone();
+        }
+        let mut order = self.layout();
+        for sub in progress.pending().chain(current) {
+            order.arrange(&sub.range, |_, _| false);
+        }
+        progress.order.insert(Arc::new(order)).clone()
+    }
+
+    /// The position of the record that holds an item.
+    pub(crate) fn record_of(&self, item: u64) -> wal::Position {
+        let index = self.spans().position(|(_, span)| span.contains(&item));
+        self.entries[index.unwrap_or(0)].0
+    }
+
+    /// For each record, the number of lost items by reason.
     pub(crate) fn outcomes(&self, progress: &Progress) -> Vec<Vec<(String, u64)>> {
         let mut outcomes: Vec<Vec<(String, u64)>> = vec![Vec::new(); self.records.len()];
         let ends: Vec<u64> = self.spans().map(|(_, span)| span.end).collect();
         for loss in progress.losses() {
             let name = loss.outcome();
-            for item in progress.items(&loss.places) {
+            for item in progress.items(&loss.range) {
                 let parts = &mut outcomes[ends.partition_point(|end| *end <= item)];
                 match parts.iter_mut().find(|(reason, _)| **reason == *name) {
                     Some((_, items)) => *items += 1,
@@ -269,7 +284,8 @@ impl MergedRequest {
         outcomes
     }
 
-    /// The bodies of all records but the last, and that, if behind each other they are the request without compression.
+    /// The request as the bodies of its records, with the last as a frame, if all are uncompressed
+    /// and can be concatenated.
     pub(crate) fn parts(&self) -> Option<(Vec<Bytes>, Frame)> {
         let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
         let (last, others) = self.records.split_last()?;
@@ -278,7 +294,7 @@ impl MergedRequest {
         may.then(|| (others.collect(), last.frame.clone()))
     }
 
-    /// All items as one frame of frames that are in the codec already, if that is possible.
+    /// Concatenates the records' frames, if the range is the whole request and the codec allows it.
     fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<Frame> {
         let is_ready = |record: &Stored| record.frame.codec == codec;
         if *items != (0..self.items)
@@ -295,7 +311,7 @@ impl MergedRequest {
         })
     }
 
-    /// Where to cut some of the items so that no piece has more bytes, as far as that is possible.
+    /// Where to split a range of items so that no part exceeds `bytes_max`, as far as possible.
     pub(crate) fn joints(
         &self,
         items: &Range<u64>,
@@ -306,7 +322,7 @@ impl MergedRequest {
         joints.map(|joint| items.start + joint).collect()
     }
 
-    /// The records, and which items of the request are theirs.
+    /// The records, each with the range of its item numbers.
     pub(crate) fn spans(&self) -> impl Iterator<Item = (&Stored, Range<u64>)> {
         let mut start = 0;
         self.records.iter().map(move |record| {
@@ -316,25 +332,25 @@ impl MergedRequest {
         })
     }
 
-    /// Where the first record is.
+    /// The position of the first record.
     pub(crate) fn first_position(&self) -> wal::Position {
         self.entries[0].0
     }
 
-    /// Where the last record is.
+    /// The position of the last record.
     pub(crate) fn last(&self) -> wal::Position {
         self.entries[self.entries.len() - 1].0
     }
 }
 
-/// Those of some items, which are in order, that are in a range.
+/// The part of an ascending list of items that lies within a range.
 pub(crate) fn within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
     let place = |bound| items.partition_point(|item| *item < bound);
     &items[place(range.start)..place(range.end)]
 }
 
-/// What a task that did not end leaves to do: pass its panic on, or wait for the end of the process,
-/// which alone cancels it. The data stays in the log.
+/// Propagates a task's panic. A cancelled task means that the runtime is shutting down, so this
+/// waits for that. The data stays in the WAL.
 pub(crate) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
     match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
@@ -342,7 +358,7 @@ pub(crate) async fn interrupted<T>(error: tokio::task::JoinError) -> T {
     }
 }
 
-/// A plain body in a codec.
+/// Compresses a body.
 pub(crate) async fn compress(plain: Bytes, codec: Codec) -> Frame {
     let plain_length = plain.len() as u64;
     let bytes = match codec {

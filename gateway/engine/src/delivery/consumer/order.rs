@@ -1,4 +1,4 @@
-//! What must arrive in the order in which it came: the requests under way have nothing in common.
+//! Keeps series and streams in order: no two requests in flight share one.
 
 use std::{
     cmp::Ordering,
@@ -7,16 +7,16 @@ use std::{
 
 use crate::{batch::Frame, delivery::payload_format::PayloadFormat};
 
-/// The requests under way, by where they begin and what is in them.
+/// The requests in flight, each with its first position and its keys.
 #[derive(Debug, Default)]
-pub(crate) struct Order {
-    busy: Vec<(wal::Position, Contents)>,
+pub(crate) struct InFlightOrder {
+    busy: Vec<(wal::Position, OrderKeys)>,
 }
 
-/// What is in a request that must arrive in order, as numbers. A request is looked through when there is
-/// another one under way, and not before: mostly there is none.
+/// The hashes of a request's series or streams. They are computed only when needed, because usually
+/// no other request is in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct Contents(Arc<Inner>);
+pub(crate) struct OrderKeys(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -26,32 +26,32 @@ struct Inner {
     numbers: OnceLock<Vec<u64>>,
 }
 
-impl Order {
-    /// Whether nothing of this is under way.
-    pub(crate) fn is_free(&self, contents: &Contents) -> bool {
+impl InFlightOrder {
+    /// Whether no request in flight shares a key with these.
+    pub(crate) fn is_free(&self, contents: &OrderKeys) -> bool {
         !self.busy.iter().any(|(_, busy)| busy.meets(contents))
     }
 
-    /// Whether nothing of this is under way that came before the request that begins here.
-    pub(crate) fn is_first(&self, position: wal::Position, contents: &Contents) -> bool {
+    /// Whether no request in flight that starts before this position shares a key with these.
+    pub(crate) fn is_first(&self, position: wal::Position, contents: &OrderKeys) -> bool {
         let mut before = self.busy.iter().filter(|(other, _)| *other < position);
         !before.any(|(_, busy)| busy.meets(contents))
     }
 
-    /// This is under way from now on, in the request that begins here.
-    pub(crate) fn enter(&mut self, position: wal::Position, contents: &Contents) {
+    /// Adds the keys of the request that starts at this position.
+    pub(crate) fn enter(&mut self, position: wal::Position, contents: &OrderKeys) {
         self.busy.push((position, contents.clone()));
     }
 
-    /// This has arrived, or came back.
-    pub(crate) fn leave(&mut self, contents: &Contents) {
+    /// Removes keys that were added.
+    pub(crate) fn leave(&mut self, contents: &OrderKeys) {
         self.busy
             .retain(|(_, busy)| !Arc::ptr_eq(&busy.0, &contents.0));
     }
 }
 
-impl Contents {
-    /// What is in the request that these are put together to.
+impl OrderKeys {
+    /// The keys of the request that consists of these frames.
     pub(crate) fn new(form: PayloadFormat, frames: Vec<Frame>) -> Self {
         let numbers = OnceLock::new();
         Self(Arc::new(Inner {
@@ -61,7 +61,7 @@ impl Contents {
         }))
     }
 
-    /// What is in it, where that is known already.
+    /// Keys that are already computed.
     pub(crate) fn known(form: PayloadFormat, numbers: impl IntoIterator<Item = u64>) -> Self {
         let mut numbers: Vec<u64> = numbers.into_iter().collect();
         numbers.sort_unstable();
@@ -73,7 +73,7 @@ impl Contents {
         }))
     }
 
-    /// The numbers. What cannot be read has none, and will not be sent.
+    /// The sorted keys. An unreadable frame has none; it will not be sent.
     fn numbers(&self) -> &[u64] {
         self.0.numbers.get_or_init(|| {
             let plain = |frame: &Frame| frame.codec.decompress(&frame.bytes, frame.plain_length);
@@ -84,7 +84,7 @@ impl Contents {
         })
     }
 
-    /// Whether the two have something in common.
+    /// Whether the two share a key.
     fn meets(&self, other: &Self) -> bool {
         if !self.0.form.is_ordered() {
             return false;
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use crate::batch::Codec;
 
-    fn contents(form: PayloadFormat, streams: &[&str]) -> Contents {
+    fn contents(form: PayloadFormat, streams: &[&str]) -> OrderKeys {
         let frames = streams.iter().map(|stream| {
             let mut writer = Writer::default();
             writer.entry(1, "line", std::iter::empty());
@@ -120,7 +120,7 @@ mod tests {
                 plain_length: plain.len() as u64,
             }
         });
-        Contents::new(form, frames.collect())
+        OrderKeys::new(form, frames.collect())
     }
 
     fn at(sequence: u64) -> wal::Position {
@@ -128,26 +128,26 @@ mod tests {
     }
 
     #[test]
-    fn what_has_nothing_in_common_may_be_under_way_at_once() {
+    fn disjoint_requests_may_be_in_flight_together() {
         let of = |streams| contents(PayloadFormat::Loki, streams);
-        let mut order = Order::default();
+        let mut order = InFlightOrder::default();
         let first = of(&["{a}", "{b}", "{b}"]);
         order.enter(at(1), &first);
-        assert!(first.0.numbers.get().is_none(), "nobody has asked");
+        assert!(first.0.numbers.get().is_none(), "keys are computed lazily");
         let other = of(&["{c}"]);
         assert!(order.is_free(&other) && order.is_free(&of(&[])));
         let both = of(&["{c}", "{b}"]);
         assert!(!order.is_free(&both) && !order.is_first(at(2), &both));
-        assert!(order.is_first(at(1), &both), "it came no later");
+        assert!(order.is_first(at(1), &both), "no earlier request conflicts");
         order.enter(at(2), &other);
         order.leave(&first);
         assert!(order.is_free(&of(&["{a}", "{b}"])) && !order.is_free(&of(&["{c}"])));
     }
 
     #[test]
-    fn where_order_is_of_no_importance_all_may_be_under_way() {
+    fn unordered_formats_never_conflict() {
         let form = PayloadFormat::Otlp(Signal::Logs);
-        let mut order = Order::default();
+        let mut order = InFlightOrder::default();
         order.enter(at(1), &contents(form, &["{a}"]));
         assert!(order.is_free(&contents(form, &["{a}"])));
     }

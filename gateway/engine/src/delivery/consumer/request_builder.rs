@@ -1,130 +1,188 @@
-//! Where a lane reads, and how records become a request: one that failed before, with its old bounds, or a new one.
+//! Reads records from the WAL and merges them into requests. A retried request keeps its bounds.
 
-use std::time::Duration;
+use std::{num::NonZeroU64, time::Duration};
 
-use crate::delivery::permits::RequestPermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
-use crate::delivery::bisect::progress::Progress;
+use crate::delivery::{
+    bisect::{progress::Progress, sub_request::SendState},
+    permits::RequestPermit,
+};
 
-/// How soon a request follows another if it may still grow. Where there are hundreds of small ones a second, a
-/// few go as one, which costs the backend and this process a fraction; nobody waits for their delivery.
-const PACE: Duration = Duration::from_millis(10);
+/// The minimum interval between requests that are not full. At hundreds of small requests per
+/// second, merging a few saves most of the cost on both sides.
+const MERGE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long to wait for a record of a failed request to come from the disk. It is there, unless it
-/// was dropped to make room.
-pub(crate) const READ_WAIT: Duration = Duration::from_secs(5);
+/// How long to wait for a record that is read from disk again. It may have been evicted.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a lane cannot read on.
-pub(crate) enum ReadError {
-    Log(wal::Error),
-    /// A record has something that this version does not know.
-    Newer(String),
+/// Why a consumer cannot read its queue.
+pub(super) enum ReadError {
+    Wal(wal::Error),
+    /// A newer version wrote the record.
+    NewerVersion(String),
 }
 
 impl From<wal::Error> for ReadError {
     fn from(error: wal::Error) -> Self {
-        Self::Log(error)
+        Self::Wal(error)
     }
 }
 
-/// A request that is being put together.
-struct Pending {
-    gathered: MergedRequest,
-    /// How far it had come, if it failed before.
-    again: Option<Progress>,
-    /// When it no longer waits for more records.
+/// A request that is being built.
+struct Partial {
+    request: MergedRequest,
+    /// Its progress, if it is a retry.
+    saved: Option<Progress>,
+    /// When it stops waiting for more records.
     deadline: Instant,
 }
 
-/// Where the lane reads, and what it has read but not sent.
-pub(crate) struct RequestBuilder {
+/// A queue's reader, and the records that were read but not sent.
+pub(super) struct RequestBuilder {
     reader: wal::Reader,
-    pending: Option<Pending>,
-    /// A record that did not go into the request before it.
+    partial: Option<Partial>,
+    /// A record that did not fit into the previous request.
     next: Option<wal::Entry>,
-    /// When the next request may go, if it may still grow.
+    /// When the next request may be sent if it is not full.
     due: Instant,
 }
 
 impl RequestBuilder {
-    pub(crate) fn new(reader: wal::Reader) -> Self {
+    pub(super) fn new(reader: wal::Reader) -> Self {
         Self {
             reader,
-            pending: None,
+            partial: None,
             next: None,
             due: Instant::now(),
         }
     }
 
-    /// Reads the next request and how far it had come, and waits for its turn. May be cancelled at any await; what
-    /// was read stays here.
-    pub(crate) async fn gather(
+    /// Builds the next request and waits for a permit to send it. Cancel safe.
+    pub(super) async fn next_request(
         &mut self,
-        lane: &QueueConsumer,
-        course: &mut RetryState,
+        consumer: &QueueConsumer,
+        state: &mut RetryState,
     ) -> Result<(MergedRequest, Progress, RequestPermit), ReadError> {
-        let (merging, codec) = (lane.settings.merging, lane.context.codec);
-        if self.pending.is_none() {
+        if self.partial.is_none() {
             let first = match self.next.take() {
                 Some(entry) => entry,
                 None => self.reader.next().await?,
             };
-            let gathered = lane.gathered(&first).map_err(ReadError::Newer)?;
-            let again = course.resume(first.position);
-            let deadline = match (&again, gathered.first().merging.or(merging)) {
-                (Some(_), _) => Instant::now() + READ_WAIT,
+            let request = consumer.start_request(&first)?;
+            let saved = state.resume(first.position);
+            let merging = request.first().merging.or(consumer.settings.merging);
+            let deadline = match (&saved, merging) {
+                (Some(_), _) => Instant::now() + READ_TIMEOUT,
                 (None, Some(merging)) => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)
                 }
                 (None, None) => self.due,
             };
-            self.pending = Some(Pending {
-                gathered,
-                again,
+            self.partial = Some(Partial {
+                request,
+                saved,
                 deadline,
             });
         }
-        while let Some(pending) = &mut self.pending {
-            let last = pending.again.as_ref().and_then(|progress| progress.last);
-            let complete = match last {
-                Some(last) => pending.gathered.last() >= last,
-                None => pending.gathered.is_full(codec, merging),
+        self.fill(consumer, state).await?;
+        self.reader.note().await;
+        let permit = consumer.context.permits.acquire().await;
+        self.due = Instant::now() + MERGE_INTERVAL;
+        let Partial { request, saved, .. } = self.partial.take().ok_or(wal::Error::Closed)?;
+        let progress = match saved {
+            Some(saved) if saved.request_items() == request.items() => saved,
+            // Records were evicted from it, so the saved ranges no longer apply.
+            Some(saved) if saved.reached_backend => {
+                Progress::new(request.items(), SendState::MaybeStored)
+            }
+            _ => {
+                let initial = state.initial_state(request.first_position());
+                let mut progress = Progress::new(request.items(), initial);
+                let limit = consumer.context.link.split_bytes();
+                let limit = limit.filter(|limit| request.plain_bytes() > *limit);
+                progress.bytes_max = limit.and_then(NonZeroU64::new);
+                progress
+            }
+        };
+        Ok((request, progress, permit))
+    }
+
+    /// Adds records to the partial request until it is complete or its deadline has passed.
+    async fn fill(
+        &mut self,
+        consumer: &QueueConsumer,
+        state: &RetryState,
+    ) -> Result<(), ReadError> {
+        let (merging, codec) = (consumer.settings.merging, consumer.context.codec);
+        let shutdown = consumer.ctx.services().shutdown();
+        while let Some(partial) = &mut self.partial
+            && self.next.is_none()
+        {
+            let request = &mut partial.request;
+            let last = partial.saved.as_ref().and_then(|saved| saved.last);
+            let is_complete = match last {
+                Some(last) => request.last() >= last,
+                None => request.is_full(codec, merging),
             };
-            // What stands behind the request waits already, if this is not the first look.
-            if complete || self.next.is_some() {
+            if is_complete {
                 break;
             }
             let entry = match self.reader.try_next()? {
                 Some(entry) => entry,
-                None if Instant::now() >= pending.deadline => break,
-                None => match tokio::time::timeout_at(pending.deadline, self.reader.next()).await {
-                    Ok(entry) => entry?,
-                    Err(_) => break,
+                None if Instant::now() >= partial.deadline => break,
+                None => tokio::select! {
+                    biased;
+                    entry = timeout_at(partial.deadline, self.reader.next()) => match entry {
+                        Ok(entry) => entry?,
+                        Err(_) => break,
+                    },
+                    () = shutdown.draining(), if last.is_none() => break,
                 },
             };
-            let beyond = last.is_some_and(|last| entry.position > last);
-            if beyond || !pending.gathered.add(&entry, codec, merging) {
+            let is_added = match last {
+                Some(last) => entry.position <= last && request.append(&entry).is_ok(),
+                None => {
+                    state.may_merge(request.first_position(), entry.position)
+                        && request.add(&entry, codec, merging)
+                }
+            };
+            if !is_added {
                 self.next = Some(entry);
-                break;
             }
         }
-        self.reader.note().await;
-        // Closed only when the process ends.
-        let permit = lane.context.permits.acquire().await;
-        self.due = Instant::now() + PACE;
-        let Some(Pending {
-            gathered, again, ..
-        }) = self.pending.take()
-        else {
-            return Err(ReadError::Log(wal::Error::Closed));
-        };
-        let progress = again.unwrap_or_else(|| {
-            let mut progress = Progress::default();
-            progress.attempted = gathered.first_position() < course.handed_out;
-            progress
-        });
-        Ok((gathered, progress, permit))
+        Ok(())
     }
+}
+
+impl QueueConsumer {
+    /// Starts a request with its first record.
+    pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
+        let bytes_max = self
+            .settings
+            .merge_bytes_max
+            .min(self.context.link.merge_bytes());
+        MergedRequest::new(self.context.form, bytes_max, first).map_err(ReadError::NewerVersion)
+    }
+
+    /// Rebuilds the request that starts with `first` and has this progress. Returns `None` if it
+    /// cannot be read in full.
+    pub(super) async fn reread(
+        &self,
+        reader: &mut wal::Reader,
+        first: &wal::Entry,
+        progress: &Progress,
+    ) -> Option<MergedRequest> {
+        let mut request = self.start_request(first).ok()?;
+        while request.last() < progress.last.unwrap_or(first.position) {
+            request.append(&read_pending(reader).await?).ok()?;
+        }
+        (request.items() == progress.request_items()).then_some(request)
+    }
+}
+
+/// Reads a record that is known to be in the queue.
+pub(super) async fn read_pending(reader: &mut wal::Reader) -> Option<wal::Entry> {
+    timeout(READ_TIMEOUT, reader.next()).await.ok()?.ok()
 }

@@ -1,186 +1,212 @@
-//! What a lane remembers between attempts: which requests to send again, and how fast.
+//! What a consumer keeps between attempts: the requests to retry, and the backoff.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{concurrency::AdaptiveConcurrency, request_sender::RetryableFailure};
-use crate::delivery::{bisect::progress::Progress, settings::Retry};
+use super::concurrency::AdaptiveConcurrency;
+use crate::delivery::{
+    bisect::{progress::Progress, sub_request::SendState},
+    settings::Retry,
+};
 
-/// How often a destination that refuses our credentials or our path is asked again: an operator
-/// who mends them should see it work within a minute, and the backend should not mind.
-const PAUSED_RETRY: Duration = Duration::from_secs(30);
+/// The first and the longest backoff while the backend rejects the credentials or the path. An
+/// operator who fixes them should see the effect within a minute.
+const PAUSED_BACKOFF_MIN: Duration = Duration::from_secs(1);
+const PAUSED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// How often it is looked whether what was missing on our side is there: nobody is bothered by that.
-const UNREADY_RETRY_MAX: Duration = Duration::from_secs(5);
+/// The longest backoff while something is missing locally. Those retries never reach the backend.
+const UNREADY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// The shortest pause, whatever a backend or an operator asks for.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The longest backoff while the process drains its queues for shutdown.
+const DRAIN_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Requests that have to go past one over which the backend fails, to be a proof that it takes data:
-/// few enough to come twice after a crash.
-const PASSES: u32 = 3;
+/// The shortest backoff, whatever the backend or the configuration specifies.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// Requests that may stand aside at once; when a backend fails over more, the fault is its own.
-const SUSPECTS_MAX: usize = 4;
+/// The jitter added to `Retry-After`, because the backend gives all nodes the same delay.
+const RETRY_AFTER_JITTER: f64 = 0.1;
 
-/// By how much of itself a pause that a backend has asked for may be longer: it has told all nodes
-/// the same, and must not meet them all at once.
-const ASKED_JITTER: f64 = 0.1;
+/// Why a request must be retried.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RetryableFailure {
+    /// The delay that the backend requested.
+    pub(crate) after: Option<Duration>,
+    /// The component's health message, if only an operator can fix the cause.
+    pub(crate) fault: Option<String>,
+    /// Whether the request was not sent, because something is missing locally.
+    pub(crate) is_unready: bool,
+    /// Whether the data may be the cause.
+    pub(crate) may_be_poison: bool,
+    pub(crate) timed_out: bool,
+    /// The backend's error message.
+    pub(crate) message: String,
+}
 
-/// The state of a lane's way.
 #[derive(Debug)]
 pub(crate) struct RetryState {
-    /// Requests to send again with the bounds that they had, by their first record.
-    pub(crate) again: BTreeMap<wal::Position, Progress>,
-    /// Requests over which the backend fails again and again, by their first record, while it is
-    /// asked whether it takes others.
-    suspects: BTreeSet<wal::Position>,
-    /// Requests that went past them.
-    passed: u32,
-    /// What stands before this may have been under way when the lane before this one ended.
-    pub(crate) handed_out: wal::Position,
+    /// The requests to retry with unchanged bounds, by their first record.
+    saved: BTreeMap<wal::Position, Progress>,
+    /// An earlier consumer may have delivered the records before this position.
+    inherited: wal::Position,
+    /// No request from this position on has reached the backend.
+    reached: wal::Position,
     limit: Arc<AdaptiveConcurrency>,
-    /// Failures in a row.
+    /// Consecutive failures, and when the first of them occurred.
     failures: u32,
-    /// Since when nothing has gone through.
     failing_since: Option<Instant>,
 }
 
-impl RetryState {
-    /// A way without troubles so far.
-    pub(crate) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
+impl RetryableFailure {
+    /// Combines the failures of concurrent requests. The longest requested delay applies.
+    pub(super) fn merge(self, later: Self) -> Self {
         Self {
-            again: BTreeMap::new(),
-            suspects: BTreeSet::new(),
-            passed: 0,
-            handed_out,
+            after: self.after.max(later.after),
+            fault: self.fault.or(later.fault),
+            is_unready: self.is_unready && later.is_unready,
+            may_be_poison: self.may_be_poison && later.may_be_poison,
+            timed_out: self.timed_out || later.timed_out,
+            message: later.message,
+        }
+    }
+
+    /// The backoff after this many consecutive failures.
+    pub(super) fn backoff(&self, retry: &Retry, failures: u32, is_draining: bool) -> Duration {
+        // A delay of zero is ignored: all clients retrying at once would overload the backend.
+        if let Some(after) = self.after.filter(|after| !after.is_zero()) {
+            let jitter = 1.0 + RETRY_AFTER_JITTER * rand::random::<f64>();
+            return after.mul_f64(jitter).max(BACKOFF_MIN);
+        }
+        let configured = retry.pause(failures, rand::random());
+        let backoff = if self.is_unready {
+            configured.min(UNREADY_BACKOFF_MAX)
+        } else if self.fault.is_some() {
+            let doublings = failures.saturating_sub(1).min(5);
+            (PAUSED_BACKOFF_MIN * (1 << doublings)).min(PAUSED_BACKOFF_MAX)
+        } else {
+            configured
+        };
+        let longest = if is_draining {
+            DRAIN_BACKOFF_MAX
+        } else {
+            Duration::MAX
+        };
+        backoff.clamp(BACKOFF_MIN, longest)
+    }
+}
+
+impl RetryState {
+    pub(super) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
+        Self {
+            saved: BTreeMap::new(),
+            inherited: handed_out,
+            reached: handed_out,
             limit,
             failures: 0,
             failing_since: None,
         }
     }
 
-    /// How far the request that begins with this record had come. What began before it is gone
-    /// from the queue, and forgotten.
-    pub(crate) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
-        let later = self.again.split_off(&first);
-        self.again.retain(|first, _| self.suspects.contains(first));
-        self.again.extend(later);
-        self.again.get(&first).cloned()
+    /// Saves the progress of the request that starts at this record, for its retry.
+    pub(crate) fn save(&mut self, first: wal::Position, progress: Progress) {
+        self.saved.insert(first, progress);
     }
 
-    /// Notes that the backend has failed over a request once more. When there are too many of those,
-    /// it is not theirs.
-    pub(crate) fn suspect(&mut self, first: wal::Position) {
-        self.suspects.insert(first);
-        if self.suspects.len() > SUSPECTS_MAX {
-            self.suspects.clear();
+    /// The saved progress of the request that starts at this record.
+    pub(super) fn saved(&self, first: wal::Position) -> Option<&Progress> {
+        self.saved.get(&first)
+    }
+
+    pub(super) fn has_saved(&self) -> bool {
+        !self.saved.is_empty()
+    }
+
+    pub(super) fn forget(&mut self, first: wal::Position) {
+        self.saved.remove(&first);
+    }
+
+    /// Returns the saved progress of the request that starts at this record, and discards that of
+    /// earlier requests, which have been resumed or have left the queue.
+    pub(super) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
+        self.saved = self.saved.split_off(&first);
+        self.saved(first).cloned()
+    }
+
+    /// The state of a request that starts at this record and has no saved progress.
+    pub(super) fn initial_state(&self, first: wal::Position) -> SendState {
+        if first < self.inherited {
+            SendState::MaybeStored
+        } else {
+            SendState::Unsent
         }
     }
 
-    /// Whether a request stands aside while others are tried.
-    pub(crate) fn stands_aside(&self, first: wal::Position) -> bool {
-        self.suspects.contains(&first)
+    /// Whether a record may be merged into a new request that starts at `first`.
+    pub(super) fn may_merge(&self, first: wal::Position, next: wal::Position) -> bool {
+        self.initial_state(first) == self.initial_state(next) && !self.saved.contains_key(&next)
     }
 
-    /// A request went past those that stand aside. Gives whether enough did: then it is proved that
-    /// the backend takes data, and they are tried once more.
-    pub(crate) fn went_past(&mut self) -> bool {
-        if self.suspects.is_empty() {
-            return false;
-        }
-        self.passed += 1;
-        if self.passed < PASSES {
-            return false;
-        }
-        self.passed = 0;
-        for first in std::mem::take(&mut self.suspects) {
-            if let Some(progress) = self.again.get_mut(&first) {
-                progress.prove();
-            }
-        }
-        true
+    /// Records that the backend may hold records up to and including this one.
+    pub(super) fn record_reached(&mut self, last: wal::Position) {
+        let end = wal::Position::from_sequence(last.sequence() + 1);
+        self.reached = self.reached.max(end);
     }
 
-    /// Nothing came that could go past those that stand aside: they are tried once more without a
-    /// proof.
-    pub(crate) fn clear_poison_candidates(&mut self) {
-        self.passed = 0;
-        self.suspects.clear();
+    /// The position from which on no request has reached the backend.
+    pub(super) fn reached(&self) -> wal::Position {
+        self.reached
     }
 
-    /// Whether any request stands aside.
-    pub(crate) fn has_aside(&self) -> bool {
-        !self.suspects.is_empty()
+    /// The number of consecutive failures, and the time since the first of them.
+    pub(super) fn failing(&self) -> (u32, Duration) {
+        let since = self.failing_since.map(|since| since.elapsed());
+        (self.failures, since.unwrap_or_default())
     }
 
-    /// A request went through. Returns for how long nothing had.
-    pub(crate) fn succeeded(&mut self) -> Option<Duration> {
+    /// Records a success. Returns the length of the outage that it ends, if any.
+    pub(super) fn succeeded(&mut self) -> Option<Duration> {
         self.failures = 0;
         let outage = self.failing_since.take().map(|since| since.elapsed());
         self.limit.succeeded(outage);
         outage
     }
 
-    /// Requests came back. Returns how long to wait, and for how long nothing has gone through.
-    pub(crate) fn failed(
-        &mut self,
-        setback: &RetryableFailure,
-        retry: &Retry,
-    ) -> (Duration, Duration) {
-        let is_load = self.failures == 0 && setback.fault.is_none() && !setback.suspect;
-        self.limit.set_back(is_load);
+    pub(super) fn failed(&mut self, failure: &RetryableFailure) {
+        self.limit
+            .set_back(self.failures == 0 && failure.fault.is_none());
         self.failures = self.failures.saturating_add(1);
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        if setback.fault.is_some() {
-            // Time in which only an operator can help is nobody's failure to deliver.
-            self.again
-                .values_mut()
-                .for_each(|progress| progress.since = None);
+        self.failing_since.get_or_insert_with(Instant::now);
+        if failure.fault.is_some() {
+            self.restart_deadlines();
         }
-        (pause(setback, retry, self.failures), since.elapsed())
     }
 
-    /// Nobody tried to deliver for a while, which is no failure to.
-    pub(crate) fn rested(&mut self) {
+    /// Records that an operator has resumed delivery.
+    pub(super) fn resumed(&mut self) {
         self.failing_since = None;
-        self.again
-            .values_mut()
-            .for_each(|progress| progress.since = None);
+        self.restart_deadlines();
     }
 
-    /// Takes out, with their first records and why, the requests that have failed for longer than the operator
-    /// allows.
-    pub(crate) fn expired(
+    /// Time spent waiting for an operator does not count towards `max_elapsed_time`.
+    fn restart_deadlines(&mut self) {
+        for progress in self.saved.values_mut() {
+            progress.since = None;
+        }
+    }
+
+    /// Removes the requests that the retry settings give up on, each with its first record and the
+    /// reason.
+    pub(super) fn take_expired(
         &mut self,
         retry: &Retry,
     ) -> Vec<(wal::Position, Progress, &'static str)> {
         let reason = |(first, progress): (&wal::Position, &Progress)| {
             Some((*first, retry.gives_up(progress.since)?))
         };
-        let over: Vec<_> = self.again.iter().filter_map(reason).collect();
-        over.into_iter()
-            .filter_map(|(first, reason)| Some((first, self.again.remove(&first)?, reason)))
+        let expired: Vec<_> = self.saved.iter().filter_map(reason).collect();
+        expired
+            .into_iter()
+            .filter_map(|(first, reason)| Some((first, self.saved.remove(&first)?, reason)))
             .collect()
     }
-}
-
-/// How long to wait after so many failures in a row.
-pub(crate) fn pause(setback: &RetryableFailure, retry: &Retry, failures: u32) -> Duration {
-    let usual = || retry.pause(failures, rand::random());
-    let pause = match setback {
-        // "At once" is no pause: who says so to everybody is stormed.
-        RetryableFailure {
-            after: Some(after), ..
-        } if !after.is_zero() => after.mul_f64(1.0 + ASKED_JITTER * rand::random::<f64>()),
-        RetryableFailure { unready: true, .. } => usual().min(UNREADY_RETRY_MAX),
-        RetryableFailure { fault: Some(_), .. } => PAUSED_RETRY,
-        RetryableFailure { .. } => usual(),
-    };
-    pause.max(PAUSE_MIN)
 }

@@ -1,5 +1,5 @@
-//! Whatever is good arrives, and whatever is bad becomes a dead letter, at each kind of backend: with requests merged
-//! in any way, answers that are lost, and crashes.
+//! For each kind of backend, valid items are stored and invalid ones become dead letters, under
+//! arbitrary merging, lost responses and crashes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -32,24 +32,24 @@ use crate::{
     },
 };
 
-/// Backends, as their sources have them.
+/// Backends, modelled on their source code.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
-    /// Stores the rest, and names the first sample that is late.
+    /// Stores the valid samples and names the first one that is out of order.
     Mimir,
     /// Rolls back.
     Prometheus,
-    /// Stores the rest, and speaks of a conflict.
+    /// Stores the valid samples and reports a conflict.
     Thanos,
-    /// Stores the rest, and counts it.
+    /// Stores the valid samples and reports their number.
     RemoteWrite2,
-    /// Reads all labels first; stores the rest otherwise.
+    /// Parses all labels first, and otherwise stores the valid lines.
     Loki,
-    /// Looks at all ids first.
+    /// Validates all IDs first.
     Tempo,
 }
 
-/// Something that is sent. Its number is nobody else's.
+/// A sample, line or span with a unique number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Item {
     number: u32,
@@ -61,19 +61,19 @@ struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
     None,
-    /// It is older than what came before.
+    /// It is out of order.
     Late,
-    /// Whatever comes of its series is refused.
+    /// Its whole series is rejected.
     Series,
-    /// It is refused by itself.
+    /// It is invalid.
     Own,
 }
 
 struct Model {
     kind: Kind,
-    /// One in so many answers is lost, and one in so many requests is put off; 0 is none.
+    /// One in this many responses is lost, and one in this many requests must be retried; 0 is
+    /// none.
     trouble: u32,
-    /// How long an answer takes.
     latency: Duration,
     state: Mutex<State>,
 }
@@ -113,7 +113,7 @@ impl Kind {
         }
     }
 
-    /// What can be wrong with an item.
+    /// The faults that this backend rejects.
     fn faults(self) -> &'static [Fault] {
         match self {
             Self::Mimir => &[Fault::Late, Fault::Series],
@@ -205,7 +205,8 @@ impl Kind {
 }
 
 impl Model {
-    /// Takes a request as the backend does: status, words, and how many samples it has written.
+    /// Processes a request, and returns the status, the error message and the number of written
+    /// samples.
     fn take(&self, state: &mut State, items: &[Item]) -> (u16, String, Option<usize>) {
         let (mut newest, mut stored) = (state.newest.clone(), Vec::new());
         let mut refused: Option<String> = None;
@@ -301,7 +302,7 @@ impl Model {
                     retries_429: true,
                 };
                 let Judgement::Known(verdict) = answer.judge() else {
-                    panic!("it knows the message");
+                    panic!("remote write 2.0 is supported");
                 };
                 return verdict;
             }
@@ -310,12 +311,13 @@ impl Model {
     }
 }
 
-/// Lets the paused clock go on by small steps only: otherwise it leaps while the log writes to the disk.
+/// Makes the paused clock advance in small steps. Otherwise it would jump while the WAL waits for
+/// the disk.
 pub(super) fn steady(step_milliseconds: u64) -> AbortOnDropHandle<()> {
     let step = Duration::from_millis(step_milliseconds);
     AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
-            // The clock stands still for that.
+            // The clock does not advance during a blocking task.
             let wait = || std::thread::sleep(Duration::from_micros(100));
             let _ = tokio::task::spawn_blocking(wait).await;
             tokio::time::sleep(step).await;
@@ -323,10 +325,10 @@ pub(super) fn steady(step_milliseconds: u64) -> AbortOnDropHandle<()> {
     }))
 }
 
-/// What all items are, by their numbers.
+/// All items by number.
 type All = Arc<BTreeMap<u32, Item>>;
 
-/// A backend, what all items are, and how many are good.
+/// A backend with all items and the number of valid ones.
 struct Judging(Model, All, usize);
 
 impl Destination for Judging {
@@ -356,7 +358,7 @@ impl Destination for Judging {
     }
 }
 
-/// Requests of some clients, each with series of its own. Bad items are spread over them.
+/// Requests of several clients, each with its own series, including invalid items.
 fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
     let mut number = 0;
     let mut requests = Vec::new();
@@ -380,7 +382,7 @@ fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
             };
             own.push(series.map(item).collect::<Vec<_>>());
         }
-        // At the end something comes that is older than the first.
+        // The last request holds samples that are older than the first.
         if is_bad && kind.faults().contains(&Fault::Late) {
             let late = (first..first + bad).filter(|series| {
                 let mut items = own.iter().flatten();
@@ -402,7 +404,7 @@ fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
         }
         requests.extend(own.into_iter().filter(|items| !items.is_empty()));
     }
-    // Those of one client keep their order.
+    // Each client's requests stay in order.
     let mut order: Vec<u32> = requests.iter().map(|items| items[0].series / 100).collect();
     order.shuffle(chance);
     let mut by_client: HashMap<u32, std::collections::VecDeque<Vec<Item>>> = HashMap::new();
@@ -444,13 +446,13 @@ impl Judging {
         Arc::new(Self(model, all, good))
     }
 
-    /// Whether everything good is stored.
+    /// Whether all valid items are stored.
     fn has_all(&self) -> bool {
         self.0.state.lock().unwrap().stored.len() >= self.2
     }
 }
 
-/// A gateway with a sender to a backend.
+/// One run of a gateway with one sender.
 struct Life {
     services: Services,
     sender: Arc<Sender>,
@@ -479,7 +481,7 @@ impl Life {
         }
     }
 
-    /// Takes a client's request.
+    /// Queues a client's request.
     async fn take(&self, items: &[Item]) {
         let key = QueueKey {
             signal: self.kind.signal(),
@@ -496,7 +498,7 @@ impl Life {
         log.commit(appends.collect()).await.unwrap();
     }
 
-    /// The account of the queue.
+    /// The queue's counters.
     fn stats(&self) -> wal::QueueStats {
         let mut queues = self.services.log().queues().into_iter();
         queues
@@ -511,8 +513,8 @@ impl Life {
     }
 }
 
-/// Sends requests through the log to a backend, with as many crashes in between. Gives the account of the queue, the
-/// letters' items, and what was stored.
+/// Delivers random requests with this many crashes. Returns the queue's counters, the items that
+/// were dead-lettered as rejected, the stored items and all items.
 async fn run(
     kind: Kind,
     seed: u64,
@@ -539,10 +541,11 @@ async fn run(
     for items in waiting {
         life.take(items).await;
     }
-    until("nothing is owed", || life.stats().items == 0).await;
+    until("the queue is empty", || life.stats().items == 0).await;
     let letters = DeadLetters::new(life.services.log().clone());
     let kept = letters.list(&Selection::default()).await.unwrap();
     let letters = kept.iter().flat_map(|kept| &kept.letters);
+    let letters = letters.filter(|letter| letter.reason != "unconfirmed");
     let dead = letters.flat_map(|letter| kind.numbers(&letter.plain().unwrap()));
     let (dead, stats, all) = (dead.collect(), life.stats(), backend.1.clone());
     life.end().await;
@@ -562,7 +565,7 @@ fn bad(all: &All, is_bad: impl Fn(Fault) -> bool) -> BTreeSet<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_good_arrives_and_what_is_bad_is_a_dead_letter() {
+async fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
     let _clock = steady(1);
     for seed in 0..6 {
         for kind in Kind::ALL {
@@ -583,7 +586,7 @@ async fn what_is_good_arrives_and_what_is_bad_is_a_dead_letter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_good_arrives_through_lost_answers_and_crashes() {
+async fn valid_items_survive_lost_responses_and_crashes() {
     let _clock = steady(10);
     for seed in 100..103 {
         for kind in Kind::ALL {
@@ -594,9 +597,10 @@ async fn what_is_good_arrives_through_lost_answers_and_crashes() {
                 "{kind:?} {seed}: {:?}",
                 &good - &stored
             );
-            // A late sample cannot be told from one that is sent twice.
+            // An out-of-order sample cannot be told from a duplicate.
             let refused = bad(&all, |fault| matches!(fault, Fault::Own | Fault::Series));
-            // Where the rest is stored, others do not wait through an outage until it is known what was refused.
+            // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
+            // bisection.
             assert!(
                 kind == Kind::Mimir || dead.is_superset(&refused),
                 "{kind:?} {seed}: {:?}",
@@ -615,8 +619,8 @@ async fn what_is_good_arrives_through_lost_answers_and_crashes() {
     }
 }
 
-/// How long a backend that answers in 30 ms takes to get all good items of a backlog, of which some series, streams or
-/// clients are always refused.
+/// How long a backend with 30 ms latency takes to store the valid items of a backlog in which `bad`
+/// origins are always rejected.
 async fn backlog(kind: Kind, bad: u32) -> Duration {
     const REQUESTS: u32 = 130;
     const ITEMS: u32 = 200;
@@ -626,7 +630,7 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
         Item {
             number: request * ITEMS + series,
             series,
-            // What is late has always the same time.
+            // Out-of-order samples all have the same timestamp.
             time: if is_bad {
                 1000
             } else {
@@ -653,20 +657,19 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
     for items in &requests {
         life.take(items).await;
     }
-    until("all that is good is there", || backend.has_all()).await;
+    until("all valid items are stored", || backend.has_all()).await;
     let took = began.elapsed();
     life.end().await;
     took
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_refused_item_in_a_hundred_does_not_hold_up_the_others() {
+async fn one_percent_rejected_items_barely_slow_delivery() {
     let _clock = steady(5);
     for kind in [Kind::Mimir, Kind::Prometheus, Kind::Loki, Kind::Tempo] {
         let (without, with) = (backlog(kind, 0).await, backlog(kind, 2).await);
         println!("{kind:?}: {with:?}, and {without:?} without");
-        // Mostly a tenth more. The log's own time counts, too, and is another one on each machine; before it
-        // was thirty times as much.
+        // It usually takes a tenth longer. The margin allows for the WAL's real I/O time.
         assert!(
             with < without * 4,
             "{kind:?}: {with:?}, and {without:?} without"
@@ -675,7 +678,7 @@ async fn one_refused_item_in_a_hundred_does_not_hold_up_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_above_its_series_limit_is_not_behind() {
+async fn tenant_above_its_series_limit_does_not_lag() {
     const SERIES: u32 = 2000;
     let scrape = |scrape: u32| {
         let item = |series: u32| Item {
@@ -701,7 +704,7 @@ async fn a_tenant_above_its_series_limit_is_not_behind() {
         life.take(items).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    until("nothing is owed", || life.stats().items == 0).await;
+    until("the queue is empty", || life.stats().items == 0).await;
     let stats = life.stats();
     life.end().await;
     let state = backend.0.state.lock().unwrap();

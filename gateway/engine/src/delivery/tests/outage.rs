@@ -1,4 +1,4 @@
-//! Stories of outages: what piles up, what it costs others, and how it is caught up.
+//! Tests of outages: the backlog, its effect on other destinations, and catching up.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,7 @@ use super::*;
 const NAME: &str = "otelcol.exporter.otlp.x/logs/a";
 const SECOND: &str = "second-queue/otelcol.exporter.otlp.x/logs/a";
 
-/// Every record is a request of its own.
+/// Sends each record as its own request.
 fn singly() -> Context {
     Context {
         merging: Some(Merging::NONE),
@@ -20,7 +20,7 @@ fn singly() -> Context {
     }
 }
 
-/// Puts records into a queue that came some time ago.
+/// Queues records that were accepted `age` ago.
 async fn pile_up(log: &wal::Log, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
     let found = log.find_queue(queue);
     let queue = found.unwrap_or_else(|| log.queue(queue, wal::QueueLimits::default()).unwrap());
@@ -36,7 +36,7 @@ async fn pile_up(log: &wal::Log, queue: &str, numbers: std::ops::Range<u64>, age
     log.commit(numbers.map(append).collect()).await.unwrap();
 }
 
-/// Waits until something is so, in the clock of the test.
+/// Waits on the test's clock until the condition holds.
 pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1_000_000 {
         if is_so() {
@@ -44,7 +44,7 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("it never came to that {what}");
+    panic!("timed out waiting until {what}");
 }
 
 fn in_order(consumers: usize) -> Settings {
@@ -71,7 +71,7 @@ impl Consumer for Both {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
+async fn long_outage_loses_nothing_and_delays_no_other_destination() {
     const RECORDS: u64 = 360;
     let (away, near) = (Backend::answering([]), Backend::answering([]));
     away.down.store(true, Ordering::Relaxed);
@@ -105,7 +105,7 @@ async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
     let attempts = away.attempts().len() as u64;
     assert!(
         (10..=outage.as_secs() / 15 + 10).contains(&attempts),
-        "one probe for each pause: {attempts} in {outage:?}"
+        "one attempt per backoff: {attempts} in {outage:?}"
     );
     let log = rig.services.log().stats();
     assert!(log.tail_bytes <= 20_000, "memory is flat: {log:?}");
@@ -115,10 +115,7 @@ async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
     let stats = rig.drained("a").await;
     assert_eq!((stats.delivered, stats.dropped.len()), (RECORDS, 0));
     let taken = away.taken();
-    assert!(
-        taken.is_sorted(),
-        "in the order in which it came: {taken:?}"
-    );
+    assert!(taken.is_sorted(), "out of order: {taken:?}");
     assert_eq!(taken, (0..RECORDS).collect::<Vec<_>>());
     rig.stop.cancel();
     running.await.unwrap().unwrap();
@@ -126,7 +123,7 @@ async fn an_hour_without_a_backend_costs_others_nothing_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fresh_data_passes_a_backlog_and_both_survive_a_restart() {
+async fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     const BACKLOG: u64 = 3000;
     let backend = Backend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
@@ -135,9 +132,15 @@ async fn fresh_data_passes_a_backlog_and_both_survive_a_restart() {
     pile_up(&log, NAME, 0..BACKLOG, Duration::from_secs(300)).await;
     rig.run();
     until("it is tried", || !backend.attempts().is_empty()).await;
-    assert!(log.find_queue(SECOND).is_none(), "nothing goes yet");
+    assert!(
+        log.find_queue(SECOND).is_none(),
+        "no second queue during the outage"
+    );
     backend.down.store(false, Ordering::Relaxed);
-    until("the queues are two", || log.find_queue(SECOND).is_some()).await;
+    until("the second queue exists", || {
+        log.find_queue(SECOND).is_some()
+    })
+    .await;
     rig.submit_with(singly(), "a", logs([BACKLOG]), 1)
         .await
         .unwrap();
@@ -148,7 +151,7 @@ async fn fresh_data_passes_a_backlog_and_both_survive_a_restart() {
     let before = backend.taken().len() as u64;
     assert!(before < BACKLOG / 2, "{before} went before it");
 
-    // In the middle of it the gateway is started again.
+    // Restart while the backlog is being sent.
     drop(log);
     let folder = rig.end().await;
     let mut rig = Rig::in_folder(folder, &backend, settings());
@@ -165,9 +168,12 @@ async fn fresh_data_passes_a_backlog_and_both_survive_a_restart() {
     taken.sort_unstable();
     taken.dedup();
     assert_eq!(taken, (0..=BACKLOG).collect::<Vec<_>>());
-    assert!(sent <= BACKLOG + 1 + 8, "{sent}: what was under way, twice");
+    assert!(
+        sent <= BACKLOG + 1 + 8,
+        "{sent}: only requests in flight may be duplicated"
+    );
 
-    // The backlog is gone, so the next one is passed in the queue that was left.
+    // The first queue is empty now, so it takes the new data during the next backlog.
     let log = rig.services.log().clone();
     pile_up(&log, SECOND, 5000..6100, Duration::from_secs(300)).await;
     rig.drained("a").await;
@@ -180,7 +186,7 @@ async fn fresh_data_passes_a_backlog_and_both_survive_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_operator_pauses_waits_for_him_also_over_a_restart() {
+async fn manual_pause_survives_a_restart() {
     const HOUR: Duration = Duration::from_secs(3600);
     let destination = "otelcol.exporter.otlp.x";
     let mut settings = settings();
@@ -200,7 +206,7 @@ async fn what_an_operator_pauses_waits_for_him_also_over_a_restart() {
     let account = ledger.accounts().pop().unwrap().owed.unwrap();
     assert!(account.halt.is_some() && account.setback.is_none());
 
-    // The hour was nobody's failure to deliver, so nothing is given up over the next one.
+    // The paused hour does not count towards `max_elapsed_time`.
     ledger.resume(destination).unwrap();
     until("it is tried again", || backend.attempts().len() > 2).await;
     ledger.halt(destination).unwrap();
@@ -225,9 +231,9 @@ async fn what_an_operator_pauses_waits_for_him_also_over_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_the_order_counts_nothing_passes() {
+async fn new_data_waits_when_order_is_required() {
     let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
-    // The operator says so; or Loki would refuse what is older than an hour behind the newest.
+    // Either the configuration requires order, or Loki would reject the backlog as too far behind.
     for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
         let backend = Backend::answering([]);
         let mut rig = Rig::new(&backend, settings);
@@ -263,7 +269,7 @@ async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
 }
 
 #[tokio::test]
-async fn a_budget_drops_the_oldest_where_the_operator_says_so_and_the_account_balances() {
+async fn drop_oldest_evicts_and_keeps_the_ledger_balanced() {
     let backend = Backend::answering([]);
     backend.down.store(true, Ordering::Relaxed);
     let mut settings = settings();
@@ -304,7 +310,7 @@ async fn a_budget_drops_the_oldest_where_the_operator_says_so_and_the_account_ba
 }
 
 #[tokio::test]
-async fn a_full_budget_sends_clients_away_by_default() {
+async fn full_budget_applies_backpressure_by_default() {
     let age = Duration::from_secs(60);
     for (bytes, age) in [(Some(2000), None), (None, Some(age))] {
         let backend = Backend::answering([]);
@@ -315,7 +321,7 @@ async fn a_full_budget_sends_clients_away_by_default() {
             ..Budget::default()
         };
         let mut rig = Rig::new(&backend, settings);
-        // What the log holds already is not asked about.
+        // Records that are already in the WAL are not subject to admission.
         let old = Duration::from_secs(61);
         pile_up(rig.services.log(), NAME, 0..20, old).await;
         let refusal = rig.submit("a", logs([20]), 1).await.unwrap_err();
@@ -333,7 +339,7 @@ async fn a_full_budget_sends_clients_away_by_default() {
 }
 
 #[tokio::test]
-async fn after_a_crash_only_what_was_under_way_comes_twice_and_says_so() {
+async fn crash_redelivers_only_requests_in_flight_and_marks_them() {
     const RECORDS: u64 = 40;
     let backend = Backend::answering([]);
     backend.stalls_from.store(21, Ordering::Relaxed);
@@ -345,8 +351,8 @@ async fn after_a_crash_only_what_was_under_way_comes_twice_and_says_so() {
     }
     rig.run();
     let in_flight = || backend.attempts().len() - backend.taken().len();
-    until("four are under way and no more", || in_flight() == 4).await;
-    // The account is written some milliseconds after the last answer.
+    until("exactly four requests are in flight", || in_flight() == 4).await;
+    // Progress is persisted some milliseconds after the last response.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let killed = tempfile::tempdir().unwrap();
     copy(rig.folder.path(), killed.path());
@@ -374,12 +380,12 @@ async fn after_a_crash_only_what_was_under_way_comes_twice_and_says_so() {
     assert!(fresh >= 10, "{fresh} were not sent before");
     after.end().await;
     rig.stop.cancel();
-    // Its requests never end, so it is given up.
+    // Its requests never finish, so the task is aborted.
     rig.running.take().unwrap().abort();
     rig.services.log().clone().close();
 }
 
-/// The files of a log that is at rest, as a kill would leave them.
+/// Copies the files of an idle WAL, as a kill would leave them.
 fn copy(from: &std::path::Path, to: &std::path::Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -394,8 +400,8 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_never_gets_through_in_one_piece_goes_in_smaller_ones() {
-    // As a rate limit's burst, or a time-out, which say nothing of sizes.
+async fn request_that_keeps_failing_is_split() {
+    // Like a rate limit's burst or a timeout, the error does not mention the size.
     let backend = Arc::new(Backend {
         later_above: 300,
         ..Backend::default()
@@ -426,7 +432,7 @@ async fn a_request_that_never_gets_through_in_one_piece_goes_in_smaller_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backend_that_says_at_once_is_not_stormed() {
+async fn zero_retry_after_still_backs_off() {
     let now = || Verdict::Retry {
         after: Some(Duration::ZERO),
         message: "at once".into(),
@@ -442,7 +448,7 @@ async fn a_backend_that_says_at_once_is_not_stormed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backend_that_fails_over_one_item_gets_the_others() {
+async fn poison_item_is_dead_lettered_and_the_others_delivered() {
     for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
         let backend = Arc::new(Backend {
             breaks: breaks.clone(),
@@ -473,7 +479,7 @@ async fn a_backend_that_fails_over_one_item_gets_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backend_that_fails_over_everything_loses_nothing() {
+async fn backend_that_fails_everything_loses_nothing() {
     let failed = || Verdict::Failed {
         after: None,
         message: "HTTP status 500".into(),
@@ -493,8 +499,8 @@ async fn a_backend_that_fails_over_everything_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_backend_has_from_an_attempt_that_was_not_answered_is_no_loss() {
-    // As a backend for series says it, which is found in its words.
+async fn duplicate_after_a_lost_response_is_counted_as_replayed() {
+    // The classification that a metrics backend's message would get.
     let stale = |words: &str| {
         Verdict::Refused(Refused {
             reason: "invalid",

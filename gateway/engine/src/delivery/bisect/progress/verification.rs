@@ -1,0 +1,185 @@
+//! Accounts for a request of samples that the backend stored only in part.
+//!
+//! Such a backend accepts a repeat of a series' newest sample and rejects any older one, so only the
+//! newest samples can be verified by resending them. The older ones count as delivered only if
+//! nothing suggests that they were among the rejected.
+
+use std::{collections::HashSet, ops::Range, sync::Arc};
+
+use super::{Loss, Progress, REPLAYED, UNCONFIRMED};
+use crate::delivery::{
+    bisect::{
+        recently_rejected::RecentlyRejected,
+        sub_request::{SendState, SubRequest},
+    },
+    classify::refusals::{Fault, OUT_OF_ORDER},
+    payload_format::{Sample, late_samples},
+};
+
+/// The error message of unconfirmed items when the backend's own is not known.
+const PARTLY_REJECTED: &str = "the backend rejected an unknown part of the request";
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Verification {
+    /// Sub-requests whose newest samples the backend accepted.
+    verified: Vec<SubRequest>,
+    /// Series that were not verified because they were accepted recently.
+    skipped: Vec<SubRequest>,
+    /// The number of rejected items, if the backend reports it.
+    reported: Option<u64>,
+}
+
+impl Progress {
+    /// Records that the backend reported this many rejected items.
+    pub(crate) fn report_rejected(&mut self, items: u64) {
+        *self.verification.reported.get_or_insert(0) += items;
+    }
+
+    /// Removes the series from a sub-request that the backend accepted recently, unless that is all
+    /// of them.
+    pub(crate) fn skip_accepted_series(&mut self, sub: &mut SubRequest, known: &RecentlyRejected) {
+        let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
+            return;
+        };
+        let start = order.arrange(&sub.range, |_, series| known.has_cleared(series));
+        if start > sub.range.start && start < sub.range.end {
+            let skipped = sub.part(start..sub.range.end);
+            self.verification.skipped.push(skipped);
+            sub.range.end = start;
+        }
+    }
+
+    /// Records that the backend accepted the newest sample of each series in a sub-request.
+    pub(crate) fn verified(&mut self, mut sub: SubRequest) {
+        self.delivered(&sub);
+        if sub.has_rejected
+            && let Some(rejection) = &sub.rejection
+        {
+            // The rejected item is not here, so it must be in a series that was skipped.
+            for skipped in std::mem::take(&mut self.verification.skipped) {
+                self.bisect(skipped, rejection);
+                sub.has_rejected = false;
+            }
+        }
+        self.verification.verified.push(sub);
+    }
+
+    /// Ends the verification early, because newer samples are waiting. Items whose outcome is not
+    /// known from other requests become unconfirmed.
+    pub(crate) fn abandon_verification(&mut self, known: &RecentlyRejected) {
+        let Some(order) = self.order.clone() else {
+            return;
+        };
+        for sub in std::mem::take(&mut self.pending) {
+            if !sub.state.is_verifying() {
+                self.put_back(sub);
+                continue;
+            }
+            let Some(rejection) = &sub.rejection else {
+                self.lose_unconfirmed(&sub, sub.range.clone());
+                continue;
+            };
+            for (index, series) in sub.range.clone().zip(order.origins(&sub.range)) {
+                if sub.is_late || known.is_refused(series) {
+                    let message = Some(rejection.message.clone());
+                    self.lose_range(index..index + 1, rejection.reason, message);
+                } else if rejection.fault != Fault::Origin || !known.has_cleared(series) {
+                    self.lose_unconfirmed(&sub, index..index + 1);
+                }
+            }
+        }
+    }
+
+    /// Books the items of a finished request that the backend may have rejected without that being
+    /// verifiable. `samples` returns the samples of the request by item number.
+    pub(crate) fn finish_verification(&mut self, samples: impl FnOnce() -> Vec<Sample>) {
+        let verified = std::mem::take(&mut self.verification.verified);
+        if let Some(order) = self.order.clone() {
+            let older: Vec<(&SubRequest, u64)> = verified
+                .iter()
+                .flat_map(|sub| {
+                    order
+                        .older(sub.range.clone())
+                        .map(move |index| (sub, index))
+                })
+                .collect();
+            if !older.is_empty() {
+                let is_doubtful = self.may_have_rejected_older(&verified, &samples());
+                for (sub, index) in older {
+                    if is_replay(sub) || is_doubtful {
+                        self.lose_unconfirmed(sub, index..index + 1);
+                    }
+                }
+            }
+        }
+        self.book_reported_rejections();
+    }
+
+    /// Whether the older samples of the verified series may be among the rejected.
+    fn may_have_rejected_older(&self, verified: &[SubRequest], samples: &[Sample]) -> bool {
+        if let Some(reported) = self.verification.reported {
+            return reported > self.lost_items();
+        }
+        let is_incomplete = self.losses.iter().any(|loss| loss.reason == UNCONFIRMED);
+        let is_unexplained = |sub: &SubRequest| {
+            sub.has_rejected || is_incomplete && sub.is_rejected_for(Fault::Stale)
+        };
+        if verified.iter().any(is_unexplained) {
+            return true;
+        }
+        let sample = |item: u64| samples.get(item as usize);
+        let accepted = verified.iter().flat_map(|sub| self.items(&sub.range));
+        let accepted: HashSet<u64> = accepted
+            .filter_map(|item| Some(sample(item)?.series))
+            .collect();
+        // Samples that are out of order within the request say nothing about other writers.
+        let late = late_samples(samples);
+        let rejected = self
+            .losses
+            .iter()
+            .filter(|loss| loss.reason == OUT_OF_ORDER);
+        let rejected = rejected.flat_map(|loss| self.items(&loss.range));
+        let mut rejected = rejected
+            .filter(|item| !late.contains(item))
+            .filter_map(sample);
+        let oldest = verified.iter().flat_map(|sub| self.items(&sub.range));
+        let oldest = oldest.filter_map(|item| Some(sample(item)?.time)).min();
+        // Another writer was ahead of these samples, and may have been for the other series too.
+        rejected.any(|rejected| accepted.contains(&rejected.series) || oldest < Some(rejected.time))
+    }
+
+    fn lose_unconfirmed(&mut self, sub: &SubRequest, range: Range<u64>) {
+        if is_replay(sub) {
+            return self.lose_range(range, REPLAYED, None);
+        }
+        let rejection = sub.rejection.as_ref();
+        let message = rejection.map_or(PARTLY_REJECTED, |rejection| &rejection.message);
+        self.lose_range(range, UNCONFIRMED, Some(message.to_owned()));
+    }
+
+    /// Counts as dropped the rejections that the backend reported and bisection did not find.
+    fn book_reported_rejections(&mut self) {
+        let reported = self.verification.reported.take().unwrap_or(0);
+        let mut missing = reported.saturating_sub(self.lost_items());
+        let reason = self.losses.last().map_or("refused", |loss| loss.reason);
+        let mut indexes = (0..self.items).rev();
+        while missing > 0
+            && let Some(index) = indexes.next()
+        {
+            if !self.losses.iter().any(|loss| loss.range.contains(&index)) {
+                self.lose_range(index..index + 1, reason, None);
+                missing -= 1;
+            }
+        }
+    }
+
+    fn lost_items(&self) -> u64 {
+        self.losses.iter().map(Loss::items).sum()
+    }
+}
+
+/// Whether the rejection is explained by an earlier attempt having stored the samples.
+fn is_replay(sub: &SubRequest) -> bool {
+    sub.state == SendState::VerifyingRetry
+        && (sub.rejection.is_none() || sub.is_rejected_for(Fault::Stale))
+}

@@ -1,0 +1,273 @@
+//! The send loop of a consumer: starts requests as the limits and the order of samples allow, and
+//! handles their results, until one fails.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    POLL_INTERVAL, QueueConsumer,
+    order::InFlightOrder,
+    request_builder::{ReadError, RequestBuilder},
+    request_sender::Unfinished,
+    retry::{RetryState, RetryableFailure},
+    task::{Outgoing, RequestTask, TaskKind, TaskResult},
+};
+use crate::delivery::{bisect::queue::BisectionQueue, permits::RequestPermit};
+
+/// How long requests in flight may take to finish when the consumer stops. The next consumer
+/// redelivers those that do not.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// A backend that responds within this time gets ordered requests one at a time, which is cheaper
+/// than comparing their series.
+const FAST_RESPONSE: Duration = Duration::from_millis(10);
+
+/// Why the send loop ended.
+pub(super) enum End {
+    /// The consumer was stopped, and all requests have finished.
+    Stopped,
+    /// The consumer was stopped, and requests in flight were abandoned.
+    Aborted,
+    /// An operator paused the destination.
+    Paused,
+    Failed(RetryableFailure),
+    Unreadable(ReadError),
+}
+
+pub(super) struct Dispatcher<'a> {
+    consumer: &'a Arc<QueueConsumer>,
+    /// The requests on the main path, and their uncompressed size.
+    in_flight: FuturesUnordered<RequestTask>,
+    in_flight_bytes: u64,
+    bisections: BisectionQueue,
+    order: InFlightOrder,
+    /// The next request, while it waits for its turn.
+    ready: Option<(Outgoing, RequestPermit)>,
+    /// Whether that request waits for an earlier one with the same series or streams.
+    is_blocked: bool,
+    /// When the last request started, and whether the response before it was fast.
+    last_start: Instant,
+    is_fast: bool,
+    /// Set when no more requests may start. The loop ends once those in flight have finished, so
+    /// that none is sent twice.
+    end: Option<End>,
+}
+
+impl<'a> Dispatcher<'a> {
+    /// Sends from the queue's cursor on.
+    pub(super) async fn run(
+        consumer: &'a Arc<QueueConsumer>,
+        state: &mut RetryState,
+        stop: &CancellationToken,
+    ) -> End {
+        let mut builder = match consumer.queue.reader() {
+            Ok(reader) => RequestBuilder::new(reader),
+            Err(error) => return End::Unreadable(error.into()),
+        };
+        let mut this = Self {
+            consumer,
+            in_flight: FuturesUnordered::new(),
+            in_flight_bytes: 0,
+            bisections: BisectionQueue::new(),
+            order: InFlightOrder::default(),
+            ready: None,
+            is_blocked: false,
+            last_start: Instant::now(),
+            is_fast: false,
+            end: None,
+        };
+        let mut paused = pin!(consumer.until_paused(true));
+        let mut backlog_checked: Option<Instant> = None;
+        loop {
+            let is_serial = this.is_serial();
+            if this.end.is_none() {
+                this.start_ready(is_serial);
+                this.start_bisections();
+            }
+            if this.end.is_some() {
+                this.bisections.end(consumer, state);
+                let is_idle = this.in_flight.is_empty() && this.bisections.running.is_empty();
+                if let Some(end) = this.end.take_if(|_| is_idle) {
+                    return end;
+                }
+            }
+            let is_sending = this.end.is_none();
+            let must_wait = consumer.post.must_wait();
+            let may_read = is_sending && !must_wait && this.has_room();
+            let verified_by = this.bisections.wait_deadline(is_sending && this.is_blocked);
+            let wake_at = [
+                must_wait.then(|| Instant::now() + POLL_INTERVAL),
+                (is_serial && this.ready.is_some()).then(|| this.last_start + FAST_RESPONSE),
+                this.bisections.next_round(this.is_blocked),
+            ];
+            let wake_at = wake_at.into_iter().flatten().min().filter(|_| is_sending);
+            tokio::select! {
+                biased;
+                Some(result) = this.in_flight.next() => {
+                    this.is_fast = this.last_start.elapsed() < FAST_RESPONSE;
+                    this.main_task_ended(result, state);
+                    let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
+                    if this.end.is_none() && is_due {
+                        backlog_checked = Some(Instant::now());
+                        consumer.post.make_way(&consumer.ctx).await;
+                    }
+                }
+                Some(result) = this.bisections.running.next() => this.bisection_ended(result, state),
+                () = stop.cancelled() => {
+                    let finished = timeout(STOP_GRACE, this.finish(state)).await;
+                    return finished.map_or(End::Aborted, |()| End::Stopped);
+                }
+                () = &mut paused, if is_sending => this.end = Some(End::Paused),
+                built = builder.next_request(consumer, state), if may_read => match built {
+                    Ok((request, progress, permit)) => {
+                        this.ready = Some((Outgoing::new(request, progress), permit));
+                    }
+                    Err(error) => this.end = Some(End::Unreadable(error)),
+                },
+                () = sleep_until_some(verified_by) => this.bisections.interrupt_verifications(consumer),
+                () = sleep_until_some(wake_at) => {}
+            }
+        }
+    }
+
+    /// Whether the next request waits for the one in flight because the backend is fast.
+    fn is_serial(&self) -> bool {
+        self.consumer.context.form.is_ordered()
+            && self.is_fast
+            && !self.in_flight.is_empty()
+            && self.last_start.elapsed() < FAST_RESPONSE
+    }
+
+    /// Whether another request may be read.
+    fn has_room(&self) -> bool {
+        let limit = &self.consumer.context.limit;
+        limit.in_use(self.in_flight.len());
+        self.ready.is_none()
+            && self.in_flight.len() < self.consumer.post.share(limit.window())
+            && self.bisections.has_room()
+    }
+
+    /// Starts the ready request, if it is its turn.
+    fn start_ready(&mut self, is_serial: bool) {
+        let sender = &self.consumer.context;
+        self.is_blocked = false;
+        let may_start = |(outgoing, _): &mut (Outgoing, RequestPermit)| {
+            let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
+            if is_serial || !self.in_flight.is_empty() && bytes > sender.link.bytes() {
+                return false;
+            }
+            outgoing.split_off_suspects(sender);
+            self.is_blocked = !self.order.is_free(&outgoing.keys);
+            !self.is_blocked
+        };
+        let Some((mut outgoing, permit)) = self.ready.take_if(may_start) else {
+            return;
+        };
+        self.last_start = Instant::now();
+        outgoing.enter(&mut self.order);
+        if outgoing.progress.is_bisecting() {
+            self.bisections.push(outgoing);
+        } else {
+            self.in_flight_bytes += outgoing.request.plain_bytes();
+            self.in_flight
+                .push(self.consumer.spawn(outgoing, TaskKind::Send(permit)));
+        }
+    }
+
+    fn start_bisections(&mut self) {
+        self.bisections
+            .start(self.consumer, &self.order, self.is_blocked);
+        let is_idle = self.in_flight.is_empty() && self.ready.is_none();
+        self.bisections.conclude_deferred(self.consumer, is_idle);
+        if !self.bisections.has_room() {
+            let accepted = self.consumer.context.health.accepted();
+            if let Err(failure) = self.bisections.make_room(self.consumer, accepted) {
+                self.fail(failure);
+            }
+        }
+    }
+
+    fn main_task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
+        self.in_flight_bytes -= result.outgoing.request.plain_bytes();
+        if !matches!(result.unfinished, Some(Unfinished::Failed(_))) {
+            self.consumer.report_success(state);
+        }
+        self.task_ended(result, state);
+    }
+
+    fn bisection_ended(&mut self, result: TaskResult, state: &mut RetryState) {
+        self.bisections.release(&result.outgoing);
+        if matches!(result.unfinished, None | Some(Unfinished::Deferred)) {
+            self.consumer.report_success(state);
+        }
+        self.task_ended(result, state);
+    }
+
+    /// Acknowledges a request that is done, or passes the rest of it on.
+    fn task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
+        let TaskResult {
+            mut outgoing,
+            unfinished,
+        } = result;
+        let first = outgoing.request.first_position();
+        if outgoing.progress.reached_backend {
+            state.record_reached(outgoing.request.last());
+        }
+        let continues = matches!(unfinished, Some(Unfinished::Bisect | Unfinished::Parked(_)));
+        if !continues || !self.consumer.context.form.has_series() {
+            outgoing.leave(&mut self.order);
+        } else if !outgoing.has_regular_items() {
+            self.order.leave(&outgoing.keys);
+        }
+        match unfinished {
+            None => {
+                state.forget(first);
+                self.consumer
+                    .acknowledge(&outgoing.request, &outgoing.progress);
+            }
+            Some(Unfinished::Failed(failure)) => {
+                state.save(first, outgoing.progress);
+                self.fail(failure);
+            }
+            Some(Unfinished::Bisect) => self.bisections.push(outgoing),
+            Some(Unfinished::Deferred) => self.bisections.defer(outgoing),
+            Some(Unfinished::Parked(failure)) => {
+                let accepted = self.consumer.context.health.accepted();
+                let parked = (outgoing, failure);
+                self.bisections
+                    .park(parked, accepted, &mut self.order, self.is_blocked);
+            }
+        }
+    }
+
+    fn fail(&mut self, failure: RetryableFailure) {
+        self.end = Some(match self.end.take() {
+            Some(End::Unreadable(error)) => End::Unreadable(error),
+            Some(End::Failed(earlier)) => End::Failed(earlier.merge(failure)),
+            _ => End::Failed(failure),
+        });
+    }
+
+    /// Waits for the requests in flight.
+    async fn finish(&mut self, state: &mut RetryState) {
+        loop {
+            self.bisections.end(self.consumer, state);
+            tokio::select! {
+                Some(result) = self.in_flight.next() => self.main_task_ended(result, state),
+                Some(result) = self.bisections.running.next() => self.bisection_ended(result, state),
+                else => return,
+            }
+        }
+    }
+}
+
+/// Sleeps until the deadline, or indefinitely if there is none.
+async fn sleep_until_some(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

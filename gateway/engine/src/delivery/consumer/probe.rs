@@ -1,0 +1,298 @@
+//! Tells a failing request from a failing backend, by sending one other queued item as a probe.
+//!
+//! A probe that succeeds because an outage has just ended must not make older data undeliverable.
+//! So it is preferably the oldest pending item of its series or stream. An item that overtakes
+//! others is used only after a longer run of failures, and directly after one of them.
+
+use std::{
+    collections::HashSet,
+    time::{Duration, SystemTime},
+};
+
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    QueueConsumer,
+    merged_request::MergedRequest,
+    request_builder::read_pending,
+    request_sender::Body,
+    retry::{RetryState, RetryableFailure},
+};
+use crate::{
+    batch::offload,
+    delivery::{
+        Verdict,
+        bisect::progress::Progress,
+        payload_format::{Passing, PayloadFormat},
+    },
+};
+
+/// Probing starts after this many failures and this much time, so a brief outage causes none.
+const FAILURES_MIN: u32 = 2;
+const FAILING_MIN: Duration = Duration::from_secs(2);
+
+/// Probes are a quarter of the outage apart, within these limits, and at most one per backoff.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Successive probes read from 1 MiB to 32 MiB of the queue to find their item.
+const SCAN_BYTES_MIN: u64 = 1 << 20;
+const SCAN_DOUBLINGS: u32 = 6;
+
+/// Failures after which a log line may overtake older lines of its stream.
+const FAILURES_BEFORE_OVERTAKING: u32 = 4;
+
+/// How long requests must have failed before a sample may overtake older samples of its series, and
+/// before probes precede the retries.
+const LONG_FAILURE: Duration = Duration::from_secs(10);
+
+/// How far a log line may be ahead of the oldest pending one. Loki rejects lines that are more than
+/// an hour behind the newest of their stream.
+const LOG_LEAD_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// Failed probe items that are remembered, so that the next probes use others.
+const TRIED_MAX: usize = 64;
+
+/// The probes of one run of failures.
+#[derive(Debug, Default)]
+pub(super) struct Prober {
+    sent: u32,
+    /// How many of them overtook other items.
+    overtook: u32,
+    last: Option<Instant>,
+    /// Whether the last probe found the backend unreachable.
+    was_unreachable: bool,
+    /// The record and item number of the failed probes.
+    tried: HashSet<(wal::Position, u64)>,
+}
+
+/// An item that can serve as a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Candidate {
+    /// The index of its request among those scanned.
+    request: usize,
+    /// The first record of that request, and the item's number in it.
+    id: (wal::Position, u64),
+    /// Whether an older item of its series or stream is pending.
+    overtakes: bool,
+    accepted_at: SystemTime,
+}
+
+type Scanned = Vec<(MergedRequest, Progress)>;
+
+impl Prober {
+    /// Whether requests have failed for long enough to look for poison data.
+    pub(super) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
+        let (failures, failing_for) = state.failing();
+        failures >= FAILURES_MIN && (failure.fault.is_some() || failing_for >= FAILING_MIN)
+    }
+
+    pub(super) fn is_due(&self, state: &RetryState) -> bool {
+        let interval = (state.failing().1 / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        self.last.is_none_or(|last| last.elapsed() >= interval)
+    }
+
+    pub(super) fn make_due(&mut self) {
+        self.last = None;
+    }
+
+    /// Whether the next probe should precede the retry. If the failing request crashes the backend,
+    /// a probe that follows it fails too.
+    pub(super) fn goes_first(&self, state: &RetryState) -> bool {
+        self.was_unreachable || self.sent % 3 == 2 && state.failing().1 >= LONG_FAILURE
+    }
+
+    /// Picks the next probe from the candidates, which are in queue order.
+    fn choose(
+        &mut self,
+        all: &[Candidate],
+        has_series: bool,
+        may_overtake: bool,
+    ) -> Option<Candidate> {
+        let untried = all.iter().filter(|one| !self.tried.contains(&one.id));
+        let (overtaking, safe): (Vec<Candidate>, Vec<Candidate>) =
+            untried.partition(|one| one.overtakes);
+        let is_turn = safe.is_empty() || !has_series && self.sent % 2 == 1;
+        if may_overtake && is_turn && !overtaking.is_empty() {
+            self.overtook += 1;
+            let oldest = all.first()?.accepted_at;
+            let near = overtaking.partition_point(|one| one.accepted_at <= oldest + LOG_LEAD_MAX);
+            if !has_series && near > 0 {
+                return pick(&overtaking[..near], self.overtook - 1);
+            }
+            // The closer it is to the oldest item, the fewer items it can make undeliverable.
+            let distance = 1 << ((self.overtook - 1) % 10);
+            return Some(overtaking[overtaking.len().min(distance) - 1]);
+        }
+        if safe.is_empty() {
+            // An item that failed during an outage may succeed now.
+            self.tried.clear();
+        }
+        pick(&safe, self.sent - self.overtook.min(self.sent))
+    }
+}
+
+/// Alternates between the newest candidate, which is furthest from a run of poison data, and an
+/// arbitrary one.
+fn pick(candidates: &[Candidate], round: u32) -> Option<Candidate> {
+    let index = if round.is_multiple_of(2) {
+        candidates.len().checked_sub(1)?
+    } else {
+        (xxh3_64(&round.to_le_bytes()) as usize).checked_rem(candidates.len())?
+    };
+    Some(candidates[index])
+}
+
+/// Lists the items that can serve as probes, and gives each request an item order.
+fn candidates(format: PayloadFormat, scanned: &mut Scanned) -> Vec<Candidate> {
+    let is_order_free = format.passing() == Passing::Always || format == PayloadFormat::Profile;
+    let (mut candidates, mut seen) = (Vec::new(), HashSet::new());
+    for (index, (request, progress)) in scanned.iter_mut().enumerate() {
+        let order = request.ensure_order(progress, None);
+        for sub in progress.pending() {
+            let has_failed = sub.retries > 0 || sub.failures.own > 0 || sub.rejection.is_some();
+            let is_usable = !(sub.state.is_verifying() || has_failed && sub.items() == 1);
+            for item in order.items(&sub.range) {
+                let is_first = seen.insert(format.order_key(order.origin_of(item)));
+                if is_usable {
+                    candidates.push(Candidate {
+                        request: index,
+                        id: (request.first_position(), item),
+                        overtakes: !is_first && !is_order_free,
+                        accepted_at: request.first().accepted_at,
+                    });
+                }
+            }
+        }
+    }
+    candidates
+}
+
+impl QueueConsumer {
+    /// Sends a probe, and returns `Some` if the backend accepted it. `failure` is the failure that
+    /// directly precedes it, if any.
+    pub(super) async fn probe(
+        &self,
+        prober: &mut Prober,
+        state: &mut RetryState,
+        failure: Option<&RetryableFailure>,
+    ) -> Option<()> {
+        let (sender, format) = (&self.context, self.context.form);
+        // The permit also limits how many queues hold scanned records in memory.
+        let _permit = sender.permits.acquire().await;
+        prober.last = Some(Instant::now());
+        let bytes = SCAN_BYTES_MIN << (prober.sent % SCAN_DOUBLINGS);
+        let mut scanned = self.scan(state, bytes).await?;
+        let bytes = scanned.iter().map(|(request, _)| request.plain_bytes());
+        let listed = offload(bytes.sum::<u64>() as usize, move || {
+            (candidates(format, &mut scanned), scanned)
+        });
+        let (all, mut scanned) = listed.await.ok()?;
+        let may_overtake = failure.is_some_and(|failure| may_overtake(format, failure, state));
+        let Some(chosen) = prober.choose(&all, format.has_series(), may_overtake) else {
+            // Nothing was sent, but the next probe reads further.
+            prober.sent += 1;
+            return None;
+        };
+        let (request, mut progress) = scanned.swap_remove(chosen.request);
+        drop((all, scanned));
+        let (first, item) = chosen.id;
+        let body = Body {
+            preceding: Vec::new(),
+            frame: request.frame_with(&[item], sender.codec).await.ok()?,
+            items: 1,
+        };
+        let verdict = sender.transmit(&request, body, (false, 0)).await.verdict;
+        if verdict != Verdict::Delivered {
+            prober.sent += 1;
+            prober.was_unreachable = verdict.is_unreachable();
+            if prober.tried.len() >= TRIED_MAX {
+                prober.tried.clear();
+            }
+            prober.tried.insert(chosen.id);
+            return None;
+        }
+        sender.health.record_accepted(false);
+        sender.health.suspect_poison();
+        progress.last = Some(request.last());
+        progress.remove_item(item);
+        if progress.is_done() {
+            self.complete(&request, &mut progress).await;
+            state.forget(first);
+            self.acknowledge(&request, &progress);
+        } else {
+            state.save(first, progress);
+        }
+        Some(())
+    }
+
+    /// Reads the failed requests, and about this many bytes of the records that follow or precede
+    /// them, each as a request of its own.
+    async fn scan(&self, state: &RetryState, bytes_max: u64) -> Option<Scanned> {
+        let mut reader = self.queue.reader().ok()?;
+        let (mut scanned, mut records, mut bytes) = (Vec::new(), 0, 0);
+        while records < self.queue.owed_records()
+            && bytes < bytes_max
+            && let Some(entry) = read_pending(&mut reader).await
+        {
+            let saved = state.saved(entry.position);
+            let initial = state.initial_state(entry.position);
+            let new = || Progress::new(entry.record.items, initial);
+            let progress = saved.cloned().unwrap_or_else(new);
+            let Some(request) = self.reread(&mut reader, &entry, &progress).await else {
+                break;
+            };
+            records += request.entries.len() as u64;
+            if saved.is_none() {
+                bytes += request.plain_bytes();
+            }
+            scanned.push((request, progress));
+        }
+        Some(scanned)
+    }
+}
+
+/// Whether a probe that directly follows this failure may overtake older items.
+fn may_overtake(format: PayloadFormat, failure: &RetryableFailure, state: &RetryState) -> bool {
+    let (failures, failing_for) = state.failing();
+    if format.has_series() {
+        // The backend may have recovered while the request was waiting for its timeout.
+        failing_for >= LONG_FAILURE && !failure.timed_out
+    } else {
+        !format.is_ordered() || failure.fault.is_some() || failures >= FAILURES_BEFORE_OVERTAKING
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Candidates numbered from 0, of which those in `safe` overtake nothing.
+    fn queue(items: u64, safe: &[u64]) -> Vec<Candidate> {
+        let candidate = |item| Candidate {
+            request: 0,
+            id: (wal::Position::default(), item),
+            overtakes: !safe.contains(&item),
+            accepted_at: SystemTime::UNIX_EPOCH,
+        };
+        (0..items).map(candidate).collect()
+    }
+
+    #[test]
+    fn probes_overtake_only_when_allowed_and_samples_as_little_as_possible() {
+        for (safe, has_series, may_overtake, expected) in [
+            (&[0, 4][..], true, true, Some(4)),
+            (&[], true, false, None),
+            (&[], true, true, Some(0)),
+            (&[], false, true, Some(9)),
+        ] {
+            let chosen = Prober::default().choose(&queue(10, safe), has_series, may_overtake);
+            assert_eq!(
+                chosen.map(|chosen| chosen.id.1),
+                expected,
+                "{safe:?} {has_series}"
+            );
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! Applies the [decision](super::decision) about a response to the progress of a request.
+
+use std::{collections::HashSet, num::NonZeroU64, sync::Arc, time::Duration};
+
+use super::{
+    decision::{Action, POISON, Situation, decide},
+    link,
+    merged_request::MergedRequest,
+    request_sender::RequestSender,
+    retry::RetryableFailure,
+};
+use crate::delivery::{
+    Refused, Verdict,
+    bisect::{
+        error_parser::complaints,
+        item_order::SplitBoundary,
+        progress::{Progress, REPLAYED},
+        sub_request::{Isolation, Route, SubRequest},
+    },
+    classify::refusals::{Fault, Rest},
+    dead_letter::words,
+    payload_format::late_samples,
+};
+
+/// A sub-request is made smaller after this many retries, because one that exceeds the burst of a
+/// rate limit never succeeds whole.
+const RETRIES_BEFORE_SHRINKING: u32 = 4;
+
+/// Failures of a sub-request after which a bisection lets the consumer back off and probe.
+const FAILURES_BEFORE_PROBING: u32 = 2;
+
+/// The outcome of one attempt.
+pub(super) struct Response {
+    pub(super) verdict: Verdict,
+    pub(super) plain_bytes: u64,
+    pub(super) latency: Duration,
+    pub(super) timed_out: bool,
+}
+
+/// How sending continues after a response.
+pub(super) enum Step {
+    Advanced,
+    /// The search for poison data continues without a backoff.
+    Poison(RetryableFailure),
+    /// The request backs off.
+    Failed(RetryableFailure),
+    /// The whole consumer backs off, even if the request is in a bisection.
+    Escalate(RetryableFailure),
+}
+
+impl RequestSender {
+    pub(super) fn handle_response(
+        &self,
+        response: Response,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        mut sub: SubRequest,
+    ) -> Step {
+        let (component, verdict) = (&self.component, &response.verdict);
+        let is_oversized =
+            response.timed_out && response.plain_bytes > link::BYTES_MIN && sub.items() > 1;
+        let may_be_poison = verdict.may_be_poison() && !is_oversized;
+        let accepted = self.health.accepted();
+        progress.reached_backend |= verdict.may_have_stored();
+        if may_be_poison {
+            sub.failures.record(accepted);
+        } else if verdict.is_accepted() {
+            self.health.record_accepted(sub.failures.own > 0);
+        }
+        let situation = self.situation(verdict, is_oversized, request, progress, &sub);
+        let (action, state) = decide(verdict, &situation);
+        sub.state = state;
+        let message = verdict.message();
+        let mut failure = RetryableFailure {
+            after: verdict.retry_after(),
+            may_be_poison,
+            timed_out: response.timed_out,
+            message: message.to_owned(),
+            ..RetryableFailure::default()
+        };
+        match action {
+            Action::Deliver => progress.delivered(&sub),
+            Action::ConfirmNewest => progress.verified(sub),
+            Action::Drop(items, reason) => {
+                let items = items.min(sub.items());
+                if matches!(verdict, Verdict::Partial { .. }) {
+                    tracing::warn!(%component, rejected = items, "backend rejected part of a request: {message}");
+                } else if !message.is_empty() {
+                    tracing::error!(%component, items, reason, "data dropped: {message}");
+                }
+                progress.drop_some(&sub, items, reason);
+            }
+            Action::DeadLetter(reason) => {
+                if reason == POISON {
+                    self.health.suspect_poison();
+                }
+                if matches!(verdict, Verdict::Refused(rejection) if rejection.rest == Rest::Unknown)
+                    && progress.accepted_before_rejection == Some(accepted)
+                    && let Some(item) = progress.items(&sub.range).first()
+                {
+                    self.health
+                        .record_rejected(request.record_of(*item), sub.items());
+                }
+                progress.lose(&sub, reason, Some(failure.message));
+            }
+            Action::Replayed => {
+                tracing::debug!(%component, "backend rejected a possible duplicate: {message}");
+                progress.lose(&sub, REPLAYED, None);
+            }
+            Action::Shrink => {
+                let limit = progress.bytes_max.map_or(u64::MAX, NonZeroU64::get);
+                progress.bytes_max = NonZeroU64::new(smaller(limit.min(response.plain_bytes)));
+                progress.put_back(sub);
+            }
+            Action::VerifyNewest => {
+                progress.put_back(sub);
+                progress.leave_main_path();
+            }
+            Action::Bisect | Action::Narrow => {
+                if let Verdict::Refused(rejection) = response.verdict {
+                    let (rejection, is_first) =
+                        (Arc::new(rejection), !situation.state.is_verifying());
+                    if action == Action::Bisect {
+                        progress.bisect(sub, &rejection);
+                    } else {
+                        if let Some(stored) = rejection.stored.filter(|_| is_first) {
+                            progress.report_rejected(sub.items().saturating_sub(stored));
+                        }
+                        self.narrow(&rejection, request, progress, sub);
+                    }
+                }
+            }
+            Action::SearchPoison | Action::Isolate => {
+                self.health.record_failure(message);
+                if !situation.backend.has_poison {
+                    self.health.suspect_poison();
+                }
+                search_poison(action, accepted, request, progress, sub);
+                return Step::Poison(failure);
+            }
+            Action::Throttle => {
+                self.health.record_failure(message);
+                // A smaller request fits into the stream's rate limit sooner.
+                shrink(progress, response.plain_bytes);
+                let route = sub.route;
+                put_back_for_retry(progress, sub);
+                progress.leave_main_path();
+                if route != Route::Main {
+                    return Step::Failed(failure);
+                }
+            }
+            Action::Backoff => {
+                self.health.record_failure(message);
+                let is_stuck = (sub.retries + 1).is_multiple_of(RETRIES_BEFORE_SHRINKING);
+                if (is_oversized || is_stuck) && response.plain_bytes > link::BYTES_MIN {
+                    shrink(progress, response.plain_bytes);
+                }
+                let needs_probe = may_be_poison && sub.failures.own >= FAILURES_BEFORE_PROBING;
+                put_back_for_retry(progress, sub);
+                return if needs_probe {
+                    Step::Escalate(failure)
+                } else {
+                    Step::Failed(failure)
+                };
+            }
+            Action::Pause => {
+                self.health.record_failure(message);
+                progress.put_back(sub);
+                failure.is_unready = matches!(verdict, Verdict::Unready { .. });
+                failure.fault = Some(if let Verdict::Refused(rejection) = verdict {
+                    progress.revoke_rejections(rejection.reason);
+                    failure.may_be_poison = true;
+                    format!(
+                        "backend rejects all data: {message}; delivery pauses until it accepts some"
+                    )
+                } else if failure.is_unready {
+                    format!("cannot send: {message}; data stays queued until this is fixed")
+                } else {
+                    format!(
+                        "backend rejects our requests: {message}; delivery pauses until the \
+                         credentials or the endpoint are fixed"
+                    )
+                });
+                return Step::Escalate(failure);
+            }
+        }
+        Step::Advanced
+    }
+
+    fn situation(
+        &self,
+        verdict: &Verdict,
+        is_oversized: bool,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        sub: &SubRequest,
+    ) -> Situation {
+        let (accepted, mut backend) = (self.health.accepted(), self.health.state());
+        let mut has_several_origins = false;
+        if matches!(verdict, Verdict::Refused(_)) {
+            // Rejections are about the data if the backend has accepted something since the first.
+            let before = *progress.accepted_before_rejection.get_or_insert(accepted);
+            backend.rejects_everything &= before == accepted;
+            has_several_origins = sub.items() > 1 && {
+                let order = request.ensure_order(progress, Some(sub));
+                order.middle(&sub.range, SplitBoundary::Origin).is_some()
+            };
+        }
+        Situation {
+            state: sub.state,
+            route: sub.route,
+            items: sub.items(),
+            is_late: sub.is_late,
+            has_series: self.form.has_series(),
+            has_several_origins,
+            finest_split: sub.finest_split(),
+            is_oversized,
+            failures: sub.failures.own,
+            others_succeeded: sub.failures.others_succeeded(accepted),
+            backend,
+        }
+    }
+
+    /// Dead-letters the items that a rejection names, separates the samples that are out of order
+    /// within the request, and bisects if neither explains the rejection.
+    fn narrow(
+        &self,
+        rejection: &Arc<Refused>,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        mut sub: SubRequest,
+    ) {
+        let mut order = request.ensure_order(progress, Some(&sub));
+        let complaints = complaints(self.form.signal(), &rejection.said);
+        let is_single = complaints.len() == 1;
+        let mut has_named = false;
+        for (reason, text) in complaints {
+            let named = request.named(&text);
+            let start =
+                Arc::make_mut(&mut order).arrange(&sub.range, |item, _| named.contains(&item));
+            has_named |= start < sub.range.end;
+            let message = if is_single {
+                rejection.message.clone()
+            } else {
+                words(&text)
+            };
+            let reason = reason.unwrap_or(rejection.reason);
+            progress.lose_range(start..sub.range.end, reason, Some(message));
+            sub.range.end = start;
+        }
+        if has_named && rejection.rest == Rest::Refused {
+            progress.cited = Some(rejection.clone());
+        }
+        let is_first_rejection = sub.rejection.is_none();
+        let late = if is_first_rejection && sub.items() > 0 {
+            late_samples(&request.samples())
+        } else {
+            HashSet::new()
+        };
+        let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| late.contains(&item));
+        progress.order = Some(order);
+        if sub.items() == 0 {
+            return;
+        }
+        let has_late = start > sub.range.start && start < sub.range.end;
+        let is_verifying = sub.state.is_verifying();
+        // That a series was within the limits says nothing about its timestamps.
+        let is_limit = rejection.fault == Fault::Origin && self.form.has_series();
+        if is_limit && is_verifying && is_first_rejection && !has_late {
+            progress.skip_accepted_series(&mut sub, &self.suspects());
+        }
+        if !has_named && !has_late {
+            return progress.bisect(sub, rejection);
+        }
+        sub.has_rejected = false;
+        if is_verifying || has_late {
+            sub.rejection.get_or_insert_with(|| rejection.clone());
+        }
+        if has_late {
+            let mut late = sub.clone();
+            (late.range.start, late.is_late) = (start, true);
+            sub.range.end = start;
+            progress.put_back(late);
+        }
+        let is_bisected = sub.rejection.is_some();
+        progress.put_back(sub);
+        if is_bisected {
+            progress.leave_main_path();
+        }
+    }
+}
+
+/// Halves a failing sub-request, or schedules the retry of a single item.
+fn search_poison(
+    action: Action,
+    accepted: u64,
+    request: &MergedRequest,
+    progress: &mut Progress,
+    mut sub: SubRequest,
+) {
+    let order = request.ensure_order(progress, Some(&sub));
+    if let Some(middle) = order.middle(&sub.range, SplitBoundary::Item) {
+        // Each half needs fresh evidence, in case the backend has gone down in the meantime.
+        sub.failures.accepted_before = Some(accepted);
+        progress.halve(&sub, middle);
+    } else {
+        if action == Action::Isolate {
+            sub.isolation = Isolation::Resting;
+        }
+        put_back_for_retry(progress, sub);
+    }
+    progress.leave_main_path();
+}
+
+fn put_back_for_retry(progress: &mut Progress, mut sub: SubRequest) {
+    sub.retries = sub.retries.saturating_add(1);
+    progress.put_back(sub);
+}
+
+/// Limits the following sub-requests to about half the size of one that failed.
+fn shrink(progress: &mut Progress, plain_bytes: u64) {
+    progress.bytes_max = NonZeroU64::new(smaller(plain_bytes).max(link::BYTES_MIN));
+}
+
+/// The size limit for the halves of a request. It is more than half, because both halves repeat the
+/// resources and scopes.
+fn smaller(bytes: u64) -> u64 {
+    (bytes / 2 + bytes / 8).max(1)
+}

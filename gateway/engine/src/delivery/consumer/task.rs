@@ -1,0 +1,333 @@
+//! Runs one request as a task, and records its outcome in the WAL.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    QueueConsumer,
+    decision::POISON,
+    merged_request::{MergedRequest, interrupted, within},
+    order::{InFlightOrder, OrderKeys},
+    request_sender::{RequestSender, Unfinished},
+};
+use crate::{
+    batch::CodecError,
+    delivery::{
+        DeadLetters, Letter,
+        bisect::{
+            progress::{Loss, Progress, UNCONFIRMED},
+            queue::Interrupt,
+        },
+        classify::refusals::OUT_OF_ORDER,
+        permits::RequestPermit,
+    },
+};
+
+/// How long dead letters wait for space, which is enough for a briefly full WAL to free some.
+const DEAD_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval between attempts to write dead letters.
+const DEAD_LETTER_RETRY: Duration = Duration::from_secs(1);
+
+/// A request with its progress.
+pub(crate) struct Outgoing {
+    pub(crate) request: MergedRequest,
+    pub(crate) progress: Progress,
+    /// The series or streams of its pending items, apart from suspects.
+    pub(super) keys: OrderKeys,
+    /// The series of its suspects.
+    suspect_keys: Option<OrderKeys>,
+    /// The version of the suspects for which the keys were computed.
+    suspects_version: Option<u64>,
+    /// Whether later requests with the same keys wait for it.
+    pub(crate) holds_order: bool,
+    /// Bisection rounds that ended with failures.
+    pub(crate) failed_rounds: u32,
+    /// Ends its latest bisection.
+    pub(crate) interrupt: Option<Interrupt>,
+}
+
+/// What a task does with a request.
+pub(crate) enum TaskKind {
+    /// Sends it on the main path.
+    Send(RequestPermit),
+    Bisect(Interrupt),
+    /// Accounts for an interrupted verification with what is known.
+    Conclude,
+    /// Dead-letters the rest of it with this error message.
+    DeadLetter(String),
+}
+
+pub(crate) struct TaskResult {
+    pub(super) outgoing: Outgoing,
+    /// `None` if the request is done.
+    pub(super) unfinished: Option<Unfinished>,
+}
+
+pub(crate) type RequestTask = BoxFuture<'static, TaskResult>;
+
+impl Outgoing {
+    pub(super) fn new(request: MergedRequest, progress: Progress) -> Self {
+        Self {
+            keys: request.contents(),
+            request,
+            progress,
+            suspect_keys: None,
+            suspects_version: None,
+            holds_order: false,
+            failed_rounds: 0,
+            interrupt: None,
+        }
+    }
+
+    /// Whether no earlier request in flight shares a series with its pending items.
+    pub(crate) fn is_first(&self, order: &InFlightOrder) -> bool {
+        let position = self.request.first_position();
+        let is_first = |keys: &OrderKeys| order.is_first(position, keys);
+        !self.request.form.has_series()
+            || (!self.has_regular_items() || is_first(&self.keys))
+                && self.suspect_keys.as_ref().is_none_or(is_first)
+    }
+
+    /// Whether it has pending items that are not suspects.
+    pub(super) fn has_regular_items(&self) -> bool {
+        self.progress.pending_ranges(false).next().is_some()
+    }
+
+    /// Makes later requests with the same keys wait for this one.
+    pub(super) fn enter(&mut self, order: &mut InFlightOrder) {
+        for keys in std::iter::once(&self.keys).chain(&self.suspect_keys) {
+            order.enter(self.request.first_position(), keys);
+        }
+        self.holds_order = true;
+    }
+
+    /// Lets later requests with the same keys proceed.
+    pub(crate) fn leave(&mut self, order: &mut InFlightOrder) {
+        for keys in std::iter::once(&self.keys).chain(&self.suspect_keys) {
+            order.leave(keys);
+        }
+        self.holds_order = false;
+    }
+
+    /// Separates the items of recently rejected origins from a new request, and updates the keys.
+    pub(super) fn split_off_suspects(&mut self, sender: &RequestSender) {
+        let suspects = sender.suspects();
+        if self.suspects_version.replace(suspects.changes()) == Some(suspects.changes()) {
+            return;
+        }
+        let (request, progress) = (&self.request, &mut self.progress);
+        if progress.last.is_none() {
+            progress.reset();
+            if !suspects.is_empty() {
+                let mut order = request.layout();
+                let named = request.named(suspects.cited().unwrap_or_default());
+                let start = order.arrange(&(0..request.items()), |item, origin| {
+                    suspects.has(origin) || named.contains(&item)
+                });
+                if start < request.items() {
+                    progress.split_off_suspects(order, start);
+                }
+            }
+        }
+        drop(suspects);
+        let format = sender.form;
+        let Some(order) = progress.order.as_ref().filter(|_| format.is_ordered()) else {
+            (self.keys, self.suspect_keys) = (request.contents(), None);
+            return;
+        };
+        let keys = |suspects| {
+            let origins = progress
+                .pending_ranges(suspects)
+                .flat_map(|range| order.origins(range));
+            OrderKeys::known(format, origins.map(|origin| format.order_key(origin)))
+        };
+        (self.keys, self.suspect_keys) = (keys(false), format.has_series().then(|| keys(true)));
+    }
+}
+
+impl QueueConsumer {
+    /// Spawns the task, so that compression and TLS use all cores. Dropping the result aborts it.
+    pub(crate) fn spawn(self: &Arc<Self>, mut outgoing: Outgoing, kind: TaskKind) -> RequestTask {
+        let consumer = self.clone();
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            let work = consumer.run_task(&outgoing.request, &mut outgoing.progress, kind);
+            let unfinished = work.await.err();
+            TaskResult {
+                outgoing,
+                unfinished,
+            }
+        }));
+        Box::pin(async move {
+            match task.await {
+                Ok(result) => result,
+                Err(error) => interrupted(error).await,
+            }
+        })
+    }
+
+    async fn run_task(
+        &self,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        kind: TaskKind,
+    ) -> Result<(), Unfinished> {
+        let sender = &self.context;
+        progress.last = Some(request.last());
+        progress.since.get_or_insert_with(Instant::now);
+        match kind {
+            TaskKind::Send(_permit) => sender.send(request, progress).boxed().await?,
+            TaskKind::Bisect(interrupt) => {
+                let backoff = (&self.retry, self.ctx.services().shutdown());
+                match sender
+                    .bisect(request, progress, backoff, &interrupt.end)
+                    .boxed()
+                    .await
+                {
+                    Err(Unfinished::Bisect) if interrupt.is_final() => {
+                        self.learn(request, progress);
+                        return Err(Unfinished::Deferred);
+                    }
+                    result => result?,
+                }
+            }
+            TaskKind::Conclude => {
+                progress.abandon_verification(&sender.suspects());
+                if !progress.is_done() {
+                    return Err(Unfinished::Bisect);
+                }
+            }
+            TaskKind::DeadLetter(message) => progress.give_up(POISON, Some(&message)),
+        }
+        self.complete(request, progress).await;
+        Ok(())
+    }
+
+    /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
+    pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut Progress) {
+        progress.finish_verification(|| request.samples());
+        self.learn(request, progress);
+        self.write_dead_letters(request, progress).await;
+    }
+
+    /// Remembers which origins the backend rejected.
+    fn learn(&self, request: &MergedRequest, progress: &Progress) {
+        if let Some(rejection) = &progress.cited {
+            self.context.suspects().cite(&rejection.said);
+        }
+        let Some(order) = &progress.order else { return };
+        let is_rejected = |loss: &&Loss| loss.message.is_some() && loss.reason != UNCONFIRMED;
+        let rejected = progress.losses().iter().filter(is_rejected);
+        let rejected = rejected.map(|loss| (&loss.range, loss.reason == OUT_OF_ORDER));
+        let unknown = progress.losses().iter().filter(|loss| !is_rejected(loss));
+        let unknown = unknown.map(|loss| &loss.range);
+        let unknown = unknown.chain(progress.pending().map(|sub| &sub.range));
+        self.context
+            .suspects()
+            .learn(order, request.items(), rejected, unknown);
+    }
+
+    /// Acknowledges the records of a completed request in the WAL.
+    pub(super) fn acknowledge(&self, request: &MergedRequest, progress: &Progress) {
+        let sender = &self.context;
+        for loss in progress.losses() {
+            let bytes = request.plain_bytes() / request.items().max(1) * loss.items();
+            sender
+                .destination
+                .lost(&sender.key.tenant, loss.reason, loss.items(), bytes);
+        }
+        for (losses, (position, _)) in request.outcomes(progress).iter().zip(&request.entries) {
+            let dropped: Vec<_> = losses
+                .iter()
+                .map(|(reason, items)| (&**reason, *items))
+                .collect();
+            let outcome = match dropped.as_slice() {
+                [] => wal::Outcome::Delivered,
+                dropped => wal::Outcome::Mixed { dropped },
+            };
+            self.queue.settle(*position, outcome);
+        }
+        sender.health.record_completed();
+    }
+
+    /// Stores the dead letters of a request. If the WAL stays full they are dropped, because a queue
+    /// must not stall for data that will never be delivered.
+    async fn write_dead_letters(&self, request: &MergedRequest, progress: &mut Progress) {
+        let component = &self.context.component;
+        let letters = match self.dead_letters(request, progress).await {
+            Ok(letters) if letters.is_empty() => return,
+            Ok(letters) => letters,
+            Err(error) => {
+                tracing::error!(%component, "failed to build dead letters; dropping the items: {error}");
+                return progress.discard_dead_letters();
+            }
+        };
+        let mut by_reason: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
+        for letter in &letters {
+            by_reason
+                .entry(&letter.reason)
+                .or_insert((0, &letter.words))
+                .0 += letter.items;
+        }
+        for (reason, (items, message)) in by_reason {
+            let (signal, tenant) = (&self.context.key.signal, &self.context.key.tenant);
+            tracing::error!(
+                %component, %signal, %tenant, items, reason, "permanent error from the backend: {message}"
+            );
+        }
+        let store = DeadLetters::new(self.ctx.services().log().clone());
+        let deadline = Instant::now() + DEAD_LETTER_TIMEOUT;
+        while let Err(error) = store.write_dead_letters(component, &letters).boxed().await {
+            let is_permanent = matches!(error, wal::CommitError::TooLarge { .. });
+            if is_permanent || Instant::now() >= deadline {
+                tracing::error!(%component, "failed to store dead letters; dropping the items: {error}");
+                return progress.discard_dead_letters();
+            }
+            tokio::time::sleep(DEAD_LETTER_RETRY).await;
+        }
+    }
+
+    /// Builds one dead letter for each record, reason and error message.
+    async fn dead_letters(
+        &self,
+        request: &MergedRequest,
+        progress: &Progress,
+    ) -> Result<Vec<Letter>, CodecError> {
+        let mut groups: BTreeMap<(&str, &str), Vec<u64>> = BTreeMap::new();
+        for loss in progress.losses() {
+            if let Some(message) = &loss.message {
+                let group = groups.entry((loss.reason, message)).or_default();
+                group.extend(progress.items(&loss.range));
+            }
+        }
+        let mut letters = Vec::new();
+        for ((reason, message), mut lost) in groups {
+            lost.sort_unstable();
+            for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
+                let items = within(&lost, &span);
+                let Some(first) = items.first() else { continue };
+                letters.push(Letter {
+                    key: self.context.key.clone(),
+                    origin: position.sequence(),
+                    first: first - span.start,
+                    items: items.len() as u64,
+                    reason: reason.to_owned(),
+                    words: message.to_owned(),
+                    refused_at: SystemTime::now(),
+                    accepted_at: record.accepted_at,
+                    frame: request.frame_with(items, record.frame.codec).await?,
+                    metadata: record.metadata.clone(),
+                    merging: record.merging,
+                });
+            }
+        }
+        Ok(letters)
+    }
+}

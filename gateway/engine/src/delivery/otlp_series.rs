@@ -1,0 +1,169 @@
+//! Identifies the series that OTLP data points become in Prometheus and Mimir.
+//!
+//! Those backends also derive one `target_info` sample per request from a resource. All series of
+//! such a resource share that series, so they are ordered together.
+
+use protos::{Attribute, DataPoint, Metric, Resource};
+use xxhash_rust::xxh64::xxh64;
+
+/// The resource attributes that become the `job` and `instance` labels.
+const INSTANCE: &str = "service.instance.id";
+const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", INSTANCE];
+
+/// Set in the identity of a series whose resource has a `target_info`.
+const HAS_TARGET_INFO: u64 = 1 << 63;
+
+/// The bits of such an identity that tell the series of one resource apart.
+const SERIES_BITS: u64 = (1 << 36) - 1;
+
+/// The data points of a request in item order, each with the identity of its series.
+pub(super) fn points(body: &[u8]) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
+    protos::resources(body).flat_map(|resource| points_of(resource, identify(resource)))
+}
+
+/// The order keys of a request. Resources with a `target_info` need no look at their points.
+pub(super) fn order_keys(body: &[u8]) -> Vec<u64> {
+    let mut keys = Vec::new();
+    for resource in protos::resources(body) {
+        let identity = identify(resource);
+        if identity & HAS_TARGET_INFO == 0 {
+            keys.extend(points_of(resource, identity).map(|(series, _)| series));
+        } else {
+            keys.push(order_key(identity));
+        }
+    }
+    keys
+}
+
+/// The key that two series share if their samples must not overtake each other.
+pub(super) fn order_key(series: u64) -> u64 {
+    if series & HAS_TARGET_INFO == 0 {
+        series
+    } else {
+        series & !SERIES_BITS
+    }
+}
+
+fn points_of(resource: Resource<'_>, identity: u64) -> impl Iterator<Item = (u64, DataPoint<'_>)> {
+    let metrics = resource.scopes().flat_map(|scope| scope.entries());
+    metrics.map(Metric::new).flat_map(move |metric| {
+        let seed = xxh64(metric.name().as_bytes(), identity);
+        metric.points().map(move |point| {
+            let hash = hash_attributes(point.attributes(), seed);
+            if identity & HAS_TARGET_INFO == 0 {
+                (hash & !HAS_TARGET_INFO, point)
+            } else {
+                (order_key(identity) | hash & SERIES_BITS, point)
+            }
+        })
+    })
+}
+
+/// Hashes a resource. If it has an instance ID, its other attributes may change without changing
+/// its series.
+fn identify(resource: Resource<'_>) -> u64 {
+    let is_identifying = |attribute: &Attribute<'_>| IDENTIFYING.contains(&attribute.key);
+    let all = resource.attributes();
+    let identifying = all.clone().filter(is_identifying);
+    let has_target_info = (1..all.clone().count()).contains(&identifying.clone().count());
+    let hash = if resource.attribute(INSTANCE).is_some() {
+        hash_attributes(identifying, 0)
+    } else {
+        hash_attributes(all, 0)
+    };
+    if has_target_info {
+        hash | HAS_TARGET_INFO
+    } else {
+        hash & !HAS_TARGET_INFO
+    }
+}
+
+/// Hashes attributes regardless of their order, which clients need not keep.
+fn hash_attributes<'a>(attributes: impl Iterator<Item = Attribute<'a>>, seed: u64) -> u64 {
+    let hash = |attribute: Attribute<'_>| {
+        let key = xxh64(attribute.key.as_bytes(), 0);
+        xxh64(attribute.value.to_text().as_bytes(), key)
+    };
+    let sum = attributes.map(hash).fold(0, u64::wrapping_add);
+    xxh64(&sum.to_le_bytes(), seed)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use protos::otlp::{
+        ExportMetricsServiceRequest, Message,
+        common::v1::{AnyValue, KeyValue, any_value},
+        metrics::v1 as metrics,
+        resource::v1::Resource,
+    };
+
+    use super::*;
+
+    type Pairs<'a> = &'a [(&'a str, &'a str)];
+
+    fn attributes(pairs: Pairs<'_>) -> Vec<KeyValue> {
+        let attribute = |(key, value): &(&str, &str)| {
+            let mut attribute = KeyValue::default();
+            (*key).clone_into(&mut attribute.key);
+            attribute.value = Some(AnyValue {
+                value: Some(any_value::Value::StringValue((*value).to_owned())),
+            });
+            attribute
+        };
+        pairs.iter().map(attribute).collect()
+    }
+
+    /// A request with one gauge point.
+    pub(crate) fn gauge(resource: Pairs<'_>, labels: Pairs<'_>, time: u64, value: f64) -> Vec<u8> {
+        let data_points = vec![metrics::NumberDataPoint {
+            attributes: attributes(labels),
+            time_unix_nano: time,
+            value: Some(metrics::number_data_point::Value::AsDouble(value)),
+            ..Default::default()
+        }];
+        let metric = metrics::Metric {
+            name: "load".to_owned(),
+            data: Some(metrics::metric::Data::Gauge(metrics::Gauge { data_points })),
+            ..Default::default()
+        };
+        let resource_metrics = vec![metrics::ResourceMetrics {
+            resource: Some(Resource {
+                attributes: attributes(resource),
+                ..Default::default()
+            }),
+            scope_metrics: vec![metrics::ScopeMetrics {
+                metrics: vec![metric],
+                ..Default::default()
+            }],
+            ..Default::default()
+        }];
+        ExportMetricsServiceRequest { resource_metrics }.encode_to_vec()
+    }
+
+    #[test]
+    fn points_are_ordered_together_if_the_backend_shares_a_series_between_them() {
+        let (a, b) = (("a", "1"), ("b", "2"));
+        let (shop, cart, pod) = (
+            ("service.name", "shop"),
+            ("service.name", "cart"),
+            (INSTANCE, "p"),
+        );
+        let table: [([Pairs<'_>; 2], [Pairs<'_>; 2], (bool, bool)); 5] = [
+            ([&[shop], &[a, b]], [&[shop], &[b, a]], (true, true)),
+            ([&[shop], &[a]], [&[shop], &[b]], (false, false)),
+            ([&[shop, a], &[a]], [&[cart, a], &[a]], (false, false)),
+            ([&[shop, a], &[a]], [&[a, shop], &[b]], (false, true)),
+            ([&[shop, pod, a], &[]], [&[shop, pod, b], &[]], (true, true)),
+        ];
+        for (one, other, expected) in table {
+            let [found, found_other] = [one, other].map(|[resource, labels]| {
+                let body = gauge(resource, labels, 1, 1.0);
+                let series = points(&body).next().unwrap().0;
+                assert_eq!(order_keys(&body), [order_key(series)]);
+                (series, order_key(series))
+            });
+            let same = (found.0 == found_other.0, found.1 == found_other.1);
+            assert_eq!(same, expected, "{one:?} {other:?}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Model backends with the rules of Mimir, Prometheus, Loki and Tempo on order and duplicates.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use protos::{
+    Signal, Span, loki,
+    otlp::{ExportTraceServiceRequest, Message, trace::v1 as trace},
+    prometheus::{self, LabelSet, SeriesWriter, Version},
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use crate::delivery::{
+    Destination, Family, Request, SendFuture, Verdict,
+    classify::{
+        self,
+        remote_write::{Answer, Judgement},
+    },
+    otlp_series,
+};
+
+/// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Item {
+    pub(super) id: u32,
+    pub(super) tenant: usize,
+    pub(super) series: u32,
+    pub(super) time: i64,
+    pub(super) is_poison: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    RemoteWrite,
+    OtlpMetrics,
+    Loki,
+    OtlpTraces,
+}
+
+/// How a backend fails a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    ConnectionRefused,
+    ConnectionReset,
+    Status(u16),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Behaviour {
+    /// Whether an out-of-order sample fails the whole request, as in Prometheus. Mimir stores the
+    /// other samples.
+    pub(super) rolls_back: bool,
+    pub(super) on_poison: Failure,
+    /// The share of responses that are lost after the request was stored.
+    pub(super) lost_responses: f64,
+    pub(super) latency: Duration,
+}
+
+pub(super) struct ModelBackend {
+    protocol: Protocol,
+    behaviour: Behaviour,
+    state: Mutex<State>,
+}
+
+pub(super) struct State {
+    /// Every item that was generated, by ID.
+    pub(super) items: Vec<Item>,
+    pub(super) outage: Option<Failure>,
+    /// The newest timestamp of each tenant's series.
+    pub(super) newest: HashMap<(usize, u32), i64>,
+    pub(super) stored: BTreeSet<u32>,
+    pub(super) requests: usize,
+    random: StdRng,
+}
+
+impl Protocol {
+    pub(super) const ALL: [Self; 4] = [
+        Self::RemoteWrite,
+        Self::OtlpMetrics,
+        Self::Loki,
+        Self::OtlpTraces,
+    ];
+
+    pub(super) fn family(self) -> Family {
+        match self {
+            Self::RemoteWrite => Family::Prometheus,
+            Self::Loki => Family::Loki,
+            Self::OtlpMetrics | Self::OtlpTraces => Family::Otlp,
+        }
+    }
+
+    pub(super) fn signal(self) -> Signal {
+        match self {
+            Self::RemoteWrite | Self::OtlpMetrics => Signal::Metrics,
+            Self::Loki => Signal::Logs,
+            Self::OtlpTraces => Signal::Traces,
+        }
+    }
+
+    pub(super) fn encode(self, items: &[Item]) -> Bytes {
+        match self {
+            Self::RemoteWrite => {
+                let mut writer = SeriesWriter::new();
+                for item in items {
+                    let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+                    labels.push("__name__", &format!("s{}", item.series));
+                    labels.encode(&mut encoded).unwrap();
+                    writer.sample(&encoded, f64::from(item.id), item.time, None);
+                }
+                writer.take().0.into()
+            }
+            Self::OtlpMetrics => {
+                let point = |item: &Item| {
+                    let (series, time) = (item.series.to_string(), item.time as u64 * 1_000_000);
+                    otlp_series::tests::gauge(&[], &[("s", &series)], time, f64::from(item.id))
+                };
+                items.iter().flat_map(point).collect::<Vec<u8>>().into()
+            }
+            Self::Loki => {
+                let mut writer = loki::Writer::default();
+                for item in items {
+                    writer.entry(
+                        item.time * 1_000_000,
+                        &item.id.to_string(),
+                        std::iter::empty(),
+                    );
+                    writer.end_stream(&format!("{{job=\"{}\"}}", item.series));
+                }
+                writer.finish().0.into()
+            }
+            Self::OtlpTraces => {
+                let span = |item: &Item| trace::Span {
+                    trace_id: vec![1; 16],
+                    span_id: u64::from(item.id).to_le_bytes().to_vec(),
+                    ..Default::default()
+                };
+                let resource_spans = vec![trace::ResourceSpans {
+                    scope_spans: vec![trace::ScopeSpans {
+                        spans: items.iter().map(span).collect(),
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                }];
+                ExportTraceServiceRequest { resource_spans }
+                    .encode_to_vec()
+                    .into()
+            }
+        }
+    }
+
+    /// The IDs of the items in a request.
+    pub(super) fn decode(self, body: &Bytes) -> Vec<u32> {
+        match self {
+            Self::RemoteWrite => {
+                let samples = prometheus::series(body).flat_map(|series| series.samples());
+                samples.map(|sample| sample.value as u32).collect()
+            }
+            Self::OtlpMetrics => otlp_series::points(body)
+                .map(|(_, point)| point.number().unwrap() as u32)
+                .collect(),
+            Self::Loki => loki::streams(body)
+                .flat_map(|stream| stream.entries())
+                .map(|entry| std::str::from_utf8(entry.line()).unwrap().parse().unwrap())
+                .collect(),
+            Self::OtlpTraces => protos::resources(body)
+                .flat_map(|resource| resource.scopes())
+                .flat_map(|scope| scope.entries())
+                .map(|span| {
+                    u64::from_le_bytes(Span::new(span).span_id().try_into().unwrap()) as u32
+                })
+                .collect(),
+        }
+    }
+}
+
+impl ModelBackend {
+    pub(super) fn new(protocol: Protocol, behaviour: Behaviour, seed: u64) -> Self {
+        let state = State {
+            items: Vec::new(),
+            outage: None,
+            newest: HashMap::new(),
+            stored: BTreeSet::new(),
+            requests: 0,
+            random: StdRng::seed_from_u64(seed),
+        };
+        Self {
+            protocol,
+            behaviour,
+            state: Mutex::new(state),
+        }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    fn receive(&self, ids: &[u32]) -> Verdict {
+        let mut state = self.state();
+        state.requests += 1;
+        let items: Vec<Item> = ids.iter().map(|id| state.items[*id as usize]).collect();
+        let has_poison = items.iter().any(|item| item.is_poison);
+        match state
+            .outage
+            .or(has_poison.then_some(self.behaviour.on_poison))
+        {
+            Some(Failure::ConnectionRefused) => return Verdict::no_answer("cannot connect to it"),
+            Some(Failure::ConnectionReset) => return Verdict::no_answer("connection reset"),
+            Some(Failure::Status(status)) => return self.respond(status, "no", items.len()),
+            None => {}
+        }
+        // How far an item may be behind its series. A repeat of the newest one is always accepted.
+        let (window, error) = match self.protocol {
+            Protocol::OtlpTraces => (i64::MAX, ""),
+            Protocol::Loki => (3_600_000, "entry too far behind"),
+            _ if self.behaviour.rolls_back => (0, "out of order sample"),
+            _ => (0, "rejected (err-mimir-sample-out-of-order)"),
+        };
+        let (mut newest, mut valid) = (state.newest.clone(), Vec::new());
+        for item in &items {
+            let newest = newest
+                .entry((item.tenant, item.series))
+                .or_insert(item.time);
+            if *newest - item.time <= window {
+                *newest = item.time.max(*newest);
+                valid.push(item.id);
+            }
+        }
+        let is_valid = valid.len() == items.len();
+        if is_valid || !self.behaviour.rolls_back {
+            state.newest = newest;
+            state.stored.extend(valid);
+        }
+        if state.random.random_bool(self.behaviour.lost_responses) {
+            Verdict::no_answer("connection reset")
+        } else if is_valid {
+            self.respond(200, "", items.len())
+        } else {
+            self.respond(400, error, items.len())
+        }
+    }
+
+    /// Classifies a response as the protocol's exporter does.
+    fn respond(&self, status: u16, body: &'static str, items: usize) -> Verdict {
+        let (status, headers) = (StatusCode::from_u16(status).unwrap(), HeaderMap::new());
+        if self.protocol != Protocol::RemoteWrite {
+            return classify::http(self.protocol.signal(), status, &headers, body.as_bytes());
+        }
+        let response = Answer {
+            sent: Version::V1,
+            items: items as u64,
+            status,
+            headers,
+            body: body.into(),
+            retries_429: true,
+        };
+        match response.judge() {
+            Judgement::Known(verdict) => verdict,
+            other => panic!("{other:?} for remote write 1.0"),
+        }
+    }
+}
+
+impl Destination for ModelBackend {
+    fn send(&self, request: Request) -> SendFuture<'_> {
+        Box::pin(async move {
+            let frame = request.frame;
+            let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);
+            let ids = self.protocol.decode(&plain.unwrap());
+            assert_eq!(ids.len() as u64, request.items);
+            // The delay varies, so that concurrent requests overtake each other.
+            let delay = self.behaviour.latency.mul_f64(self.state().random.random());
+            tokio::time::sleep(delay).await;
+            let verdict = self.receive(&ids);
+            tokio::time::sleep(self.behaviour.latency - delay).await;
+            verdict
+        })
+    }
+}
