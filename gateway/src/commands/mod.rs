@@ -1,4 +1,4 @@
-//! What the commands do.
+//! Implementations of the subcommands.
 
 mod admin;
 mod cluster;
@@ -7,13 +7,14 @@ mod completion;
 mod convert;
 mod dead_letters;
 mod demo;
-mod difference;
+mod diff;
 mod docs;
 mod fmt;
+mod huge_pages;
+mod log_settings;
 mod lsp;
 mod offline;
 mod ottl;
-mod pages;
 mod progress;
 mod queue;
 mod replay;
@@ -22,6 +23,7 @@ mod sources;
 mod status;
 mod tap;
 mod test;
+mod top;
 mod validate;
 mod wal;
 
@@ -34,13 +36,14 @@ pub use completion::completion;
 pub use demo::demo;
 pub use docs::docs;
 pub use fmt::fmt;
+pub use huge_pages::disable_huge_pages;
 pub use lsp::lsp;
-pub use pages::take_small_pages;
 pub use queue::queue;
 pub use replay::replay;
 pub use run::run;
-pub use status::{status, top};
+pub use status::status;
 pub use tap::tap;
+pub use top::top;
 pub use validate::validate;
 pub use wal::wal;
 
@@ -50,13 +53,13 @@ use std::{
     process::ExitCode,
 };
 
-/// Writes to standard output. Who reads it may stop when it has seen enough.
+/// Writes to standard output. A closed pipe is not an error.
 fn write_out(text: &str) -> Result<(), String> {
-    write_on(text).map(drop)
+    write_streaming(text).map(drop)
 }
 
-/// The same for what has no end by itself: says whether anybody still reads it.
-fn write_on(text: &str) -> Result<bool, String> {
+/// Writes streaming output. Returns `false` if the reader closed the pipe.
+fn write_streaming(text: &str) -> Result<bool, String> {
     match io::stdout().write_all(text.as_bytes()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -64,7 +67,7 @@ fn write_on(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Ends a command with a sentence on standard error.
+/// Prints an error to standard error and returns the failure exit code.
 fn fail(reason: impl Display) -> ExitCode {
     let _ = writeln!(io::stderr(), "{reason}");
     ExitCode::FAILURE

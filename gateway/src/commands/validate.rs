@@ -1,4 +1,4 @@
-//! `corten validate`: all that is wrong with a configuration, without running it.
+//! `corten validate`: reports all errors in a configuration without running it.
 
 use std::{
     fs,
@@ -16,34 +16,56 @@ use crate::{
     components::alloy,
 };
 
-/// How the message ends that says that there is no such component, as Alloy has it.
+/// The suffix of Alloy's error for a reference to an unknown component.
 const OUT_OF_SCOPE: &str = "does not exist or is out of scope";
 
-/// Exits 0 only if nothing is wrong. Warnings are about the command line.
+/// Validates a configuration and exits 0 if it has no errors. `warnings` come from command-line
+/// parsing.
 pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     for warning in warnings {
-        // Who reads what was found does not have to read this.
+        // Use standard error, so that standard output contains only diagnostics.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
-    let sources = Sources::new(Some(options.path.clone())).in_language(&options.config);
+    let sources = Sources::new(Some(options.path.clone())).with_format(&options.config);
     let files = match sources.read() {
         Ok(files) => files,
         Err(reason) => return fail(reason),
     };
+    for file in files
+        .iter()
+        .filter(|file| has_only_cr_line_ends(file.text()))
+    {
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: {} has only carriage returns as line ends, so it is read as one line; convert them to LF or CRLF",
+            file.name()
+        );
+    }
     let stability = options.config.stability.into();
     let diagnostics = app::check(stability, &files);
+    let format_hint = sources.format_hint();
     let text = match options.output {
+        // Every line of a file in another format is a syntax error; one is enough.
+        Output::Text if format_hint.is_some() => {
+            let mut first = Diagnostics::default();
+            first.extend(diagnostics.iter().take(1).cloned());
+            first.render()
+        }
         Output::Text if options.report => report(&files, &diagnostics),
         Output::Text => diagnostics.render(),
         Output::Json => format!("{}\n", diagnostics.to_json()),
     };
+    if let Some(hint) = format_hint {
+        let _ = writeln!(std::io::stderr(), "{hint}");
+    }
     let is_missing = |found: &Diagnostic| found.message.ends_with(OUT_OF_SCOPE);
     if diagnostics.iter().any(is_missing)
         && let Some(folder) = shared_folder(&options.path)
     {
         let _ = writeln!(
             std::io::stderr(),
-            "{} has other *.alloy files: if all are one configuration, name the folder",
+            "{} contains other *.alloy files; if they form one configuration, validate the \
+             directory",
             folder.display()
         );
     }
@@ -53,7 +75,13 @@ pub fn validate(options: &ValidateOptions, warnings: &[String]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The folder of a file, if it has other configurations, too.
+/// Whether a file is accidentally a single line, in which a `//` comment hides everything after it.
+fn has_only_cr_line_ends(text: &str) -> bool {
+    let text = text.trim_end();
+    text.contains('\r') && !text.contains('\n')
+}
+
+/// Returns a file's directory if it contains other *.alloy files.
 fn shared_folder(file: &Path) -> Option<&Path> {
     let folder = file.parent().filter(|_| file.is_file())?;
     let folder = if folder == Path::new("") {
@@ -69,7 +97,7 @@ fn shared_folder(file: &Path) -> Option<&Path> {
     (paths.filter(is_configuration).take(2).count() == 2).then_some(folder)
 }
 
-/// What was found, and then a line for each component.
+/// Renders the diagnostics, followed by one compatibility line per component.
 fn report(files: &[SourceFile], diagnostics: &Diagnostics) -> String {
     let found = diagnostics.render();
     let between = if found.is_empty() { "" } else { "\n" };

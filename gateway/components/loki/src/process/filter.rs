@@ -2,68 +2,70 @@
 
 use std::time::Duration;
 
-use common::time::now;
+use common::{ArgumentError, time::now};
 use regex::Regex;
 use syntax::ByteSize;
 
 use super::{
     line::Line,
-    stage::{Builder, Each, Reason, pattern},
+    stage::{DropReason, LineStage, StageBuilder, pattern},
 };
 
-/// Drops lines that meet all conditions which are set.
+/// Drops entries that meet all of the configured conditions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct DropStage {
-    /// The reason by which dropped lines are counted.
+    /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "drop_stage")]
     drop_counter_reason: String,
-    /// What the line, or the values of `source`, must match.
+    /// Regular expression that the line, or the `source` values, must match.
     #[attr(default)]
     expression: String,
-    /// Bytes of a line above which it is dropped.
+    /// Drops lines longer than this size.
     #[attr]
     longer_than: Option<ByteSize>,
-    /// The age of a line above which it is dropped.
+    /// Drops entries older than this.
     #[attr(default = "0s")]
     older_than: Duration,
-    /// What stands between the values of several sources.
+    /// Separator used to join multiple `source` values.
     #[attr(default = ";")]
     separator: String,
-    /// Names of values, with commas between them: they must be there, or match.
+    /// Comma-separated names of extracted values. They must match `expression` or `value` if one is
+    /// set, and otherwise only exist.
     #[attr(default)]
     source: String,
-    /// What the values of `source` must be.
+    /// String that the `source` values must equal.
     #[attr(default)]
     value: String,
 }
 
-/// Keeps a share of all lines.
+/// Keeps a random fraction of entries.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SamplingStage {
-    /// The reason by which dropped lines are counted.
+    /// Value of the `reason` label in the dropped lines metric.
     #[attr(default = "sampling_stage")]
     drop_counter_reason: String,
-    /// The share that is kept, from 0 to 1.
+    /// Fraction of entries to keep, from 0 to 1.
     #[attr]
     rate: f64,
 }
 
-type Wrong = (&'static str, String);
-
 impl DropStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let has_text = !self.source.is_empty() || !self.expression.is_empty();
         if !has_text && self.older_than.is_zero() && self.longer_than.is_none() {
             let reason = "or expression, older_than or longer_than must be set";
             return Err(("source", reason.to_owned()));
         }
         if !self.value.is_empty() && !self.expression.is_empty() {
-            return Err(("value", "and expression are both set, keep one".to_owned()));
+            return Err((
+                "value",
+                "and expression are mutually exclusive; set only one".to_owned(),
+            ));
         }
         if !self.value.is_empty() && self.source.is_empty() {
-            return Err(("value", "needs source".to_owned()));
+            return Err(("value", "requires source".to_owned()));
         }
         self.regex()
             .map(drop)
@@ -83,11 +85,9 @@ impl DropStage {
         }
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
-    pub(super) fn build(&self, builder: &Builder) -> Result<Drop, String> {
+    /// Fails if the regular expression is invalid.
+    pub(super) fn build(&self, builder: &StageBuilder) -> Result<Drop, String> {
         let sources = self.source.split(',').filter(|source| !source.is_empty());
         Ok(Drop {
             regex: self.regex()?,
@@ -113,7 +113,7 @@ pub(super) struct Drop {
     separator: String,
     longer_than: Option<u64>,
     older_than: Option<Duration>,
-    reason: Reason,
+    reason: DropReason,
 }
 
 impl Drop {
@@ -155,26 +155,25 @@ impl Drop {
     }
 }
 
-impl Each for Drop {
+impl LineStage for Drop {
     fn apply(&self, line: &mut Line) -> bool {
         !self.drops(line)
     }
 
-    fn reason(&self) -> Option<&Reason> {
+    fn reason(&self) -> Option<&DropReason> {
         Some(&self.reason)
     }
 }
 
 impl SamplingStage {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (0.0..=1.0).contains(&self.rate) {
             true => Ok(()),
             false => Err(("rate", "must be between 0 and 1".to_owned())),
         }
     }
 
-    /// Makes the stage.
-    pub(super) fn build(&self, builder: &Builder) -> Sampling {
+    pub(super) fn build(&self, builder: &StageBuilder) -> Sampling {
         Sampling {
             rate: self.rate,
             reason: builder.drops.of(&self.drop_counter_reason),
@@ -185,15 +184,15 @@ impl SamplingStage {
 /// `stage.sampling`.
 pub(super) struct Sampling {
     rate: f64,
-    reason: Reason,
+    reason: DropReason,
 }
 
-impl Each for Sampling {
+impl LineStage for Sampling {
     fn apply(&self, _: &mut Line) -> bool {
         self.rate >= 1.0 || rand::random::<f64>() < self.rate
     }
 
-    fn reason(&self) -> Option<&Reason> {
+    fn reason(&self) -> Option<&DropReason> {
         Some(&self.reason)
     }
 }

@@ -1,7 +1,7 @@
-//! Adds up what has come of each series, for backends that want totals.
+//! Converts metrics from delta to cumulative temporality.
 //!
-//! The totals are in memory: they outlive a change of the component, and not the process. After that they begin
-//! anew, as those of a program that was started again.
+//! The running totals are kept in memory. They survive a reload but not a restart, after which
+//! backends see a counter reset.
 //!
 //! ```alloy
 //! otelcol.processor.deltatocumulative "default" {
@@ -21,7 +21,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::clock;
+use common::{ArgumentError, clock};
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext},
@@ -31,29 +31,30 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    series::{Sending, Tenants, convert, forward, lock},
+    series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
-/// Which series are added up, and for how long. Metrics that are totals already go on as they are.
+/// Arguments of `otelcol.processor.deltatocumulative`. Cumulative metrics pass through unchanged.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How long a series is remembered of which nothing comes.
+    /// How long a series is tracked after its last data point.
     #[attr(default = "5m")]
     max_stale: Duration,
-    /// The most series that each tenant has. What comes of others is dropped. `0` is as many as there are.
+    /// Maximum number of series per tenant. Data points of further series are dropped. `0` means no
+    /// limit.
     #[attr(default = 9_223_372_036_854_775_807)]
     max_streams: u64,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_stale.is_zero() {
             true => Err(("max_stale", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -61,20 +62,20 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds up and hands on.
+/// The `otelcol.processor.deltatocumulative` component.
 pub struct Component {
     ctx: ComponentContext,
     max_stale: Duration,
     series_max: usize,
-    tenants: Arc<Tenants<Totals>>,
+    tenants: Arc<TenantStates<Totals>>,
     output: Arc<dyn Consumer>,
 }
 
@@ -105,7 +106,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
@@ -124,17 +125,18 @@ impl Component {
         }
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let (totals, series_max) = (self.tenants.of(&batch.context.tenant), self.series_max);
         let converted = convert(&self.ctx, &batch, move |body| {
             let (converted, brought) =
                 lock(&totals).convert(&body, series_max, clock::nanoseconds());
-            // Nobody may be there any more to take this.
-            (converted, Sending::new(totals, brought))
+            // The guard is created here so that the change is rolled back if the caller is
+            // cancelled.
+            (converted, PendingChange::new(totals, brought))
         });
-        let (converted, sending) = converted.await?;
+        let (converted, pending_change) = converted.await?;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.effects.then(move || sending.arrive());
+        staged.effects.then(move || pending_change.commit());
         Ok(staged)
     }
 }

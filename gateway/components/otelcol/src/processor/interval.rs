@@ -1,8 +1,11 @@
-//! Hands on the latest value of each series at intervals, and nothing of what was in between.
+//! Forwards only the latest data point of each series, at a fixed interval.
 //!
-//! Only what says by itself how much there is can be left out: gauges, summaries, and cumulative sums and
-//! histograms that never fall. Everything else goes on at once. What waits is in the log, so that a crash
-//! loses none of it.
+//! This applies to gauges, summaries, monotonic cumulative sums and cumulative histograms. All
+//! other metrics pass through immediately. Pending data points are stored in the WAL, so a crash
+//! loses none of them.
+//!
+//! If the start time of a cumulative series changes, the last data point before the reset is
+//! forwarded too.
 //!
 //! ```alloy
 //! otelcol.processor.interval "default" {
@@ -23,6 +26,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{
         Batch, ConsumeFuture, Consumer, Context, Otlp, Payload, QueueKey, QueueRole, Refusal,
@@ -40,46 +44,46 @@ use super::{
     edited::request,
 };
 
-/// Bytes of metrics in a request, which backends take by default.
+/// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// The pause after metrics were refused.
+/// Delay before retrying refused metrics.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The reason under which values are counted that were not the latest.
-const PASSED: &str = "not_latest";
+/// The ledger reason for superseded data points.
+const SUPERSEDED: &str = "not_latest";
 
-/// When values are handed on, and which.
+/// Arguments of `otelcol.processor.interval`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How often the latest values are handed on.
+    /// How often to forward the latest data points.
     #[attr(default = "60s")]
     interval: Duration,
-    /// What is handed on at once.
+    /// Selects metric types to forward immediately.
     #[block(default)]
     passthrough: Passthrough,
-    /// Where metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is handed on at once although it could wait.
+/// Selects metric types to forward immediately.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 pub struct Passthrough {
-    /// Whether gauges are.
+    /// Whether to forward gauges immediately.
     #[attr(default = false)]
     gauge: bool,
-    /// Whether summaries are.
+    /// Whether to forward summaries immediately.
     #[attr(default = false)]
     summary: bool,
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.interval.is_zero() {
             true => Err(("interval", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -88,8 +92,8 @@ impl Arguments {
 }
 
 impl Passthrough {
-    /// Whether only the latest value of a metric counts.
-    fn waits(self, metric: Metric<'_>) -> bool {
+    /// Whether a metric is held until the next interval.
+    fn is_held(self, metric: Metric<'_>) -> bool {
         // `AggregationTemporality`.
         const CUMULATIVE: i32 = 2;
         match metric.kind() {
@@ -103,12 +107,13 @@ impl Passthrough {
         }
     }
 
-    /// The metrics of a request that wait, or those that do not. None if these are all.
+    /// Returns either the held or the passed-through metrics of a request, or `None` if that is the
+    /// whole request.
     fn part(self, body: &[u8], waiting: bool) -> Option<Vec<u8>> {
         edit(Signal::Metrics, body, |resource| {
             resource.each(&mut |scope| {
                 scope.each(&mut |metric| {
-                    if self.waits(Metric::new(metric.bytes())) != waiting {
+                    if self.is_held(Metric::new(metric.bytes())) != waiting {
                         metric.remove();
                     }
                 });
@@ -117,24 +122,25 @@ impl Passthrough {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Keeps metrics in the log, with a worker for each tenant that hands on the latest ones.
+/// The `otelcol.processor.interval` component. It queues metrics in the WAL and runs one worker per
+/// tenant.
 pub struct Component {
     ctx: ComponentContext,
     passthrough: Passthrough,
     backlog: Backlog,
-    outlet: Arc<Outlet>,
+    shared: Arc<SharedState>,
 }
 
-/// Where the latest values go, and when.
-struct Outlet {
+/// State shared by the workers of all tenants.
+struct SharedState {
     ctx: ComponentContext,
     interval: Duration,
     intake: Intake,
@@ -161,7 +167,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        let work = |key, queue| Worker::run(self.outlet.clone(), key, queue, stop.clone());
+        let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
         self.backlog.run(stop.clone(), work).await
     }
 }
@@ -171,7 +177,7 @@ impl Component {
         Self {
             passthrough: arguments.passthrough,
             backlog: Backlog::new(ctx.clone()),
-            outlet: Arc::new(Outlet {
+            shared: Arc::new(SharedState {
                 interval: arguments.interval,
                 intake: Intake::behind_backlog(&ctx),
                 output,
@@ -181,10 +187,10 @@ impl Component {
         }
     }
 
-    async fn take(&self, mut batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, mut batch: Batch) -> Result<Staged, Refusal> {
         let (signal, body) = request(&batch)?;
         if signal != Signal::Metrics {
-            let message = format!("{} takes metrics, and no {signal}", self.ctx.id());
+            let message = format!("{} accepts only metrics, not {signal}", self.ctx.id());
             return Err(Refusal::invalid("unsupported", message));
         }
         let part = |waiting| match self.passthrough.part(&body, waiting) {
@@ -207,7 +213,7 @@ impl Component {
                 let items = count_items(signal, &passing);
                 batch.payload = Payload::Otlp(Otlp::plain(signal, items, passing));
             }
-            staged.merge(self.outlet.output.consume(batch).await?);
+            staged.merge(self.shared.output.consume(batch).await?);
         }
         Ok(staged)
     }
@@ -215,33 +221,33 @@ impl Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
-/// Gathers the latest values of one tenant.
+/// Collects the latest data points of one tenant.
 struct Worker {
-    outlet: Arc<Outlet>,
+    shared: Arc<SharedState>,
     queue: wal::Queue,
     latest: Latest,
-    /// Records of which something was read, with their values that were not the latest.
+    /// The records read so far, each with its number of superseded data points.
     records: Vec<(wal::Position, u64)>,
-    /// Of the first record, with the metadata that all of them have.
+    /// The first record's context, reduced to the metadata that all records share.
     context: Context,
 }
 
 impl Worker {
     async fn run(
-        outlet: Arc<Outlet>,
+        shared: Arc<SharedState>,
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), String> {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
-        let mut ticks = interval_at(Instant::now() + outlet.interval, outlet.interval);
+        let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut worker = Self {
-            outlet,
+            shared,
             queue,
             latest: Latest::default(),
             records: Vec::new(),
@@ -261,7 +267,7 @@ impl Worker {
         while let Some(entry) = reader.try_next().map_err(|error| error.to_string())? {
             worker.take(&key, &entry)?;
         }
-        // What nobody takes now stays in the log.
+        // Data that the output refuses now stays in the WAL.
         worker.forward(&stop).await;
         Ok(())
     }
@@ -281,7 +287,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Hands on what there is, and begins anew. Tries until it is taken, or it is told to stop.
+    /// Forwards the pending data points, retrying until they are accepted or `stop` is cancelled.
     async fn forward(&mut self, stop: &CancellationToken) {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
@@ -291,26 +297,26 @@ impl Worker {
                 context: self.context.clone(),
                 payload: Payload::Otlp(otlp),
             };
-            let outlet = &self.outlet;
-            while let Err(refusal) = outlet.intake.submit(&*outlet.output, batch.clone()).await {
-                let component = outlet.ctx.id();
+            let shared = &self.shared;
+            while let Err(refusal) = shared.intake.submit(&*shared.output, batch.clone()).await {
+                let component = shared.ctx.id();
                 if !refusal.is_retryable() {
-                    tracing::error!(%component, "metrics are refused: {refusal}");
+                    tracing::error!(%component, "dropping metrics after a permanent error: {refusal}");
                     refused = Some(refusal.reason);
                     break;
                 }
-                tracing::warn!(%component, "metrics wait: {refusal}");
+                tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
                 if stop.run_until_cancelled(sleep(RETRY)).await.is_none() {
                     return;
                 }
             }
         }
         self.latest = Latest::default();
-        for (position, passed) in self.records.drain(..) {
-            let dropped = [(PASSED, passed)];
+        for (position, superseded) in self.records.drain(..) {
+            let dropped = [(SUPERSEDED, superseded)];
             let outcome = match refused {
                 Some(reason) => wal::Outcome::Dropped { reason },
-                None if passed == 0 => wal::Outcome::Delivered,
+                None if superseded == 0 => wal::Outcome::Delivered,
                 None => wal::Outcome::Mixed { dropped: &dropped },
             };
             self.queue.settle(position, outcome);

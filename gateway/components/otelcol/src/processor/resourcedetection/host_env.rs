@@ -1,0 +1,108 @@
+//! The detectors' access to environment variables, files and cloud metadata services.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use common::blocks::http_client::{HttpClient, HttpClientArguments};
+use http::{Method, Request, Uri};
+use serde_json::Value as Json;
+use syntax::stdlib::{Environment, System};
+
+/// Maximum response size. Instance metadata is a few kilobytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// The host environment that detectors inspect.
+#[derive(Clone)]
+pub(super) struct HostEnvironment {
+    pub(super) environment: Arc<dyn Environment>,
+    /// The root of the file system.
+    pub(super) root: PathBuf,
+    pub(super) client: HttpClient,
+    /// Timeout for each request.
+    pub(super) limit: Duration,
+    /// The `host:port` of a mock server that replaces all services in tests.
+    pub(super) mock_address: Option<String>,
+}
+
+impl HostEnvironment {
+    /// Creates the real host environment.
+    ///
+    /// # Errors
+    /// Fails if the HTTP client cannot be created.
+    pub(super) fn new(limit: Duration) -> Result<Self, String> {
+        Ok(Self {
+            environment: Arc::new(System),
+            root: PathBuf::from("/"),
+            client: HttpClient::new(&HttpClientArguments::default())?,
+            limit,
+            mock_address: None,
+        })
+    }
+
+    /// Returns an environment variable unless it is unset or empty.
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        let value = self.environment.variable(name);
+        value.filter(|value| !value.is_empty())
+    }
+
+    /// Reads a file by its absolute path.
+    pub(super) fn file(&self, path: &str) -> io::Result<String> {
+        std::fs::read_to_string(self.root.join(path.trim_start_matches('/')))
+    }
+
+    /// Sends a request and returns the trimmed response body.
+    ///
+    /// # Errors
+    /// Fails if the request fails or the status is not a success.
+    pub(super) async fn fetch(
+        &self,
+        method: Method,
+        url: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<String, String> {
+        let mut request = Request::builder().method(method).uri(self.place(url)?);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request
+            .body(Bytes::new())
+            .map_err(|error| error.to_string())?;
+        let answer = self
+            .client
+            .send_whole(request, self.limit, RESPONSE_BYTES_MAX);
+        let answer = answer.await?;
+        if !answer.status().is_success() {
+            return Err(format!("{url} returned {}", answer.status()));
+        }
+        let text = String::from_utf8_lossy(answer.body());
+        Ok(text.trim().to_owned())
+    }
+
+    /// Sends a GET request.
+    ///
+    /// # Errors
+    /// See [`HostEnvironment::fetch`].
+    pub(super) async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<String, String> {
+        self.fetch(Method::GET, url, headers).await
+    }
+
+    /// Sends a GET request and parses the response as JSON.
+    ///
+    /// # Errors
+    /// See [`HostEnvironment::fetch`]. Also fails on invalid JSON.
+    pub(super) async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, String> {
+        let text = self.get(url, headers).await?;
+        serde_json::from_str(&text).map_err(|error| format!("invalid JSON from {url}: {error}"))
+    }
+
+    fn place(&self, url: &str) -> Result<Uri, String> {
+        let wrong = |error: String| format!("{url:?} is not a valid URL: {error}");
+        let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
+        let Some(mock_address) = &self.mock_address else {
+            return Ok(uri);
+        };
+        let path = uri.path_and_query().map_or("/", |path| path.as_str());
+        let elsewhere = format!("http://{mock_address}{path}").parse();
+        elsewhere.map_err(|error: http::uri::InvalidUri| wrong(error.to_string()))
+    }
+}

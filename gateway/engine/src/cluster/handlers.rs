@@ -1,0 +1,87 @@
+//! The registry of components that accept requests from peers.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    future::Future,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use super::{PeerRequest, Taken};
+use crate::batch::{Refusal, Reservation};
+
+/// The future returned by [`PeerHandler::take`].
+pub type TakeFuture<'a> = Pin<Box<dyn Future<Output = Result<Taken, Refusal>> + Send + 'a>>;
+
+/// A component that accepts data from other nodes.
+pub trait PeerHandler: Send + Sync + 'static {
+    /// Stores a request, whose memory is already reserved, and returns once it is durable. The
+    /// request is never forwarded again.
+    ///
+    /// # Errors
+    ///
+    /// If the request is refused, in which case none of it is stored.
+    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_>;
+}
+
+/// This node's handlers by component ID.
+#[derive(Clone, Default)]
+pub(super) struct PeerHandlers {
+    open: Arc<Mutex<HashMap<String, Arc<dyn PeerHandler>>>>,
+}
+
+/// Keeps a handler registered.
+#[must_use = "the handler is unregistered when this is dropped"]
+pub struct Open {
+    handlers: PeerHandlers,
+    component: String,
+    handler: Arc<dyn PeerHandler>,
+}
+
+impl PeerHandlers {
+    /// Registers a component's handler, replacing any previous one.
+    pub(super) fn open(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+        self.lock().insert(component.to_owned(), handler.clone());
+        Open {
+            handlers: self.clone(),
+            component: component.to_owned(),
+            handler,
+        }
+    }
+
+    /// Returns a component's handler.
+    ///
+    /// # Errors
+    ///
+    /// If it has none, because this node runs a different configuration or is reloading.
+    pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
+        self.lock().get(component).cloned().ok_or_else(|| {
+            let message = format!("{component} does not accept data from peers on this node");
+            Refusal::unavailable("no_peer_handler", message)
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<dyn PeerHandler>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        let mut open = self.handlers.lock();
+        // A replaced component may stop after its successor has registered.
+        if open
+            .get(&self.component)
+            .is_some_and(|handler| Arc::ptr_eq(handler, &self.handler))
+        {
+            open.remove(&self.component);
+        }
+    }
+}
+
+impl fmt::Debug for PeerHandlers {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("PeerHandlers")
+    }
+}

@@ -1,0 +1,327 @@
+//! The wire format of requests between nodes. Each is addressed to the component with the same ID
+//! on the receiving node.
+
+use std::{net::IpAddr, time::Duration};
+
+use bytes::Bytes;
+use prost::{
+    Message,
+    encoding::{WireType, encode_key, encode_varint},
+};
+use protos::Signal;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+use crate::{
+    batch::{Metadata, Refusal, RefusalKind, Tenant},
+    net::grpc,
+};
+
+/// The gRPC method that accepts peer requests.
+pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
+
+/// A shard of a client request, or a handoff, for another node.
+#[derive(Clone, Debug)]
+pub struct PeerRequest {
+    /// The component ID, which is the same on both nodes.
+    pub component: String,
+    /// The signal of the data.
+    pub signal: Signal,
+    /// The tenant of the data.
+    pub tenant: Tenant,
+    /// The client headers that the receiver retained.
+    pub metadata: Metadata,
+    /// The client's address.
+    pub client: Option<IpAddr>,
+    /// The uncompressed payload, in a format defined by the component.
+    pub body: Bytes,
+}
+
+/// The result of a request that the owner has stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Taken {
+    /// Number of items that were rejected permanently.
+    pub rejected: u64,
+    /// The reason for the rejection.
+    pub message: Option<String>,
+}
+
+/// The field number of a request's body, which is written last.
+const BODY: u32 = 5;
+
+/// Capacity for the fields before the body: names, a tenant and a few headers.
+const HEAD_BYTES: usize = 256;
+
+/// The field number of a batch's requests.
+const REQUESTS: u32 = 1;
+
+/// The requests of one call.
+#[derive(Clone, PartialEq, Message)]
+struct WireBatch {
+    #[prost(message, repeated, tag = "1")]
+    requests: Vec<WireRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WireRequest {
+    #[prost(string, tag = "1")]
+    component: String,
+    #[prost(string, tag = "2")]
+    signal: String,
+    #[prost(string, tag = "3")]
+    tenant: String,
+    #[prost(message, repeated, tag = "4")]
+    metadata: Vec<Header>,
+    #[prost(bytes = "bytes", tag = "5")]
+    body: Bytes,
+    #[prost(string, tag = "6")]
+    client: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Header {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+/// One response per request, in the same order.
+#[derive(Clone, PartialEq, Message)]
+struct WireResponses {
+    #[prost(message, repeated, tag = "1")]
+    responses: Vec<WireResponse>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WireResponse {
+    #[prost(uint64, tag = "1")]
+    rejected: u64,
+    #[prost(string, tag = "2")]
+    message: String,
+    /// A gRPC status code; 0 if the request was stored.
+    #[prost(int32, tag = "3")]
+    code: i32,
+    /// The delay before a retry.
+    #[prost(uint64, optional, tag = "4")]
+    retry_after_milliseconds: Option<u64>,
+}
+
+/// Encodes a batch as a list of buffers, without copying the bodies.
+pub(super) fn encode(requests: Vec<PeerRequest>) -> Vec<Bytes> {
+    let parts = |request: PeerRequest| {
+        let (start, body) = request.encode();
+        let mut head = Vec::with_capacity(HEAD_BYTES);
+        encode_key(REQUESTS, WireType::LengthDelimited, &mut head);
+        encode_varint((start.len() + body.len()) as u64, &mut head);
+        head.extend_from_slice(&start);
+        [head.into(), body]
+    };
+    requests.into_iter().flat_map(parts).collect()
+}
+
+/// Decodes a batch, with one result per request. Bodies are neither copied nor validated.
+///
+/// # Errors
+///
+/// If the batch itself is malformed.
+pub(super) fn decode(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Refusal>>, Refusal> {
+    let batch = WireBatch::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    Ok(batch.requests.into_iter().map(PeerRequest::read).collect())
+}
+
+fn unreadable(why: String) -> Refusal {
+    let message = format!("failed to decode the peer request: {why}");
+    Refusal::unavailable("peer", message)
+}
+
+impl PeerRequest {
+    /// Returns the encoded fields before the body, and the body.
+    fn encode(self) -> (Vec<u8>, Bytes) {
+        let header = |(name, value): (&str, &str)| Header {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        };
+        let wire = WireRequest {
+            component: self.component,
+            signal: self.signal.to_string(),
+            tenant: self.tenant.as_str().to_owned(),
+            metadata: self.metadata.iter().map(header).collect(),
+            // prost omits an empty field.
+            body: Bytes::new(),
+            client: self
+                .client
+                .map(|client| client.to_string())
+                .unwrap_or_default(),
+        };
+        let mut head = wire.encode_to_vec();
+        encode_key(BODY, WireType::LengthDelimited, &mut head);
+        encode_varint(self.body.len() as u64, &mut head);
+        (head, self.body)
+    }
+
+    fn read(wire: WireRequest) -> Result<Self, Refusal> {
+        let pairs = wire.metadata.into_iter();
+        Ok(Self {
+            component: wire.component,
+            signal: wire
+                .signal
+                .parse()
+                .map_err(|error| unreadable(format!("{error}")))?,
+            tenant: Tenant::new(&wire.tenant).map_err(|error| unreadable(error.to_string()))?,
+            metadata: Metadata::new(pairs.map(|header| (header.name, header.value))),
+            client: wire.client.parse().ok(),
+            body: wire.body,
+        })
+    }
+}
+
+/// Encodes the results of a batch.
+pub(super) fn encode_responses(results: Vec<Result<Taken, Refusal>>) -> Bytes {
+    let responses = results.into_iter().map(WireResponse::from).collect();
+    WireResponses { responses }.encode_to_vec().into()
+}
+
+/// Decodes the results of a batch. Returns `None` unless there is one per request.
+pub(super) fn decode_responses(
+    bytes: Bytes,
+    requests: usize,
+) -> Option<Vec<Result<Taken, Refusal>>> {
+    let responses = WireResponses::decode(bytes).ok()?.responses;
+    let is_complete = responses.len() == requests;
+    is_complete.then(|| responses.into_iter().map(WireResponse::read).collect())
+}
+
+impl From<Result<Taken, Refusal>> for WireResponse {
+    fn from(result: Result<Taken, Refusal>) -> Self {
+        match result {
+            Ok(taken) => Self {
+                rejected: taken.rejected,
+                message: taken.message.unwrap_or_default(),
+                ..Self::default()
+            },
+            Err(refusal) => {
+                let status = grpc::status(&refusal);
+                Self {
+                    message: status.message().to_owned(),
+                    code: status.code().into(),
+                    retry_after_milliseconds: delay(&status).map(|delay| delay.as_millis() as u64),
+                    ..Self::default()
+                }
+            }
+        }
+    }
+}
+
+impl WireResponse {
+    fn read(self) -> Result<Taken, Refusal> {
+        if self.code == Code::Ok as i32 {
+            return Ok(Taken {
+                rejected: self.rejected,
+                message: Some(self.message).filter(|text| !text.is_empty()),
+            });
+        }
+        let delay = self.retry_after_milliseconds.map(Duration::from_millis);
+        Err(refusal(self.code.into(), &self.message, delay))
+    }
+}
+
+fn delay(status: &Status) -> Option<Duration> {
+    status.get_details_retry_info()?.retry_delay
+}
+
+/// Converts the status of a failed call into a refusal for the client.
+pub(super) fn refusal_of(status: &Status) -> Refusal {
+    refusal(status.code(), status.message(), delay(status))
+}
+
+/// Converts an owner's status into a refusal for the client. Codes that Corten does not send come
+/// from an intermediary and are retryable.
+fn refusal(code: Code, message: &str, delay: Option<Duration>) -> Refusal {
+    let retry_after = delay.unwrap_or(Refusal::RETRY_AFTER);
+    let kind = match (code, delay) {
+        (Code::InvalidArgument, _) => RefusalKind::Invalid,
+        (Code::ResourceExhausted, None) => RefusalKind::TooLarge,
+        (Code::ResourceExhausted, Some(_)) => RefusalKind::Throttled { retry_after },
+        (Code::PermissionDenied, _) => RefusalKind::Denied,
+        _ => RefusalKind::Unavailable { retry_after },
+    };
+    Refusal {
+        kind,
+        reason: "owner",
+        message: format!("the owning cluster node refused part of the request: {message}").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(tenant: &str, body: &'static [u8]) -> PeerRequest {
+        PeerRequest {
+            component: "otelcol.receiver.otlp.default".to_owned(),
+            signal: Signal::Traces,
+            tenant: Tenant::new(tenant).unwrap(),
+            metadata: Metadata::new([("x-a".to_owned(), "1".to_owned())]),
+            client: Some([192, 0, 2, 1].into()),
+            body: Bytes::from_static(body),
+        }
+    }
+
+    #[test]
+    fn requests_round_trip() {
+        let sent = [
+            request("a", b"request"),
+            request("", b""),
+            request("b", b"other"),
+        ];
+        for batch in [&sent[..1], &sent[..]] {
+            let read = decode(encode(batch.to_vec()).concat().into()).unwrap();
+            let read: Vec<PeerRequest> = read.into_iter().map(Result::unwrap).collect();
+            assert_eq!(format!("{read:?}"), format!("{batch:?}"));
+        }
+        decode(Bytes::from_static(b"\xff")).unwrap_err();
+        for wrong in [
+            &b"\x0a\x07\x12\x05other"[..],
+            b"\x0a\x0c\x12\x06traces\x1a\x02\x0a\x0a",
+        ] {
+            let read = decode(Bytes::copy_from_slice(wrong)).unwrap();
+            assert!(matches!(&read[..], [Err(_)]), "{read:?}");
+        }
+    }
+
+    #[test]
+    fn each_request_has_its_own_response() {
+        let taken = Taken {
+            rejected: 2,
+            message: Some("why".to_owned()),
+        };
+        let retry_after = Duration::from_secs(7);
+        let kinds = [
+            RefusalKind::Unavailable { retry_after },
+            RefusalKind::Throttled { retry_after },
+            RefusalKind::Invalid,
+            RefusalKind::TooLarge,
+            RefusalKind::Denied,
+        ];
+        let refused = |kind| {
+            Err(Refusal {
+                kind,
+                reason: "any",
+                message: "no".into(),
+            })
+        };
+        let mut results = vec![Ok(taken.clone()), Ok(Taken::default())];
+        results.extend(kinds.map(refused));
+        let count = results.len();
+        let bytes = encode_responses(results);
+        assert_eq!(decode_responses(bytes.clone(), count + 1), None);
+        let read = decode_responses(bytes, count).unwrap();
+        assert_eq!(read[..2], [Ok(taken), Ok(Taken::default())]);
+        let read: Vec<RefusalKind> = read
+            .into_iter()
+            .filter_map(|result| Some(result.err()?.kind))
+            .collect();
+        assert_eq!(read, kinds);
+    }
+}
