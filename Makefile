@@ -1,32 +1,31 @@
-# make demo   three nodes between a load and stand-in backends, two killed, one joins; with their ledger
-# make test   all tests
-# make sdk    the official SDKs of OpenTelemetry and Pyroscope against the gateway (from PyPI and npm), and
-#             the profiles of a process in Go
-# make prometheus  samples and scrapes through the gateway to Debian's Prometheus, which has to give each
-#             back, with Debian's node exporter and Docker engine as targets
-# make syslog messages from Debian's rsyslog and syslog-ng, and a journal, through the gateway
-# make exporters  the exporters that start within seconds, each beside its original; needs Go
-# make kafka  lines through a real Kafka, read by a group of gateways; needs Java and Maven
-# make kubernetes  the objects of a real API server's cluster, with its permissions; needs Go and Debian's etcd-server.
-#             CHART=folder runs the examples of Grafana's chart k8s-monitoring or alloy that is there instead; needs root
-# make ui     every page of the web interface in Debian's Chromium; PICTURES=folder keeps screenshots
-# make chart  the Helm chart, linted and rendered; builds helm with Go if there is none
-# make package  what a release consists of, in target/package: .deb, .rpm, tarball, image, SBOM, checksums. Of a
-#             program that is there already: make package CORTEN=path
-# make package-test  packages installed, upgraded and removed on machines with systemd and nothing else
-# make compare PROGRAMS=folder  the same configuration and input for Alloy and Corten, into real backends that
-#             you have built: see docs/migrate/alloy.md
-# make check  formatting, lints, documentation
-# make docs   the reference pages under docs/reference
-# make bench  throughput, CPU and latency, against a bare server in the same run; PEERS=folder beside the programs
-#             that you have built there, as ratios: see docs/benchmarks.md
-# make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
-#             a fault for long, with its seed printed: see docs/contributing/failure-tests.md
-# make build  the optimised program, target/release/corten
-# make run    the gateway with its default configuration
+# make demo          three nodes under load with mock backends: two are killed, one joins; prints the ledger
+# make test          all Rust tests
+# make check         formatting, lints, rustdoc and the required crates
+# make build         the optimised binary, target/release/corten
+# make run           runs the gateway with its default configuration
+# make docs          regenerates docs/reference
 #
-# demo, test and the runs beside real software use the dev profile, which builds in half the time; with PROFILE=release
-# they use the optimised program, as all others do. All build with .ci/cargo, which compiles RocksDB once for both.
+# Tests against real software:
+# make sdk           the official OpenTelemetry and Pyroscope SDKs (from PyPI and npm), and profiles of a Go process
+# make prometheus    remote write and scraping with Debian's Prometheus, node exporter and Docker engine
+# make syslog        Debian's rsyslog and syslog-ng, and a journal
+# make exporters     compares the embedded exporters with the originals; needs Go
+# make kafka         a Kafka broker and a consumer group of gateways; needs Java and Maven
+# make kubernetes    a Kubernetes API server with RBAC; needs Go and Debian's etcd-server.
+#                    CHART=DIR runs the examples of Grafana's k8s-monitoring or alloy chart instead; needs root
+# make ui            every page of the web UI in Debian's Chromium; PICTURES=DIR saves screenshots
+# make chart         lints and renders the Helm chart; builds helm with Go if it is missing
+# make compare PROGRAMS=DIR  runs Alloy and Corten on the same input against real backends that you have built
+#
+# make package       builds .deb, .rpm, tarball, image, SBOM and checksums in target/package; CORTEN=PATH packages that binary
+# make package-test  installs, upgrades and removes the packages on minimal systemd hosts
+# make bench         throughput, CPU and latency against a bare server; PEERS=DIR compares with the binaries there.
+#                    See docs/benchmarks.md
+# make kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage, storm, soak, tier, rolls
+#                    long fault scenarios that print their seed; see docs/contributing/failure-tests.md
+#
+# demo, test and the tests against real software use the dev profile, which builds in half the time, unless
+# PROFILE=release is set. All targets build through .ci/cargo, which compiles RocksDB once for both profiles.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -51,7 +50,7 @@ demo: tested
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
 test: tools
-	$(CARGO) test $(WORKSPACE)
+	$(CARGO) test $(WORKSPACE) --no-fail-fast
 
 sdk: tested
 	gateway/tests/sdk/run $(TESTED)
@@ -94,6 +93,7 @@ compare: build
 
 check: tools
 	.ci/features
+	.ci/required-crates
 	cargo fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
