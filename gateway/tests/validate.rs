@@ -150,7 +150,7 @@ otelcol.exporter.otlp \"x\" {
 fn what_building_finds_is_found() {
     expect(
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}\n",
-        &["1 error is no address: write host:port"],
+        &["1 error is not a valid address: write host:port"],
     );
     let cycle = "local.file \"a\" { filename = local.file.b.content }\n\
                  local.file \"b\" { filename = local.file.a.content }\n";
@@ -293,7 +293,7 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
             ),
             &[
                 "9 warning enabled has no effect: lines are always on disk",
-                "10 warning max_segment_age has no effect: what is not sent stays",
+                "10 warning max_segment_age has no effect: unsent lines stay",
             ][..],
         ),
         (
@@ -311,7 +311,7 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
              tls {\n\t\t\tmin_version = \"1.0\"\n\t\t}\n\t}\n}\n"
                 .to_owned(),
             &[
-                "3 warning endpoint has a path, which is left out",
+                "3 warning endpoint has a path, which is ignored",
                 "6 warning TLS 1.2 is the oldest that is spoken",
             ],
         ),

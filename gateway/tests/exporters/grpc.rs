@@ -287,7 +287,7 @@ fn what_cannot_be_honoured_is_refused() {
             "headers = { \"grpc-timeout\" = \"1S\" }",
             "written by the protocol itself",
         ),
-        ("authority = \"a b\"", "\"a b\" is not the name of a host"),
+        ("authority = \"a b\"", "\"a b\" is not a valid host name"),
         (
             "tls { max_version = \"1.1\" }",
             "TLS 1.0 and 1.1 are broken",

@@ -447,7 +447,7 @@ fn what_cannot_be_honoured_is_refused() {
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",
-            "no scheme that is supported",
+            "unsupported scheme",
         ),
         (
             "client { endpoint = \"http://a\" }\nlogs_endpoint = \"ignore\"",

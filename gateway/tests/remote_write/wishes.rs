@@ -266,7 +266,7 @@ fn what_is_not_honoured_is_refused_by_name() {
         ),
         (
             "headers = { \"a b\" = \"x\" }",
-            &["headers", "no name of a header"],
+            &["headers", "not a valid HTTP header name"],
         ),
         ("protobuf_message = \"x\"", &["protobuf_message"]),
         ("remote_timeout = \"0s\"", &["remote_timeout", "above zero"]),

@@ -1,8 +1,8 @@
-//! Sends streams of log lines to Loki.
+//! Sends log lines to Loki.
 //!
-//! Each endpoint has a queue of its own in the log for each tenant, so a Loki that is down costs only
-//! its own lag. What a queue holds are push requests, ready to be sent: a retry, also after a crash,
-//! sends the same lines with the same times, which Loki recognises and does not store twice.
+//! Each endpoint has its own queue in the WAL for each tenant, so an outage of one Loki delays no
+//! other. The queues hold finished push requests. A retry, also after a crash, sends the same lines
+//! with the same timestamps, which Loki deduplicates.
 //!
 //! ```alloy
 //! loki.write "default" {
@@ -40,19 +40,19 @@ use super::{LogsReceiver, ReceiverExports};
 
 pub use arguments::Arguments;
 
-/// A writer to all of its endpoints.
+/// The `loki.write` component.
 pub struct Component {
     ctx: ComponentContext,
     external_labels: Vec<(String, String)>,
     max_streams: usize,
     drain_timeout: Option<std::time::Duration>,
-    ends: Vec<End>,
+    endpoints: Vec<EndpointSender>,
 }
 
 /// An endpoint.
-struct End {
+struct EndpointSender {
     sender: Arc<Sender>,
-    /// Whose lines are that say nothing of it themselves.
+    /// The tenant of lines that have no `__tenant_id__` label.
     tenant: Tenant,
     batch_bytes: usize,
     metrics: WriteMetrics,
@@ -64,7 +64,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let queues = arguments.queues(ctx.id())?;
-        let mut ends: Vec<End> = Vec::new();
+        let mut endpoints: Vec<EndpointSender> = Vec::new();
         let pauses = Arc::default();
         for (number, endpoint) in arguments.endpoints.iter().enumerate() {
             let metrics = WriteMetrics::new(&ctx, &endpoint.push.host());
@@ -78,7 +78,7 @@ impl graph::Component for Component {
                 settings,
                 Arc::new(backend),
             );
-            ends.push(End {
+            endpoints.push(EndpointSender {
                 sender: Arc::new(sender.sharing(&pauses)),
                 tenant: endpoint.tenant()?,
                 batch_bytes: usize::try_from(endpoint.batch_size.0).unwrap_or(usize::MAX),
@@ -90,7 +90,7 @@ impl graph::Component for Component {
             drain_timeout: arguments.drain_timeout(),
             external_labels: arguments.external_labels.into_iter().collect(),
             max_streams: usize::try_from(arguments.max_streams).unwrap_or(usize::MAX),
-            ends,
+            endpoints,
         })
     }
 
@@ -107,8 +107,11 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let shutdown = self.ctx.services().shutdown();
         shutdown.set_timeout(self.ctx.id(), self.drain_timeout);
-        let runs = self.ends.iter().map(|end| end.sender.run(stop.clone()));
-        match self.ends.is_empty() {
+        let runs = self
+            .endpoints
+            .iter()
+            .map(|end| end.sender.run(stop.clone()));
+        match self.endpoints.is_empty() {
             true => stop.cancelled().await,
             false => drop(try_join_all(runs).await?),
         }
@@ -121,9 +124,10 @@ impl Consumer for Component {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
             let mut staged = Staged::nothing();
-            // What two endpoints want of the same tenant is one body, which the log keeps once.
-            let mut made: BTreeMap<(Tenant, usize), Made> = BTreeMap::new();
-            for end in &self.ends {
+            // Endpoints with the same tenant and batch size share their bodies, which the WAL
+            // stores once.
+            let mut made: BTreeMap<(Tenant, usize), EncodedBatch> = BTreeMap::new();
+            for end in &self.endpoints {
                 let fallback = match end.tenant.as_str() {
                     "" => &batch.context.tenant,
                     _ => &end.tenant,
@@ -142,8 +146,8 @@ impl Consumer for Component {
     }
 }
 
-/// Requests by tenant.
-struct Made {
+/// The requests for a batch, by tenant, and the streams that cannot be sent.
+struct EncodedBatch {
     requests: Vec<(Tenant, bytes::Bytes, u64)>,
     rejected: Vec<Rejected>,
 }
@@ -159,8 +163,8 @@ struct Rejected {
 }
 
 impl Component {
-    /// The requests that become of these streams, for an endpoint with this tenant.
-    fn make(&self, loki: &Loki, fallback: &Tenant, bytes_max: usize) -> Made {
+    /// Encodes streams for an endpoint with this default tenant.
+    fn make(&self, loki: &Loki, fallback: &Tenant, bytes_max: usize) -> EncodedBatch {
         let mut encoder = Encoder::new(&self.external_labels, self.max_streams, bytes_max);
         for stream in loki.streams() {
             encoder.add(stream, fallback);
@@ -169,8 +173,8 @@ impl Component {
     }
 }
 
-impl End {
-    async fn stage(&self, made: &Made, staged: &mut Staged) -> Result<(), Refusal> {
+impl EndpointSender {
+    async fn stage(&self, made: &EncodedBatch, staged: &mut Staged) -> Result<(), Refusal> {
         for (tenant, body, items) in &made.requests {
             let key = QueueKey {
                 signal: Signal::Logs,

@@ -1,7 +1,8 @@
-//! Writes series to endpoints by Prometheus's remote write.
+//! Sends series to endpoints with Prometheus remote write.
 //!
-//! What comes in is on disk for each endpoint before its sender is answered, and stays there until the
-//! endpoint has it, also after a restart. Samples of one series arrive in the order in which they came.
+//! Samples are written to disk for each endpoint before they are acknowledged, and stay there until
+//! the endpoint accepts them, also across restarts. The samples of a series are sent in the order
+//! in which they arrived.
 //!
 //! ```alloy
 //! prometheus.remote_write "default" {
@@ -21,7 +22,7 @@ mod arguments;
 mod backend;
 mod backlog_rules;
 mod identity;
-mod meters;
+mod metrics;
 mod outgoing;
 
 use std::{sync::Arc, time::Duration};
@@ -37,8 +38,8 @@ use engine::{
     graph::{self, ComponentContext},
 };
 use futures::future::try_join_all;
-use meters::{Meters, Taken, raise};
-use outgoing::{Made, Outgoing, Wishes};
+use metrics::{EndpointMetrics, InputMetrics, raise};
+use outgoing::{EncodingOptions, PreparedRequests, SeriesEncoder};
 use protos::prometheus::Version;
 use tokio_util::sync::CancellationToken;
 
@@ -46,28 +47,27 @@ use super::{MetricsReceiver, ReceiverExports};
 
 pub use arguments::{Arguments, Endpoint as EndpointBlock, MetadataConfig, QueueConfig, Wal};
 
-/// How often what is owed is looked up for metrics.
-const LOOK: Duration = Duration::from_secs(5);
+/// How often the queue metrics are updated.
+const METRICS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Series on their way to endpoints.
+/// The `prometheus.remote_write` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
-    taken: Taken,
-    /// What is sent, each with the endpoints that want the same.
+    input: InputMetrics,
     routes: Vec<Route>,
 }
 
-/// What is sent to endpoints that want the same.
+/// Endpoints that get identical requests.
 struct Route {
-    outgoing: Arc<Outgoing>,
+    outgoing: Arc<SeriesEncoder>,
     endpoints: Vec<Endpoint>,
 }
 
 /// An endpoint with its queue.
 struct Endpoint {
     sender: Sender,
-    meters: Meters,
+    meters: EndpointMetrics,
     /// Lists its relabelling rules, for the records that it queues.
     applied_rules: Metadata,
 }
@@ -88,22 +88,22 @@ impl graph::Component for Component {
         let queues = Endpoints::new(ctx.id(), known.collect())?;
         let pauses = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
-            let wishes = Wishes::new(&arguments, endpoint)?;
+            let options = EncodingOptions::new(&arguments, endpoint)?;
             let queue = QueueName::Endpoint(queues.clone(), number);
             let built = Endpoint::new(&arguments, (endpoint, key), queue, &ctx)?.sharing(&pauses);
             match routes
                 .iter_mut()
-                .find(|route| route.outgoing.is_for(&wishes))
+                .find(|route| route.outgoing.is_for(&options))
             {
                 Some(route) => route.endpoints.push(built),
                 None => routes.push(Route {
-                    outgoing: Arc::new(Outgoing::new(wishes)),
+                    outgoing: Arc::new(SeriesEncoder::new(options)),
                     endpoints: vec![built],
                 }),
             }
         }
         Ok(Self {
-            taken: Taken::new(&ctx),
+            input: InputMetrics::new(&ctx),
             arguments,
             ctx,
             routes,
@@ -146,7 +146,8 @@ impl Endpoint {
     ) -> Result<Self, String> {
         let sizes = endpoint.queue_config.sizes();
         let (name, url) = (engine::delivery::Endpoint::shown(key), endpoint.address());
-        let meters = Meters::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
+        let meters =
+            EndpointMetrics::new(ctx, &name, &engine::telemetry::redact::text(&url), sizes);
         let wal = arguments.wal.as_ref();
         let settings = Settings {
             queue: Some(
@@ -172,7 +173,7 @@ impl Endpoint {
         })
     }
 
-    /// The same beside others of one component, whose health is that of all.
+    /// Shares the health state with the component's other endpoints.
     fn sharing(self, pauses: &Arc<Pauses>) -> Self {
         let sender = self.sender.sharing(pauses);
         Self { sender, ..self }
@@ -187,8 +188,8 @@ impl Consumer for Component {
 
 impl Component {
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
-        let came = batch.payload.prometheus()?.clone();
-        let (latest, made) = self.make(&came).await?;
+        let received = batch.payload.prometheus()?.clone();
+        let (latest, made) = self.make(&received).await?;
         let mut staged = Staged::nothing();
         for (route, made) in self.routes.iter().zip(&made) {
             for endpoint in &route.endpoints {
@@ -202,28 +203,33 @@ impl Component {
                 }
             }
         }
-        // Counted behind the hop: a batch that comes again is not counted twice.
+        // Counted after staging, so that a refused batch is not counted twice.
         for (route, made) in self.routes.iter().zip(made) {
             for endpoint in &route.endpoints {
                 raise(&endpoint.meters.highest, latest);
-                endpoint.meters.count_left_out(made.left_out);
+                endpoint.meters.count_dropped(made.left_out);
             }
         }
-        self.taken.count(came.written(), latest);
+        self.input.count(received.written(), latest);
         Ok(staged)
     }
 
-    /// The latest time in what came, in milliseconds since 1970, and what is sent of it on each route.
-    async fn make(&self, came: &Prometheus) -> Result<(Option<i64>, Vec<Made>), Refusal> {
-        let (taken, came, bytes) = (self.taken.clone(), came.clone(), came.body().len());
+    /// Returns the newest timestamp of a batch in Unix milliseconds, and the requests for each
+    /// route.
+    async fn make(
+        &self,
+        received: &Prometheus,
+    ) -> Result<(Option<i64>, Vec<PreparedRequests>), Refusal> {
+        let (input, received, bytes) =
+            (self.input.clone(), received.clone(), received.body().len());
         let outgoing: Vec<_> = self
             .routes
             .iter()
             .map(|route| route.outgoing.clone())
             .collect();
         let work = move || {
-            let made = outgoing.iter().map(|outgoing| outgoing.make(&came));
-            (taken.look(came.body()), made.collect())
+            let made = outgoing.iter().map(|outgoing| outgoing.make(&received));
+            (input.look(received.body()), made.collect())
         };
         offload(bytes, work).await.map_err(not_ready)
     }
@@ -232,20 +238,20 @@ impl Component {
         self.routes.iter().flat_map(|route| &route.endpoints)
     }
 
-    /// Says what the configuration asks for and does not get.
+    /// Logs warnings about the configuration.
     fn warn(&self) {
         let component = self.ctx.id();
         if self.arguments.endpoints.is_empty() {
-            tracing::warn!(%component, "there is no endpoint: what comes in goes nowhere");
+            tracing::warn!(%component, "no endpoint is configured; all samples are dropped");
         }
     }
 
-    /// Looks at the queues again and again, for metrics.
+    /// Updates the queue metrics periodically.
     async fn look(&self) {
-        let mut timer = tokio::time::interval(LOOK);
+        let mut timer = tokio::time::interval(METRICS_INTERVAL);
         loop {
             timer.tick().await;
-            self.taken.show_active();
+            self.input.update_active_series();
             let queues = self.ctx.services().log().queues();
             for endpoint in self.endpoints() {
                 let name = endpoint.sender.name();
@@ -259,7 +265,7 @@ impl Component {
 }
 
 fn not_ready(error: tokio::task::JoinError) -> Refusal {
-    let message = format!("series were not made ready for the WAL: {error}");
+    let message = format!("failed to prepare series for the WAL: {error}");
     Refusal::unavailable("not_ready", message)
 }
 

@@ -22,7 +22,7 @@ use refusals::{Fault, Known, Rest, look_up};
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// How much of a response is searched for rejected items. Loki names each line that it rejects.
-const SAID_BYTES_MAX: usize = 64 << 10;
+const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Phrases with which gRPC servers in Go, C++, Java, .NET and Rust, and HTTP servers in Go, report
 /// an oversized message under a status that has other meanings too.
@@ -143,7 +143,7 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
     if status.is_success() && status.as_u16() != BLOCKED {
         return http_success(signal, headers, body);
     }
-    let said = http_words(headers, body);
+    let said = http_error_message(headers, body);
     let (words, known) = (words(&said), look_up(signal, &said));
     let message = match words.as_str() {
         "" => format!("HTTP status {status}"),
@@ -178,7 +178,7 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
         300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
             Verdict::Pause { message }
         }
-        _ if is_stranger(headers, body) => Verdict::Pause { message },
+        _ if is_proxy_error(headers, body) => Verdict::Pause { message },
         400 => refused("invalid", message, &said, known),
         _ => refused("refused", message, &said, known),
     }
@@ -186,7 +186,7 @@ pub fn http(signal: Signal, status: StatusCode, headers: &HeaderMap, body: &[u8]
 
 /// Whether an error comes from a server or proxy that has not read the data, because it requires
 /// TLS, a client certificate or another host name.
-fn is_stranger(headers: &HeaderMap, body: &[u8]) -> bool {
+fn is_proxy_error(headers: &HeaderMap, body: &[u8]) -> bool {
     is_page(headers, body) || body.starts_with(NO_TLS_WORDS)
 }
 
@@ -226,7 +226,7 @@ fn success(partial: PartialSuccess) -> Verdict {
 
 /// The error message in an HTTP body, which is a `Status` or text. Loki sends a `Status` as
 /// `application/octet-stream`.
-fn http_words(headers: &HeaderMap, body: &[u8]) -> String {
+fn http_error_message(headers: &HeaderMap, body: &[u8]) -> String {
     let said = match content_type(headers) {
         "application/x-protobuf" | "application/octet-stream" => status::Status::decode(body).ok(),
         "application/json" => status::Status::decode_json(body).ok(),
@@ -234,7 +234,7 @@ fn http_words(headers: &HeaderMap, body: &[u8]) -> String {
     };
     match said {
         Some(status) if !status.message.is_empty() => status.message,
-        _ => String::from_utf8_lossy(&body[..body.len().min(SAID_BYTES_MAX)]).into_owned(),
+        _ => String::from_utf8_lossy(&body[..body.len().min(ERROR_BYTES_MAX)]).into_owned(),
     }
 }
 

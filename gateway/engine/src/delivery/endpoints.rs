@@ -80,7 +80,7 @@ impl Endpoints {
         if let Some(at) = duplicate {
             let key = redact::text(&endpoints[at].key);
             return Err(format!(
-                "{key:?} is there twice: give each endpoint a unique name"
+                "{key:?} is duplicated; give each endpoint a unique name"
             ));
         }
         Ok(Arc::new(Self {

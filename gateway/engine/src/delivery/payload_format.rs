@@ -112,7 +112,7 @@ impl PayloadFormat {
     }
 
     /// Whether concatenated requests form a valid request.
-    pub(super) fn is_joined_as_it_is(self) -> bool {
+    pub(super) fn is_concatenable(self) -> bool {
         matches!(self, Self::Otlp(_) | Self::Prometheus)
     }
 
@@ -197,27 +197,27 @@ impl PayloadFormat {
 
     /// The items of a request, as runs of one origin.
     pub(super) fn runs(self, body: &Bytes) -> Vec<Run> {
-        let run = |identity: &[u8], items, joint| Run {
+        let run = |identity: &[u8], items, boundary| Run {
             identity: xxh64(identity, 0),
             items,
-            joint,
+            boundary,
         };
         match self {
             Self::Otlp(Signal::Metrics) => otlp_series::points(body)
                 .map(|(identity, _)| Run {
                     identity,
                     items: 1,
-                    joint: SplitBoundary::Origin,
+                    boundary: SplitBoundary::Origin,
                 })
                 .collect(),
             Self::Otlp(_) => {
                 let mut runs = Vec::new();
                 for resource in protos::resources(body) {
-                    let mut joint = SplitBoundary::Origin;
+                    let mut boundary = SplitBoundary::Origin;
                     for scope in resource.scopes() {
                         let items = scope.entries().count() as u64;
-                        runs.push(run(resource.identity(), items, joint));
-                        joint = SplitBoundary::Part;
+                        runs.push(run(resource.identity(), items, boundary));
+                        boundary = SplitBoundary::Part;
                     }
                 }
                 runs
@@ -243,7 +243,7 @@ impl PayloadFormat {
 
     /// The item numbers at which to split a request into parts of at most `bytes_max`, as far as
     /// possible.
-    pub(super) fn joints(self, body: &Bytes, bytes_max: NonZeroU64) -> Vec<u64> {
+    pub(super) fn split_points(self, body: &Bytes, bytes_max: NonZeroU64) -> Vec<u64> {
         let bytes_max = usize::try_from(bytes_max.get()).unwrap_or(usize::MAX);
         let parts = match self {
             Self::Otlp(signal) => protos::split_bytes(signal, body, bytes_max),
@@ -367,7 +367,7 @@ mod tests {
     #[test]
     fn each_scope_is_a_run() {
         let runs = FORM.runs(&logs(&[&[3, 1], &[2]]));
-        let found: Vec<_> = runs.iter().map(|run| (run.items, run.joint)).collect();
+        let found: Vec<_> = runs.iter().map(|run| (run.items, run.boundary)).collect();
         let expected = [
             (3, SplitBoundary::Origin),
             (1, SplitBoundary::Part),
@@ -380,12 +380,12 @@ mod tests {
     fn splits_by_bytes() {
         let body = logs(&[&[100]]);
         let half = NonZeroU64::new(body.len() as u64 / 2).unwrap();
-        let joints = FORM.joints(&body, half);
+        let split_points = FORM.split_points(&body, half);
         assert!(
-            matches!(joints[..], [at] | [at, _] if (30..70).contains(&at)),
-            "{joints:?}"
+            matches!(split_points[..], [at] | [at, _] if (30..70).contains(&at)),
+            "{split_points:?}"
         );
-        let singly = FORM.joints(&logs(&[&[3]]), NonZeroU64::MIN);
+        let singly = FORM.split_points(&logs(&[&[3]]), NonZeroU64::MIN);
         assert_eq!(singly, [1, 2]);
     }
 }

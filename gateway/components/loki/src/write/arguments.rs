@@ -1,4 +1,4 @@
-//! The arguments of `loki.write`, and what delivery makes of them.
+//! The arguments of `loki.write`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,29 +9,29 @@ use engine::{
 };
 use syntax::ByteSize;
 
-/// Where to send streams.
+/// The arguments of `loki.write`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Labels that each stream gets which has none of the same name.
+    /// Labels to add to every stream that does not already have them.
     #[attr(default)]
     pub external_labels: BTreeMap<String, String>,
-    /// Streams that a batch may have for each tenant; the lines of others are dropped and counted.
-    /// 0 is no bound.
+    /// Maximum number of streams per tenant in one batch. Lines of further streams are dropped and
+    /// counted. 0 is unlimited.
     #[attr(default = 0)]
     pub max_streams: u64,
-    /// A Loki.
+    /// A Loki to send lines to.
     #[block(name = "endpoint")]
     pub endpoints: Vec<Endpoint>,
-    /// A log of its own. Corten has one for all components, which is always on.
+    /// Alloy's WAL settings. Corten has one WAL for all components, which is always enabled.
     #[block]
     pub wal: Option<Wal>,
 }
 
-/// A log of its own.
+/// Alloy's WAL settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Wal {
-    /// Whether lines are on disk before they are acknowledged.
+    /// Whether lines are written to disk before they are acknowledged.
     #[attr(
         default = true,
         unused = "lines are always on disk before they are acknowledged"
@@ -41,64 +41,63 @@ pub struct Wal {
     /// this component. Lines that are left stay in the WAL.
     #[attr]
     pub drain_timeout: Option<Duration>,
-    /// How rarely the log is read.
-    #[attr(unused = "lines are sent as they come, and the WAL is not read at intervals")]
+    /// Maximum interval between reads of the WAL.
+    #[attr(unused = "lines are sent as they arrive; the WAL is not polled")]
     pub max_read_frequency: Option<Duration>,
-    /// How long lines are kept that are not sent.
-    #[attr(unused = "what is not sent stays in the WAL, whatever its age")]
+    /// How long unsent lines are kept.
+    #[attr(unused = "unsent lines stay in the WAL regardless of their age")]
     pub max_segment_age: Option<Duration>,
-    /// How often the log is read.
-    #[attr(unused = "lines are sent as they come, and the WAL is not read at intervals")]
+    /// Minimum interval between reads of the WAL.
+    #[attr(unused = "lines are sent as they arrive; the WAL is not polled")]
     pub min_read_frequency: Option<Duration>,
 }
 
-/// A Loki, and how it is spoken to.
+/// A Loki to send lines to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Endpoint {
     #[squash]
     pub push: PushEndpoint,
-    /// Bytes without compression up to which lines are gathered into one request.
+    /// Maximum uncompressed size of a request.
     #[attr(default = "1MiB")]
     pub batch_size: ByteSize,
-    /// How long the first lines of a request wait for others. They are on disk meanwhile, and their
-    /// senders have been answered.
+    /// How long a request waits for more lines. The lines are already on disk and acknowledged
+    /// during this time.
     #[attr(default = "1s")]
     pub batch_wait: Duration,
-    /// Whose lines are that say nothing of it: the header `X-Scope-OrgID`.
+    /// The tenant, sent as `X-Scope-OrgID`, of lines that have no `__tenant_id__` label.
     #[attr(default)]
     pub tenant_id: String,
-    /// The queue in the log.
+    /// Settings of the endpoint's queue in the WAL.
     #[block(default)]
     pub queue_config: QueueConfig,
 }
 
-/// The queue of an endpoint.
+/// Settings of an endpoint's queue.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueueConfig {
-    /// Whether a sender waits for room in a full queue, for some seconds, before it is told to come
-    /// back later. Nothing is dropped in either case.
+    /// Whether a client waits some seconds for space in a full queue before it is told to retry.
+    /// Nothing is dropped in either case.
     #[attr(default = true)]
     pub block_on_overflow: bool,
-    /// Bytes that each tenant's queue may hold; when it is not set, only the budget of the log bounds
-    /// it.
+    /// Maximum size of each tenant's queue. By default, only the WAL's budget limits it.
     #[attr]
     pub capacity: Option<ByteSize>,
     /// How long queued lines are still sent at shutdown. The longest `drain_timeout` in the
     /// component overrides `--storage.drain-timeout` for it. Lines that are left stay in the WAL.
     #[attr]
     pub drain_timeout: Option<Duration>,
-    /// Requests under way at once to the endpoint. No two of them have a stream in common, so that
-    /// none gets out of order.
+    /// Maximum number of requests in flight to the endpoint. Requests that share a stream are never
+    /// sent concurrently, so streams stay in order.
     #[attr(default = 1)]
     pub min_shards: u64,
 }
 
-/// What is wrong with an argument: its name, and a sentence.
+/// The name of an invalid argument, and the error message.
 type Wrong = (&'static str, String);
 
-/// Requests under way at once to one endpoint: each has a connection and its body in memory.
+/// The limit of `min_shards`. Each request in flight needs a connection and memory for its body.
 const SHARDS_MAX: u64 = 1000;
 
 impl Arguments {
@@ -118,7 +117,7 @@ impl Arguments {
             .max()?
     }
 
-    /// The endpoints as those of this component.
+    /// Maps the endpoints to the queues of this component.
     pub(super) fn queues(&self, component: &Arc<str>) -> Result<Arc<Endpoints>, String> {
         let endpoints = self.endpoints.iter();
         let endpoints = endpoints.map(|endpoint| (&endpoint.push, endpoint.tenant_id.as_str()));
@@ -129,7 +128,7 @@ impl Arguments {
 impl QueueConfig {
     fn check(&self) -> Result<(), Wrong> {
         if self.capacity.is_some_and(|capacity| capacity.0 == 0) {
-            return Err(("capacity", "must be above zero".to_owned()));
+            return Err(("capacity", "must be greater than zero".to_owned()));
         }
         if self.min_shards > SHARDS_MAX {
             return Err(("min_shards", format!("must be at most {SHARDS_MAX}")));
@@ -142,20 +141,20 @@ impl Endpoint {
     fn check(&self) -> Result<(), Wrong> {
         self.tenant().map_err(|message| ("tenant_id", message))?;
         if self.batch_size.0 == 0 {
-            return Err(("batch_size", "must be above zero".to_owned()));
+            return Err(("batch_size", "must be greater than zero".to_owned()));
         }
         Ok(())
     }
 
-    /// Whose lines are that say nothing of it.
+    /// The default tenant.
     ///
     /// # Errors
-    /// If it can be no tenant.
+    /// Fails if `tenant_id` is not a valid tenant name.
     pub(super) fn tenant(&self) -> Result<Tenant, String> {
         Tenant::new(&self.tenant_id).map_err(|error| error.to_string())
     }
 
-    /// How delivery goes about it.
+    /// The delivery settings.
     pub(super) fn settings(&self) -> Settings {
         let queue = &self.queue_config;
         let size = queue.capacity.map_or(QueueSize::Unbounded, |capacity| {
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_alloy() {
+    fn defaults_match_alloy() {
         let read = arguments(r#"endpoint { url = "http://loki:3100/loki/api/v1/push" }"#).unwrap();
         let endpoint = &read.endpoints[0];
         let settings = endpoint.settings();
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         for (text, argument) in [
             (
                 "endpoint {\n url = \"http://a\"\n tenant_id = \"a/b\"\n}",

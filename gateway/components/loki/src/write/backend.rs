@@ -1,4 +1,4 @@
-//! One attempt at a Loki, and what its answer means.
+//! Sends one request to Loki and classifies the response.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{arguments::Endpoint, metrics::WriteMetrics};
 
-/// A Loki.
+/// A Loki endpoint.
 pub(super) struct Backend {
     pusher: Pusher,
     retries_429: bool,
@@ -22,10 +22,10 @@ pub(super) struct Backend {
 }
 
 impl Backend {
-    /// A Loki that nothing has been sent to yet.
+    /// Creates the client without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// Returns a message that names the invalid argument.
     pub(super) fn new(endpoint: &Endpoint, metrics: WriteMetrics) -> Result<Self, String> {
         Ok(Self {
             pusher: Pusher::new(&endpoint.push)?,
@@ -54,9 +54,10 @@ impl Backend {
         let answer = self.pusher.post(url, content, tenant, body).await;
         let status = answer.as_ref().ok().map(|answer| answer.status());
         let code = status.map(|status| status.as_u16());
-        self.metrics.asked(tenant, bytes, code, started.elapsed());
+        self.metrics
+            .record_request(tenant, bytes, code, started.elapsed());
         let verdict = match answer {
-            Ok(answer) => judge(
+            Ok(answer) => classify_response(
                 answer.status(),
                 answer.headers(),
                 answer.body(),
@@ -101,11 +102,11 @@ impl Destination for Backend {
     }
 }
 
-/// What Loki says with 500 when one of its own parts finds a request too large for another.
+/// The phrase in Loki's 500 response when a request is too large for its internal gRPC calls.
 const TOO_LARGE: &str = "message larger than max";
 
-/// What an answer of Loki's means, beside what is the same for all backends of logs.
-fn judge(
+/// Classifies a response, adding Loki's specifics to the rules for OTLP logs.
+fn classify_response(
     status: StatusCode,
     headers: &HeaderMap,
     body: &[u8],
@@ -137,10 +138,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_answer_of_loki_has_its_meaning() {
+    fn classifies_loki_responses() {
         let name = |status: u16, body: &str, retries| {
             let status = StatusCode::from_u16(status).unwrap();
-            match judge(status, &HeaderMap::new(), body.as_bytes(), retries, 1) {
+            match classify_response(status, &HeaderMap::new(), body.as_bytes(), retries, 1) {
                 Verdict::Delivered => "delivered",
                 Verdict::Retry { .. } => "retry",
                 Verdict::Throttled { .. } => "throttled",

@@ -1,4 +1,4 @@
-//! From streams to push requests: by tenant, each with at most so many bytes.
+//! Encodes streams as push requests, by tenant and within a size limit.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -7,20 +7,20 @@ use protos::loki::Writer;
 
 use super::{
     super::labels::{self, TENANT},
-    Made, Rejected,
+    EncodedBatch, Rejected,
 };
 
-/// Bytes that are around a line in a request, at most: its time, keys and lengths.
+/// The maximum overhead of a line in a request: timestamp, field tags and lengths.
 const AROUND_LINE: usize = 32;
 
-/// Makes requests of streams.
+/// Encodes the streams of one batch.
 pub(super) struct Encoder<'e> {
     external_labels: &'e [(String, String)],
-    /// Streams in the requests of a batch; 0 is no bound.
+    /// The maximum number of streams per tenant; 0 is unlimited.
     max_streams: usize,
     bytes_max: usize,
     tenants: BTreeMap<Tenant, Requests>,
-    made: Made,
+    made: EncodedBatch,
 }
 
 #[derive(Default)]
@@ -40,20 +40,20 @@ impl<'e> Encoder<'e> {
             max_streams,
             bytes_max,
             tenants: BTreeMap::new(),
-            made: Made {
+            made: EncodedBatch {
                 requests: Vec::new(),
                 rejected: Vec::new(),
             },
         }
     }
 
-    /// Adds a stream, which is of this tenant if it does not say otherwise.
+    /// Adds a stream. It belongs to `fallback` unless a label names its tenant.
     pub(super) fn add(&mut self, stream: &Stream, fallback: &Tenant) {
         let tenant = match stream.labels.get(TENANT).map(Tenant::new) {
             None => fallback.clone(),
             Some(Ok(tenant)) => tenant,
             Some(Err(error)) => {
-                let message = format!("label {TENANT} is no tenant: {error}");
+                let message = format!("label {TENANT} is not a valid tenant name: {error}");
                 return self.reject(stream, fallback.clone(), "invalid_tenant", message);
             }
         };
@@ -68,7 +68,7 @@ impl<'e> Encoder<'e> {
         if self.max_streams > 0 && !requests.streams.contains(&text) {
             if requests.streams.len() >= self.max_streams {
                 let message = format!(
-                    "there are more streams than max_streams = {}",
+                    "the batch has more streams than max_streams = {}",
                     self.max_streams
                 );
                 return self.reject(stream, tenant, "stream_limited", message);
@@ -105,7 +105,7 @@ impl<'e> Encoder<'e> {
         });
     }
 
-    pub(super) fn finish(mut self) -> Made {
+    pub(super) fn finish(mut self) -> EncodedBatch {
         for (tenant, mut requests) in self.tenants {
             let (body, items) = requests.writer.finish();
             if items > 0 {
@@ -116,7 +116,7 @@ impl<'e> Encoder<'e> {
     }
 }
 
-/// Bytes of an entry, as Alloy counts them.
+/// The size of an entry, as Alloy counts it.
 fn size(entry: &Entry) -> usize {
     let pairs = entry.metadata.iter();
     let pairs: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
@@ -139,10 +139,10 @@ mod tests {
         }
     }
 
-    /// Labels and lines.
+    /// The labels and lines of a stream.
     type Shown = (String, Vec<String>);
 
-    fn shown(made: &Made) -> Vec<(String, Vec<Shown>)> {
+    fn shown(made: &EncodedBatch) -> Vec<(String, Vec<Shown>)> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         made.requests
             .iter()
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_go_to_their_tenants_with_the_external_labels() {
+    fn groups_streams_by_tenant_and_adds_external_labels() {
         let external =
             [("cluster", "eu"), ("job", "fallback")].map(|(a, b)| (a.to_owned(), b.to_owned()));
         let mut encoder = Encoder::new(&external, 0, 1 << 20);
@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_bounded_and_lose_no_line() {
+    fn splits_requests_without_losing_lines() {
         let long = "x".repeat(500);
         let lines = vec![long.as_str(); 20];
         let mut encoder = Encoder::new(&[], 0, 2000);
         let tenant = Tenant::default();
         encoder.add(&stream(&[("a", "1")], &lines), &tenant);
         encoder.add(&stream(&[("a", "2")], &lines), &tenant);
-        // One that is too large by itself goes alone.
+        // An oversized line gets a request of its own.
         let huge = "y".repeat(5000);
         encoder.add(&stream(&[("a", "3")], &[&huge, "z"]), &tenant);
         let made = encoder.finish();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_beyond_the_bound_are_counted() {
+    fn counts_streams_above_max_streams() {
         let mut encoder = Encoder::new(&[], 2, 1 << 20);
         let tenant = Tenant::default();
         for value in ["1", "2", "3", "1"] {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_that_is_no_tenant_is_refused() {
+    fn rejects_invalid_tenant_label() {
         let mut encoder = Encoder::new(&[], 0, 1 << 20);
         let odd = stream(&[("__tenant_id__", "a/b")], &["line"]);
         encoder.add(&odd, &Tenant::default());

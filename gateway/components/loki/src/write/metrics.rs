@@ -8,7 +8,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
 };
 
-/// What an endpoint has done. Cheap to clone.
+/// The metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
     component_id: String,
@@ -62,46 +62,56 @@ fn latencies() -> Histogram {
 }
 
 impl WriteMetrics {
-    /// The metrics of an endpoint of the component that stands here.
+    /// Registers the metrics of an endpoint of this component.
     pub(super) fn new(ctx: &ComponentContext, host: &str) -> Self {
         let metrics = ctx.services().metrics();
         Self {
             component_id: ctx.id().to_string(),
             host: host.to_owned(),
-            sent_bytes: metrics.family("loki_write_sent_bytes", "Bytes sent to Loki"),
-            sent_entries: metrics.family("loki_write_sent_entries", "Log entries that Loki has"),
+            sent_bytes: metrics.family("loki_write_sent_bytes", "Number of bytes sent to Loki"),
+            sent_entries: metrics.family(
+                "loki_write_sent_entries",
+                "Number of log entries that Loki accepted",
+            ),
             dropped_bytes: metrics.family(
                 "loki_write_dropped_bytes",
-                "Bytes of log entries that will never be sent",
+                "Number of bytes of log entries that were dropped or dead-lettered",
             ),
             dropped_entries: metrics.family(
                 "loki_write_dropped_entries",
-                "Log entries that will never be sent",
+                "Number of log entries that were dropped or dead-lettered",
             ),
             batch_retries: metrics.family(
                 "loki_write_batch_retries",
-                "Requests that failed and are sent again",
+                "Number of failed requests that are retried",
             ),
             request_size: metrics.histograms(
                 "loki_write_request_size_bytes",
-                "Bytes of requests",
+                "Size of requests to Loki",
                 sizes,
             ),
             request_duration: metrics.histograms(
                 "loki_write_request_duration_seconds",
-                "How long requests took",
+                "Duration of requests to Loki",
                 times,
             ),
             latency: metrics.histograms(
                 "loki_write_entry_propagation_latency_seconds",
-                "Time from the acceptance of the first entry of a request until Loki had it",
+                "Time from accepting the first entry of a request until Loki accepted the \
+                 request",
                 latencies,
             ),
         }
     }
 
-    /// A request was made, and answered with this status; none if there was no answer.
-    pub(super) fn asked(&self, tenant: &Tenant, bytes: usize, status: Option<u16>, took: Duration) {
+    /// Records a request and the status of its response, if there was one.
+    pub(super) fn record_request(
+        &self,
+        tenant: &Tenant,
+        bytes: usize,
+        status: Option<u16>,
+        took: Duration,
+    ) {
         #[expect(clippy::cast_precision_loss, reason = "a size in a histogram")]
         self.request_size
             .get_or_create(&self.labels(tenant))
@@ -116,7 +126,7 @@ impl WriteMetrics {
         durations.observe(took.as_secs_f64());
     }
 
-    /// Loki has a request.
+    /// Records a request that Loki accepted.
     pub(super) fn sent(&self, tenant: &Tenant, bytes: usize, entries: u64, latency: Duration) {
         let labels = self.labels(tenant);
         self.sent_bytes.get_or_create(&labels).inc_by(bytes as u64);
@@ -125,12 +135,12 @@ impl WriteMetrics {
         latencies.observe(latency.as_secs_f64());
     }
 
-    /// A request will be sent again.
+    /// Records a request that will be retried.
     pub(super) fn retried(&self, tenant: &Tenant) {
         self.batch_retries.get_or_create(&self.labels(tenant)).inc();
     }
 
-    /// Entries will never be sent.
+    /// Records entries that will not be delivered.
     pub(super) fn dropped(&self, tenant: &Tenant, reason: &str, entries: u64, bytes: u64) {
         let labels = DroppedLabels {
             component_id: self.component_id.clone(),

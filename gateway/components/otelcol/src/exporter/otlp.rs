@@ -1,6 +1,6 @@
-//! Sends telemetry to a backend by OTLP over gRPC.
+//! Sends telemetry to a backend with OTLP over gRPC.
 //!
-//! A request that came in the codec that goes out leaves in the very frame in which it came.
+//! If the incoming and outgoing compression match, a request is forwarded without recompression.
 //!
 //! ```alloy
 //! otelcol.exporter.otlp "tempo" {
@@ -41,103 +41,108 @@ use super::{
     },
 };
 
-/// Where and how to send.
+/// The arguments of `otelcol.exporter.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// How long one attempt may take; `"0s"` is for ever.
+    /// Timeout of each attempt; `"0s"` disables it. The amount of data in flight adapts so that
+    /// requests finish within it.
     #[attr(default = "5s")]
     pub timeout: Duration,
-    /// The backend.
+    /// The connection to the backend.
     #[block]
     pub client: Client,
-    /// What happens to requests that failed.
+    /// Retries of failed requests.
     #[block(default)]
     pub retry_on_failure: RetryOnFailure,
-    /// How requests wait.
+    /// The queue in the WAL.
     #[block(default)]
     pub sending_queue: SendingQueue,
-    /// Metrics of the exporter about itself.
+    /// The exporter's own metrics.
     #[block(default)]
     pub debug_metrics: DebugMetrics,
 }
 
-/// The connection to the backend. `HTTPS_PROXY` and `NO_PROXY` of the environment are honoured.
+/// The connection to the backend. The `HTTPS_PROXY` and `NO_PROXY` environment variables are
+/// honoured.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub struct Client {
-    /// `host:port` of the backend; without a port it is 443.
+    /// `host:port` of the backend. The default port is 443.
     #[attr]
     pub endpoint: String,
     #[squash]
     pub connection: Connection,
 }
 
-/// A connection, wherever it leads. `HTTPS_PROXY` and `NO_PROXY` of the environment are honoured.
+/// Connection settings. The `HTTPS_PROXY` and `NO_PROXY` environment variables are honoured.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Connection {
-    /// A handler of an `otelcol.auth` component that says who we are.
+    /// The handler of an `otelcol.auth` component that authenticates requests.
     #[attr]
     pub auth: Option<Handler>,
-    /// What the backend is told it is called, if not `endpoint`.
+    /// Overrides the `:authority` header, which defaults to `endpoint`.
     #[attr(default)]
     pub authority: String,
-    /// Whether each address of the backend's name is used in turn or only the first that answers.
+    /// Whether requests are spread over all addresses of the backend, or sent to the first that is
+    /// reachable.
     #[attr(default = "round_robin")]
     pub balancer_name: Balancer,
-    /// How requests are compressed: `gzip`, `zstd`, `snappy` or `none`.
+    /// Compression of requests: `gzip`, `zstd`, `snappy` or `none`.
     #[attr(default = "gzip")]
     pub compression: Compression,
-    /// Headers that every request carries.
+    /// Headers to send with every request.
     #[attr(default)]
     pub headers: BTreeMap<String, OptionalSecret>,
-    /// Bytes read from a connection at once. When it is not set, HTTP/2 decides.
+    /// Size of the read buffer of a connection. By default, the HTTP/2 library chooses it.
     #[attr]
     pub read_buffer_size: Option<ByteSize>,
-    /// Whether an attempt waits for a connection for as long as it may take, instead of failing
-    /// when the first try to connect fails.
+    /// Whether an attempt waits for a connection until its timeout, instead of failing at the first
+    /// connection error.
     #[attr(default = false)]
     pub wait_for_ready: bool,
-    /// Bytes of a request that may wait for the backend to make room for them.
+    /// Size of the send buffer of a request.
     #[attr(default = "512KiB")]
     pub write_buffer_size: ByteSize,
-    /// Pings that find out whether a silent connection is dead.
+    /// Pings that detect dead connections.
     #[block]
     pub keepalive: Option<Keepalive>,
-    /// Encryption.
+    /// TLS settings.
     #[block(default)]
     pub tls: ClientTlsBlock,
 }
 
-/// Pings on a silent connection.
+/// Keepalive pings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Keepalive {
-    /// Silence after which the backend is pinged; at least 10 s, as in Alloy. `"0s"` is never.
+    /// Idle time after which the backend is pinged; at least 10 s, as in Alloy. `"0s"` disables
+    /// pings.
     #[attr(default = "0s")]
     pub ping_wait: Duration,
-    /// How long the answer to a ping may take before the connection is closed; `"0s"` is 20 s.
+    /// How long to wait for the response to a ping before closing the connection; `"0s"` means 20
+    /// s.
     #[attr(default = "0s")]
     pub ping_response_timeout: Duration,
-    /// Whether connections without a request under way are pinged.
+    /// Whether connections without a request in flight are pinged.
     #[attr(default = false)]
     pub ping_without_stream: bool,
 }
 
-/// How requests are spread over the addresses of a name.
+/// How requests are spread over the addresses of a host name.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Balancer {
     /// Each address in turn.
     #[keyword("round_robin", "")]
     RoundRobin,
-    /// The first that can be reached.
+    /// The first reachable address.
     #[keyword("pick_first")]
     PickFirst,
 }
 
 impl Arguments {
-    /// How delivery goes, and the backend that it goes to.
+    /// Builds the delivery settings and the backend.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// Returns a message that names the invalid argument.
     pub fn delivery(&self) -> Result<(Settings, Backend), String> {
         let backend = Backend::new(self)?;
         let settings = Settings {
@@ -153,19 +158,19 @@ impl Arguments {
     }
 }
 
-/// What others can refer to.
+/// The exports of `otelcol.exporter.otlp`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs, metrics and traces.
+    /// Accepts logs, metrics and traces.
     #[attr]
     pub input: ConsumerHandle,
 }
 
-/// A sender with a gRPC backend.
+/// The `otelcol.exporter.otlp` component.
 pub struct Component {
     ctx: ComponentContext,
     sender: Arc<Sender>,
-    /// Where a Collector may have left what it has not sent.
+    /// The directory in which a Collector may have left a persistent queue.
     left_in: Option<PathBuf>,
 }
 
@@ -206,26 +211,26 @@ impl graph::Component for Component {
     }
 }
 
-/// The shortest interval of pings: below it, gRPC servers take a client for an attacker.
+/// The shortest ping interval. gRPC servers close connections that ping more often.
 const PING_WAIT_MIN: Duration = Duration::from_secs(10);
 
-/// How long the answer to a ping may take when nothing is set, as in gRPC.
+/// gRPC's default ping timeout.
 const PING_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One attempt at a gRPC backend.
+/// Sends requests to a gRPC backend.
 pub struct Backend {
     channel: Channel,
     has_endpoint: bool,
     tls: Option<Arc<ClientTls>>,
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
-    /// Why nothing is sent with these credentials.
+    /// Why the configured credentials cannot be used.
     refusal: Option<&'static str>,
     timeout: Duration,
 }
 
-/// Why gRPC sends nothing with such credentials, if it does not. That is no reason to refuse a configuration:
-/// all other components of it go on, as in Alloy.
+/// Why gRPC cannot use these credentials, if it cannot. As in Alloy, this does not fail the
+/// configuration, so that its other components run.
 fn refusal(auth: &dyn ClientAuth, is_encrypted: bool) -> Option<&'static str> {
     if auth.is_secret() && !is_encrypted {
         return Some(
@@ -238,15 +243,15 @@ fn refusal(auth: &dyn ClientAuth, is_encrypted: bool) -> Option<&'static str> {
 }
 
 impl Backend {
-    /// A backend that nothing has been sent to yet.
+    /// Creates the client without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// Returns a message that names the invalid argument.
     pub fn new(arguments: &Arguments) -> Result<Self, String> {
         Self::to(&arguments.client, limit(arguments.timeout))
     }
 
-    /// The same for who has nothing but the connection. A call may take so long.
+    /// Creates a client from connection settings and the timeout of a call.
     ///
     /// # Errors
     /// As [`Backend::new`].
@@ -266,7 +271,7 @@ impl Backend {
             "" => None,
             name => Some(
                 name.parse()
-                    .map_err(|_| format!("client.authority: {name:?} is not the name of a host"))?,
+                    .map_err(|_| format!("client.authority: {name:?} is not a valid host name"))?,
             ),
         };
         let server_name = client.tls.server_name().or_else(|| {
@@ -330,10 +335,10 @@ impl Backend {
         }
     }
 
-    /// Calls a method with a message of these parts, in the name of whom `metadata` speaks of.
+    /// Calls a method with a message that consists of these parts, authenticating with `metadata`.
     ///
     /// # Errors
-    /// Why nothing can be sent. What the backend says is in the inner result.
+    /// Fails if the call cannot be made. The backend's response is the inner result.
     pub async fn call(
         &self,
         path: PathAndQuery,
@@ -397,7 +402,7 @@ impl Keepalive {
     }
 }
 
-/// The method of a signal's service.
+/// The path of a signal's `Export` method.
 fn path(signal: Signal) -> PathAndQuery {
     PathAndQuery::from_static(match signal {
         Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -413,8 +418,8 @@ impl Client {
         }
         let place = self.endpoint.split_once("://");
         let place = place.map_or(self.endpoint.as_str(), |(_, place)| place);
-        let why = "has a path, which is left out: gRPC endpoints have none. For OTLP over HTTP use \
-                   otelcol.exporter.otlphttp";
+        let why = "has a path, which is ignored: gRPC endpoints have none. For OTLP over HTTP use \
+             otelcol.exporter.otlphttp";
         let has_path = place.trim_matches('/').contains('/');
         let path = has_path.then_some(("endpoint", why));
         let Connection { auth, tls, .. } = &self.connection;
@@ -428,26 +433,25 @@ impl Client {
     }
 }
 
-/// What is said of an endpoint that is empty, as a variable that is not set makes it: it must not keep everything
-/// else from working.
-const NOWHERE: &str = "is empty: without it what comes waits";
+/// The warning for an empty endpoint, which an unset environment variable causes. It is not an
+/// error, so that the other components run.
+const NOWHERE: &str = "is empty: data stays queued until it is set";
 
-/// The port of gRPC endpoints that name none.
+/// The default port.
 const PORT: u16 = 443;
 
-/// The address behind the forms in which gRPC endpoints are written. A scheme says more plainly
-/// than `tls.insecure` whether the connection is encrypted, so it wins.
+/// Parses a gRPC endpoint. An `http` or `https` scheme takes precedence over `tls.insecure`.
 fn destination(endpoint: &str, insecure: bool) -> Result<Uri, String> {
     let fault = |why: &str| format!("client.endpoint: {endpoint:?} {why}: write host:port");
     let (scheme, rest) = match endpoint.split_once("://") {
         Some(("http", rest)) => ("http", rest),
         Some(("https", rest)) => ("https", rest),
-        // Both resolve the name here; an authority before the name is another name server.
+        // Both use the system's resolver; a DNS server in the authority is not supported.
         Some(("dns" | "passthrough", rest)) => {
             let rest = rest.strip_prefix('/').unwrap_or(rest);
             (if insecure { "http" } else { "https" }, rest)
         }
-        Some(_) => return Err(fault("has a scheme that is not supported")),
+        Some(_) => return Err(fault("has an unsupported scheme")),
         None if endpoint.starts_with("unix:") => {
             return Err(fault("is a Unix socket, which is not supported"));
         }
@@ -456,11 +460,11 @@ fn destination(endpoint: &str, insecure: bool) -> Result<Uri, String> {
     let authority = rest.split('/').next().unwrap_or_default();
     let parse = |authority: &str| -> Result<Uri, String> {
         let uri = format!("{scheme}://{authority}/").parse();
-        uri.map_err(|_| fault("is no address"))
+        uri.map_err(|_| fault("is not a valid address"))
     };
     let uri = parse(authority)?;
     if uri.host().is_none_or(str::is_empty) {
-        return Err(fault("lacks the host"));
+        return Err(fault("has no host"));
     }
     match uri.port_u16() {
         Some(_) => Ok(uri),
@@ -473,7 +477,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_come_in_many_forms() {
+    fn parses_grpc_endpoint_forms() {
         for (endpoint, insecure, expected) in [
             ("tempo:4317", false, Some("https://tempo:4317/")),
             ("tempo:4317", true, Some("http://tempo:4317/")),
@@ -509,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_are_off_unless_asked_for_and_never_too_frequent() {
+    fn pings_are_off_by_default_and_have_a_minimum_interval() {
         let keepalive = |wait: u64, answer: u64| Keepalive {
             ping_wait: Duration::from_secs(wait),
             ping_response_timeout: Duration::from_secs(answer),

@@ -1,7 +1,7 @@
-//! Sends telemetry to a backend by OTLP over HTTP.
+//! Sends telemetry to a backend with OTLP over HTTP.
 //!
-//! A request that came in the codec that goes out leaves in the very frame in which it came, unless
-//! `compression_params` asks for a level of its own.
+//! If the incoming and outgoing compression match, a request is forwarded without recompression,
+//! unless `compression_params` sets a level.
 //!
 //! ```alloy
 //! otelcol.exporter.otlphttp "loki" {
@@ -41,42 +41,42 @@ use super::{
     },
 };
 
-/// Where and how to send.
+/// The arguments of `otelcol.exporter.otlphttp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The form of messages: `proto` or `json`.
+    /// Encoding of requests: `proto` or `json`.
     #[attr(default = "proto")]
     pub encoding: Encoding,
-    /// The URL for logs, if not `client.endpoint` and `/v1/logs`.
+    /// The URL for logs. Defaults to `client.endpoint` followed by `/v1/logs`.
     #[attr(default)]
     pub logs_endpoint: String,
-    /// The URL for metrics, if not `client.endpoint` and `/v1/metrics`.
+    /// The URL for metrics. Defaults to `client.endpoint` followed by `/v1/metrics`.
     #[attr(default)]
     pub metrics_endpoint: String,
-    /// The URL for traces, if not `client.endpoint` and `/v1/traces`.
+    /// The URL for traces. Defaults to `client.endpoint` followed by `/v1/traces`.
     #[attr(default)]
     pub traces_endpoint: String,
-    /// The backend.
+    /// The connection to the backend.
     #[block]
     pub client: Client,
-    /// What happens to requests that failed.
+    /// Retries of failed requests.
     #[block(default)]
     pub retry_on_failure: RetryOnFailure,
-    /// How requests wait.
+    /// The queue in the WAL.
     #[block(default)]
     pub sending_queue: SendingQueue,
-    /// Metrics of the exporter about itself.
+    /// The exporter's own metrics.
     #[block(default)]
     pub debug_metrics: DebugMetrics,
 }
 
-/// The form of a message.
+/// The encoding of requests.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// Protobuf.
     #[keyword("proto")]
     Proto,
-    /// JSON, made for each attempt from the protobuf that is kept.
+    /// JSON, converted from the queued protobuf for each attempt.
     #[keyword("json")]
     Json,
 }
@@ -84,100 +84,102 @@ pub enum Encoding {
 /// The connection to the backend. Redirects are never followed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Client {
-    /// The URL before `/v1/logs`, `/v1/metrics` and `/v1/traces`; may be empty when each signal has
-    /// a URL of its own. When it is no URL and at least one signal has one of its own, the other
-    /// signals wait in their queues until the configuration says where they go.
+    /// The base URL, to which `/v1/logs`, `/v1/metrics` or `/v1/traces` is appended. If at least
+    /// one signal has its own URL, this may be empty or invalid; the other signals then stay queued
+    /// until they get a URL.
     #[attr]
     pub endpoint: String,
-    /// A handler of an `otelcol.auth` component that says who we are.
+    /// The handler of an `otelcol.auth` component that authenticates requests.
     #[attr]
     pub auth: Option<Handler>,
-    /// How requests are compressed: `gzip`, `zlib`, `deflate`, `snappy`, `zstd` or `none`.
+    /// Compression of requests: `gzip`, `zlib`, `deflate`, `snappy`, `zstd` or `none`.
     #[attr(default = "gzip")]
     pub compression: Compression,
-    /// Whether each request has a connection of its own.
+    /// Whether each request uses a new connection.
     #[attr(default = false)]
     pub disable_keep_alives: bool,
-    /// Whether HTTP/2 is offered to servers that are reached by TLS.
+    /// Whether HTTP/2 is offered on TLS connections.
     #[attr(default = true)]
     pub force_attempt_http2: bool,
-    /// Headers that every request carries. `Host` may be set; it is sent by HTTP/1.1 then.
+    /// Headers to send with every request. Setting `Host` forces HTTP/1.1.
     #[attr(default)]
     pub headers: BTreeMap<String, OptionalSecret>,
-    /// How long the answer to an HTTP/2 ping may take before the connection is closed.
+    /// How long to wait for the response to an HTTP/2 ping before closing the connection.
     #[attr(default = "15s")]
     pub http2_ping_timeout: Duration,
-    /// Silence on an HTTP/2 connection after which it is pinged; `"0s"` is never.
+    /// Idle time after which an HTTP/2 connection is pinged; `"0s"` disables pings.
     #[attr(default = "0s")]
     pub http2_read_idle_timeout: Duration,
-    /// How long an idle connection is kept; `"0s"` is for ever.
+    /// How long an idle connection is kept; `"0s"` is unlimited.
     #[attr(default = "90s")]
     pub idle_conn_timeout: Duration,
-    /// Connections that may exist to each host, dialled, busy and idle ones; 0 is no bound.
+    /// Maximum number of connections to each host, including those being opened and idle ones; 0 is
+    /// unlimited.
     #[attr(default = 0)]
     pub max_conns_per_host: u64,
-    /// Idle connections kept to all hosts; 0 is no bound. Each host has an equal share.
+    /// Maximum number of idle connections, shared equally between the hosts; 0 is unlimited.
     #[attr(default = 100)]
     pub max_idle_conns: u64,
-    /// Idle connections kept to each host; 0 is no bound but `max_idle_conns` (in Alloy: 2, which
-    /// makes the ten consumers of a queue open connections all the time).
+    /// Maximum number of idle connections to each host; with 0, only `max_idle_conns` applies.
+    /// (Alloy's default of 2 makes ten concurrent requests reconnect constantly.)
     #[attr(default = 0)]
     pub max_idle_conns_per_host: u64,
-    /// The HTTP proxy for all requests. When it is not set, `HTTP_PROXY`, `HTTPS_PROXY` and
-    /// `NO_PROXY` of the environment are honoured.
+    /// The HTTP proxy for all requests. By default, the `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`
+    /// environment variables are honoured.
     #[attr(default)]
     pub proxy_url: String,
-    /// Bytes read from a connection at once. When it is 0 or not set, the protocol decides.
+    /// Size of the read buffer of a connection. If it is 0 or not set, the HTTP library chooses it.
     #[attr]
     pub read_buffer_size: Option<ByteSize>,
-    /// How long one attempt may take; `"0s"` is for ever.
+    /// Timeout of each attempt; `"0s"` disables it. The amount of data in flight adapts so that
+    /// requests finish within it.
     #[attr(default = "30s")]
     pub timeout: Duration,
-    /// Bytes gathered before they are written. When it is not set, a request is written at once,
-    /// without the copy that the 512 KiB of Alloy cost.
+    /// Size of the write buffer of a connection. By default, requests are written directly, which
+    /// avoids the copy into Alloy's 512 KiB buffer.
     #[attr]
     pub write_buffer_size: Option<ByteSize>,
-    /// The level of compression.
+    /// The compression level.
     #[block]
     pub compression_params: Option<CompressionParams>,
-    /// Cookies, for load balancers that use them to keep a client on one instance.
+    /// Cookies, for load balancers with sticky sessions.
     #[block]
     pub cookies: Option<Cookies>,
-    /// Encryption of `https` URLs.
+    /// TLS settings for `https` URLs.
     #[block(default)]
     pub tls: ClientTlsBlock,
 }
 
-/// The level of compression.
+/// The compression level.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct CompressionParams {
-    /// On the codec's own scale: 0 to 9, or 1 to 22 for `zstd`. A request is then compressed anew
-    /// for each attempt, even if it came compressed.
+    /// The level: 0 to 9, or 1 to 22 for `zstd`. Setting it recompresses the request for each
+    /// attempt.
     #[attr]
     pub level: i64,
 }
 
-/// What becomes of the cookies that the backend sets.
+/// Cookie settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Cookies {
-    /// Whether they are kept and sent back.
+    /// Whether cookies from the backend are stored and sent back.
     #[attr(default = false)]
     pub enabled: bool,
 }
 
-/// What others can refer to.
+/// The exports of `otelcol.exporter.otlphttp`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs, metrics and traces.
+    /// Accepts logs, metrics and traces.
     #[attr]
     pub input: ConsumerHandle,
 }
 
-/// A sender with an HTTP backend.
+/// The `otelcol.exporter.otlphttp` component.
 pub struct Component {
     ctx: ComponentContext,
     sender: Arc<Sender>,
-    /// Where a Collector may have left what it has not sent.
+    /// The directory in which a Collector may have left a persistent queue.
     left_in: Option<PathBuf>,
 }
 
@@ -192,7 +194,7 @@ impl graph::Component for Component {
         let settings = Settings {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
-            codec: backend.asks_for(),
+            codec: backend.input_codec(),
             context_keys: backend
                 .auth
                 .as_ref()
@@ -227,36 +229,36 @@ impl graph::Component for Component {
     }
 }
 
-/// How long the answer to a ping may take when nothing is set, as in Alloy.
+/// Alloy's default ping timeout.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One attempt at an HTTP backend.
+/// Sends requests to an OTLP/HTTP backend.
 pub struct Backend {
     client: client::Client,
     tls: Option<Arc<ClientTls>>,
-    /// For a signal without a place to go, why.
+    /// The URL of each signal, or why it has none.
     urls: [Result<Uri, String>; 3],
-    /// Of whom each URL says that we are.
+    /// The `Authorization` header from the credentials in each URL.
     users: [Option<HeaderValue>; 3],
-    form: Form,
+    form: BodyFormat,
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
     timeout: Duration,
 }
 
-/// How the body of a request is made.
+/// The encoding and compression of request bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Form {
+struct BodyFormat {
     encoding: Encoding,
     codec: Codec,
     level: Option<i32>,
 }
 
 impl Backend {
-    /// A backend that nothing has been sent to yet.
+    /// Creates the client without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// Returns a message that names the invalid argument.
     pub fn new(arguments: &Arguments) -> Result<Self, String> {
         let block = &arguments.client;
         let urls = urls(arguments)?;
@@ -268,8 +270,8 @@ impl Backend {
             tls: settings.dial.tls.clone(),
             client: client::Client::new(settings),
             urls,
-            users: SIGNALS.map(|signal| user::authorization(place(arguments, signal).1)),
-            form: Form {
+            users: SIGNALS.map(|signal| user::authorization(url_argument(arguments, signal).1)),
+            form: BodyFormat {
                 encoding: arguments.encoding,
                 codec: block.compression.for_http(),
                 level: block.compression_params.as_ref().map(level).transpose()?,
@@ -280,10 +282,9 @@ impl Backend {
         })
     }
 
-    /// The codec in which this backend wants its requests: what goes out, where nothing is left to
-    /// be done to it.
-    fn asks_for(&self) -> Codec {
-        if self.form.is_passed_on() {
+    /// The codec in which the sender should supply bodies: none, if they are converted here anyway.
+    fn input_codec(&self) -> Codec {
+        if self.form.is_passthrough() {
             self.form.codec
         } else {
             Codec::Identity
@@ -349,22 +350,22 @@ impl Destination for Backend {
     }
 }
 
-impl Form {
-    /// Whether the bytes in the log are those on the wire.
-    fn is_passed_on(self) -> bool {
+impl BodyFormat {
+    /// Whether queued bodies are sent unchanged.
+    fn is_passthrough(self) -> bool {
         self.encoding == Encoding::Proto && self.level.is_none()
     }
 
-    /// The frame in this form.
+    /// Converts a body to this format.
     async fn of(self, signal: Signal, frame: Frame) -> Result<Frame, Verdict> {
-        if self.is_passed_on() {
+        if self.is_passthrough() {
             return Ok(frame);
         }
         let bytes = frame.bytes.len();
         match offload(bytes, move || self.make(signal, &frame)).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(message)) => Err(Verdict::refused("unreadable", message)),
-            // The process ends, and the request is for its next run.
+            // The process is shutting down; the next run sends the request.
             Err(error) => Err(Verdict::Retry {
                 after: None,
                 message: error.to_string(),
@@ -378,7 +379,7 @@ impl Form {
         let message = match self.encoding {
             Encoding::Proto => plain,
             Encoding::Json => protos::json::from_protobuf(signal, &plain)
-                .map_err(|error| format!("cannot write the request as JSON: {error}"))?
+                .map_err(|error| format!("cannot encode the request as JSON: {error}"))?
                 .into(),
         };
         let bytes = match (self.codec, self.level) {
@@ -392,7 +393,7 @@ impl Form {
         })
     }
 
-    /// The headers that belong to the body, whatever the operator has set.
+    /// Sets the headers that describe the body, overriding configured ones.
     fn describe(self, codec: Codec, headers: &mut HeaderMap) {
         let content_type = match self.encoding {
             Encoding::Proto => "application/x-protobuf",
@@ -422,7 +423,7 @@ impl Client {
             "" => Proxy::from_environment(),
             url => Proxy::explicit(url).map_err(|error| format!("client: {error}"))?,
         };
-        // A proxy may be reached by TLS although no backend is.
+        // The proxy may use TLS even if no backend does.
         let needs_tls = is_encrypted || self.proxy_url.starts_with("https:");
         let duration = |time: Duration| Some(time).filter(|time| !time.is_zero());
         let buffer = |argument, size: Option<ByteSize>| buffer(argument, size.unwrap_or_default());
@@ -449,7 +450,7 @@ impl Client {
         })
     }
 
-    /// The bound on all idle connections, shared out among the hosts that there are.
+    /// Divides the limit of idle connections between the hosts.
     fn idle_per_host(&self, urls: &[&Uri]) -> usize {
         if self.disable_keep_alives {
             return 0;
@@ -466,7 +467,7 @@ impl Client {
     }
 }
 
-/// In the order of their indexes.
+/// The signals by index.
 const SIGNALS: [Signal; 3] = [Signal::Logs, Signal::Metrics, Signal::Traces];
 
 fn index(signal: Signal) -> usize {
@@ -477,10 +478,10 @@ fn index(signal: Signal) -> usize {
     }
 }
 
-/// Where each signal goes. As in Alloy, a `client.endpoint` that is no URL, "ignore" say, or nothing, is no
-/// mistake where a signal has a URL of its own; unlike there, what it would be needed for is kept.
+/// The URL of each signal. As in Alloy, an empty or invalid `client.endpoint` is allowed if a
+/// signal has its own URL. Unlike in Alloy, the data of the other signals stays queued.
 fn urls(arguments: &Arguments) -> Result<[Result<Uri, String>; 3], String> {
-    let has_own = |signal: &Signal| !own(arguments, *signal).is_empty();
+    let has_own = |signal: &Signal| !signal_url(arguments, *signal).is_empty();
     let may_lack = SIGNALS.iter().any(has_own);
     let urls = SIGNALS.map(|signal| url(arguments, signal));
     for (signal, url) in SIGNALS.iter().zip(&urls) {
@@ -493,8 +494,8 @@ fn urls(arguments: &Arguments) -> Result<[Result<Uri, String>; 3], String> {
     Ok(urls)
 }
 
-/// The URL that is a signal's alone, or nothing.
-fn own(arguments: &Arguments, signal: Signal) -> &str {
+/// The signal's own URL; empty if it has none.
+fn signal_url(arguments: &Arguments, signal: Signal) -> &str {
     match signal {
         Signal::Logs => &arguments.logs_endpoint,
         Signal::Metrics => &arguments.metrics_endpoint,
@@ -502,33 +503,32 @@ fn own(arguments: &Arguments, signal: Signal) -> &str {
     }
 }
 
-/// The argument that says where a signal goes, and what it says.
-fn place(arguments: &Arguments, signal: Signal) -> (String, &str) {
-    match own(arguments, signal) {
+/// The name and value of the argument that determines a signal's URL.
+fn url_argument(arguments: &Arguments, signal: Signal) -> (String, &str) {
+    match signal_url(arguments, signal) {
         "" => ("client.endpoint".to_owned(), &arguments.client.endpoint),
-        own => (format!("{signal}_endpoint"), own),
+        signal_url => (format!("{signal}_endpoint"), signal_url),
     }
 }
 
-/// Where a signal goes: to its own URL as it stands, or to a path below the common one. A user in it is
-/// left out, for the URL is shown.
+/// Builds a signal's URL, without credentials, because it appears in logs.
 fn url(arguments: &Arguments, signal: Signal) -> Result<Uri, String> {
-    let (argument, text) = place(arguments, signal);
+    let (argument, text) = url_argument(arguments, signal);
     let (mut text, _) = user::split(text);
     if text.is_empty() {
         return Err(format!("set client.endpoint or {signal}_endpoint"));
     }
-    if own(arguments, signal).is_empty() {
+    if signal_url(arguments, signal).is_empty() {
         let slash = if text.ends_with('/') { "" } else { "/" };
         text = format!("{text}{slash}v1/{signal}");
     }
     let fault = |why: &str| format!("{argument} {why}: write http://host:port or https://host");
-    let uri: Uri = text.parse().map_err(|_| fault("is not a URL"))?;
+    let uri: Uri = text.parse().map_err(|_| fault("is not a valid URL"))?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err(fault("has no scheme that is supported"));
+        return Err(fault("has an unsupported scheme"));
     }
     if uri.host().is_none_or(str::is_empty) {
-        return Err(fault("lacks the host"));
+        return Err(fault("has no host"));
     }
     Ok(uri)
 }

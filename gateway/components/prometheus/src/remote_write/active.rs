@@ -1,5 +1,4 @@
-//! How many series there are: an estimate by HyperLogLog, because a set of all of them would be what
-//! Corten does without.
+//! Estimates the number of active series with HyperLogLog, which needs no memory per series.
 
 use std::sync::{
     Mutex, PoisonError,
@@ -8,18 +7,18 @@ use std::sync::{
 
 use tokio::time::{Duration, Instant};
 
-/// Bits of a hash that choose a register: 16,384 of them, which is an error of 0.8 %.
+/// The hash bits that select one of 16,384 registers, for an error of 0.8%.
 const BITS: u32 = 14;
 const REGISTERS: usize = 1 << BITS;
 
-/// How long a series is active that gets no more samples: at least this long, and at most twice as long.
-/// Longer than any common scrape interval.
+/// A series stays active for one to two windows after its last sample. A window is longer than
+/// common scrape intervals.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// Counts series that got samples of late.
+/// Counts the series that had samples recently.
 #[derive(Debug)]
-pub(super) struct Active {
-    /// The window that is being filled, and the one before.
+pub(super) struct ActiveSeries {
+    /// The current window and the previous one.
     windows: [Sketch; 2],
     since: Mutex<Instant>,
 }
@@ -27,7 +26,7 @@ pub(super) struct Active {
 #[derive(Debug)]
 struct Sketch(Box<[AtomicU8]>);
 
-impl Active {
+impl ActiveSeries {
     pub(super) fn new() -> Self {
         let sketch = || Sketch((0..REGISTERS).map(|_| AtomicU8::new(0)).collect());
         Self {
@@ -36,12 +35,12 @@ impl Active {
         }
     }
 
-    /// A series has got a sample; by the hash of its labels.
+    /// Records a sample of the series with this label hash.
     pub(super) fn note(&self, hash: u64) {
         self.windows[0].note(hash);
     }
 
-    /// How many series got samples in this window and the one before.
+    /// The number of series with samples in the current or the previous window.
     pub(super) fn count(&self) -> u64 {
         let registers = self.windows[0].0.iter().zip(&self.windows[1].0);
         let highest = registers.map(|(now, before)| {
@@ -53,7 +52,7 @@ impl Active {
         count
     }
 
-    /// Begins a new window when the present one is over. What is noted meanwhile may go to either.
+    /// Starts a new window if the current one has ended. Concurrent samples may go to either.
     fn turn(&self) {
         let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
         if since.elapsed() < WINDOW {
@@ -69,14 +68,14 @@ impl Active {
 impl Sketch {
     fn note(&self, hash: u64) {
         let register = &self.0[(hash >> (u64::BITS - BITS)) as usize];
-        // The mark behind the other bits keeps an empty rest within them.
+        // The sentinel bit limits the rank when the remaining bits are all zero.
         let rank = ((hash << BITS) | (1 << (BITS - 1))).leading_zeros() + 1;
         register.fetch_max(rank as u8, Ordering::Relaxed);
     }
 }
 
-/// The estimate of Flajolet, Fusy, Gandouet and Meunier (2007), with linear counting where that is
-/// better.
+/// The estimator of Flajolet, Fusy, Gandouet and Meunier (2007), with linear counting for small
+/// counts.
 fn estimate(registers: impl Iterator<Item = u8>) -> u64 {
     let count = REGISTERS as f64;
     let (mut sum, mut empty) = (0.0, 0.0);
@@ -100,8 +99,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn series_are_counted_as_long_as_they_get_samples() {
-        let active = Active::new();
+    async fn counts_series_while_they_have_samples() {
+        let active = ActiveSeries::new();
         let note = |range: std::ops::Range<u64>| {
             for number in range {
                 active.note(xxh64(&number.to_le_bytes(), 0));
@@ -118,7 +117,7 @@ mod tests {
         tokio::time::advance(WINDOW).await;
         active.count();
         note(0..1000);
-        assert!(active.count() > 900_000, "the window before counts as well");
+        assert!(active.count() > 900_000, "the previous window is included");
         tokio::time::advance(WINDOW).await;
         active.count();
         note(0..1000);

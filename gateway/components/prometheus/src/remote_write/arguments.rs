@@ -1,4 +1,4 @@
-//! What stands in the block: Alloy's arguments.
+//! The arguments of `prometheus.remote_write`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,47 +24,46 @@ use super::{
     meters::Sizes,
 };
 
-/// Where series go.
+/// The arguments of `prometheus.remote_write`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Labels for all series that do not have them.
+    /// Labels to add to every series that does not already have them.
     #[attr(default)]
     pub(super) external_labels: BTreeMap<String, String>,
-    /// Where series go; each endpoint gets all of them.
+    /// An endpoint to send series to. Each endpoint gets all series.
     #[block(name = "endpoint")]
     pub(super) endpoints: Vec<Endpoint>,
-    /// What becomes of what waits.
+    /// Retention of queued samples.
     #[block]
     pub(super) wal: Option<Wal>,
 }
 
-/// An endpoint that takes series.
+/// An endpoint to send series to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Endpoint {
-    /// The whole URL. A user and a password in it are sent as basic authentication, unless other
-    /// credentials are set.
+    /// The full URL. Credentials in it are used for basic authentication, unless others are set.
     #[attr]
     pub(super) url: String,
     #[squash]
     pub(super) client: HttpClientArguments,
-    /// Headers of each request. They go to no other host, and those of remote write itself stay as they
-    /// are.
+    /// Headers to send with every request. They are not forwarded to another host on a redirect,
+    /// and cannot override the headers of the protocol.
     #[attr(default)]
     pub(super) headers: BTreeMap<String, OptionalSecret>,
-    /// The endpoint's name in metrics, and of its queue: what is owed follows the name. Without it,
-    /// what is owed follows the URL, and a new URL in its place.
+    /// The name of the endpoint in metrics, and of its queue. Queued samples follow the name.
+    /// Without one they follow the URL, or a new URL that replaces it.
     #[attr(default)]
     pub(super) name: String,
-    /// The message: `prometheus.WriteRequest`, or `io.prometheus.write.v2.Request` with the former for
-    /// endpoints that do not know it.
+    /// The protobuf message: `prometheus.WriteRequest`, or `io.prometheus.write.v2.Request`, which
+    /// falls back to the former if the endpoint does not support it.
     #[attr(default = Message::V1)]
     pub(super) protobuf_message: Message,
-    /// How long a request may take.
+    /// Timeout of each request.
     #[attr(default = "30s")]
     pub(super) remote_timeout: Duration,
-    /// Whether requests go to the addresses of the host in turn.
+    /// Whether requests rotate over the addresses of the host.
     #[attr(default = false, unused = "a connection is kept to one address")]
     pub(super) round_robin_dns: bool,
     /// Whether exemplars are sent.
@@ -73,98 +72,104 @@ pub struct Endpoint {
     /// Whether native histograms are sent.
     #[attr(default = false)]
     pub(super) send_native_histograms: bool,
-    /// What is said about families.
+    /// Settings for metric metadata.
     #[block(default)]
     pub(super) metadata_config: MetadataConfig,
-    /// How samples wait, and in how many requests they go.
+    /// Settings for batching, concurrency and retries.
     #[block(default)]
     pub(super) queue_config: QueueConfig,
-    /// Shows a token of Microsoft Entra, as Azure Monitor wants it.
+    /// Authenticates with a Microsoft Entra token, for Azure Monitor.
     #[block]
     pub(super) azuread: Option<AzureAd>,
-    /// Shows a token of Google Cloud.
+    /// Authenticates with a Google Cloud token.
     #[block]
     pub(super) google_iam: Option<GoogleIam>,
-    /// Signs requests for Amazon Web Services.
+    /// Signs requests with AWS Signature Version 4.
     #[block]
     pub(super) sigv4: Option<Sigv4>,
-    /// Rules for the labels of series, and for which series are sent.
+    /// Relabelling rules for the series sent to this endpoint. A rule that is added also applies to
+    /// samples that are already queued.
     #[block(name = "write_relabel_config")]
     pub(super) write_relabel_configs: Vec<RuleBlock>,
 }
 
-/// How samples wait, and in how many requests they go.
+/// Settings for batching, concurrency and retries.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueueConfig {
-    /// How long samples may wait for others to join them.
+    /// How long a request waits for more samples.
     #[attr(default = "5s")]
     pub(super) batch_send_deadline: Duration,
-    /// Samples in memory for each request that may be under way.
+    /// Number of samples buffered in memory per shard.
     #[attr(
         default = 10000,
-        unused = "what waits is on disk, and max_samples_per_send bounds a request"
+        unused = "samples are queued on disk, and max_samples_per_send limits a request"
     )]
     pub(super) capacity: u64,
-    /// The longest pause before a request is sent again.
+    /// Maximum backoff between retries.
     #[attr(default = "5s")]
     pub(super) max_backoff: Duration,
-    /// Samples that a request may have.
+    /// Maximum number of samples per request.
     #[attr(default = 2000)]
     pub(super) max_samples_per_send: u64,
-    /// Requests that may be under way at once. Two with samples of the same series never are.
+    /// Maximum number of requests in flight. Requests that share a series are never sent
+    /// concurrently.
     #[attr(default = 50)]
     pub(super) max_shards: u64,
-    /// The first pause before a request is sent again; each is twice as long as the one before.
+    /// Initial backoff between retries. It doubles with each failure.
     #[attr(default = "30ms")]
     pub(super) min_backoff: Duration,
-    /// Least requests that may be under way at once.
+    /// Minimum number of shards.
     #[attr(
         default = 1,
-        unused = "there are as many as there is work for, up to max_shards"
+        unused = "concurrency adapts to the load, up to max_shards"
     )]
     pub(super) min_shards: u64,
-    /// Whether what is answered with 429 is sent again. If not, it is given up and counted.
+    /// Whether requests are retried after a 429 response. If not, their samples are dropped and
+    /// counted.
     #[attr(default = true)]
     pub(super) retry_on_http_429: bool,
-    /// Age beyond which samples are given up and counted; zero is any age.
+    /// Samples older than this are dropped and counted; zero is unlimited.
     #[attr(default = "0s")]
     pub(super) sample_age_limit: Duration,
 }
 
-/// What is said about families: types, units and helps.
+/// Settings for metric metadata: type, unit and HELP.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct MetadataConfig {
-    /// Families that are described in one request, if it is of 1.0.
+    /// Maximum number of metadata entries per remote write 1.0 request.
     #[attr(default = 2000)]
     pub(super) max_samples_per_send: u64,
-    /// Whether families are described at all.
+    /// Whether metadata is sent.
     #[attr(default = true)]
     pub(super) send: bool,
-    /// How often a family is described in requests of 1.0; those of 2.0 always say what is known.
+    /// How often a metric's metadata is sent with remote write 1.0. Version 2.0 sends it with every
+    /// request.
     #[attr(default = "1m")]
     pub(super) send_interval: Duration,
 }
 
-/// What becomes of what waits. It stays in the log until the endpoint has it, also after a restart.
+/// Retention of queued samples. By default they stay in the WAL until the endpoint accepts them,
+/// also across restarts.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Wal {
-    /// Age beyond which what waits is given up and counted. Without it, any age (in Alloy: 8 hours).
+    /// Queued samples older than this are dropped and counted. Unlimited by default (8 hours in
+    /// Alloy).
     #[attr]
     pub(super) max_keepalive_time: Option<Duration>,
-    /// Time for which samples stay in Alloy's log after they were sent.
+    /// How long Alloy keeps samples in its WAL after sending them.
     #[attr(unused = "samples leave the WAL as soon as they are sent")]
     pub(super) min_keepalive_time: Option<Duration>,
-    /// How often Alloy's log is cleaned.
-    #[attr(unused = "the WAL gives space back at once")]
+    /// How often Alloy truncates its WAL.
+    #[attr(unused = "the WAL frees space continuously")]
     pub(super) truncate_frequency: Option<Duration>,
 }
 
 type Wrong = (&'static str, String);
 
-/// Headers that requests have anyway, and which would not be remote write with others.
+/// Headers that the protocol sets, and that cannot be overridden.
 const RESERVED: [HeaderName; 13] = [
     header::ACCEPT_ENCODING,
     header::CONNECTION,
@@ -186,7 +191,7 @@ impl Arguments {
         if let Some(name) = self.external_labels.keys().find(|name| name.is_empty()) {
             return Err((
                 "external_labels",
-                format!("has a label of the name {name:?}"),
+                format!("has the invalid label name {name:?}"),
             ));
         }
         let keys = self.keys();
@@ -194,13 +199,16 @@ impl Arguments {
         match twice {
             Some(at) => Err((
                 "endpoint",
-                format!("{:?} is there twice: give each a name of its own", keys[at]),
+                format!(
+                    "{:?} is duplicated; give each endpoint a unique name",
+                    keys[at]
+                ),
             )),
             None => Ok(()),
         }
     }
 
-    /// What each endpoint is known by, if it is not the only one.
+    /// The queue key of each endpoint.
     pub(super) fn keys(&self) -> Vec<String> {
         let endpoints = self.endpoints.iter().map(Endpoint::place);
         push_endpoint::keys(&endpoints.collect::<Vec<_>>())
@@ -208,7 +216,7 @@ impl Arguments {
 }
 
 impl Endpoint {
-    /// Where it writes, and what tells it from others that write there.
+    /// Its name or URL, and the settings that tell it from others with the same URL.
     fn place(&self) -> (String, String) {
         if !self.name.is_empty() {
             return (self.name.clone(), String::new());
@@ -226,12 +234,12 @@ impl Endpoint {
         format!("{} {account:?} {:?}", self.address(), self.headers)
     }
 
-    /// The URL without a user.
+    /// The URL without credentials.
     pub(super) fn address(&self) -> String {
         user::split(&self.url).0
     }
 
-    /// How requests are sent: also in whose name.
+    /// The HTTP client settings, including credentials from the URL.
     pub(super) fn client(&self) -> HttpClientArguments {
         let mut client = self.client.clone();
         if self.clouds().next().is_none() && !client.has_credentials() {
@@ -240,7 +248,7 @@ impl Endpoint {
         client
     }
 
-    /// The blocks by which a cloud knows who writes.
+    /// The names of the cloud authentication blocks that are set.
     fn clouds(&self) -> impl Iterator<Item = &'static str> {
         let blocks = [
             ("azuread", self.azuread.is_some()),
@@ -258,7 +266,7 @@ impl Endpoint {
         if let Some(block) = cloud
             && (clouds.next().is_some() || self.client.has_credentials())
         {
-            let why = "and other credentials are both set, keep one of them";
+            let why = "and other credentials are both set; keep one of them";
             return Err((block, why.to_owned()));
         }
         let has_header = self
@@ -266,11 +274,11 @@ impl Endpoint {
             .keys()
             .any(|name| name.eq_ignore_ascii_case("authorization"));
         if has_header && (cloud.is_some() || self.client.has_credentials()) {
-            let why = "has Authorization, and other credentials are set, keep one of them";
+            let why = "sets Authorization, and other credentials are also set; keep one of them";
             return Err(("headers", why.to_owned()));
         }
         match self.remote_timeout.is_zero() {
-            true => Err(("remote_timeout", "must be above zero".to_owned())),
+            true => Err(("remote_timeout", "must be greater than zero".to_owned())),
             false => Ok(()),
         }
     }
@@ -281,18 +289,23 @@ impl Endpoint {
             header.is_ok_and(|header| RESERVED.contains(&header))
         };
         let names = self.headers.keys().filter(is_reserved);
-        let why = "which has no effect: it belongs to remote write itself";
+        let why = "which has no effect: the remote write protocol sets it";
         let names = names.map(|name| ("headers", format!("has {name:?}, {why}")));
-        // A variable that is not set must not keep everything else from working.
+        // An unset environment variable must not stop the other components.
         let place = self.uri().err();
-        let place = place.map(|why| ("url", format!("{why}; without it what comes waits")));
+        let place = place.map(|why| {
+            (
+                "url",
+                format!("{why}; samples stay queued until it is fixed"),
+            )
+        });
         names.chain(place).collect()
     }
 
-    /// Where requests go.
+    /// Parses the URL.
     ///
     /// # Errors
-    /// What the argument lacks.
+    /// Returns why it is invalid.
     pub(super) fn uri(&self) -> Result<Uri, String> {
         url(&self.address())
     }
@@ -303,12 +316,12 @@ impl Endpoint {
         for (name, value) in &self.headers {
             let wrong = |why: &str| ("headers", format!("has {name:?}, {why}"));
             let header = HeaderName::from_bytes(name.as_bytes())
-                .map_err(|_| wrong("which is no name of a header"))?;
+                .map_err(|_| wrong("which is not a valid HTTP header name"))?;
             if RESERVED.contains(&header) {
                 continue;
             }
             let mut value = HeaderValue::from_str(value.expose())
-                .map_err(|_| wrong("whose value cannot stand in a header"))?;
+                .map_err(|_| wrong("whose value is not a valid HTTP header value"))?;
             value.set_sensitive(true);
             headers.insert(header, value);
         }
@@ -326,13 +339,19 @@ impl QueueConfig {
             ("min_backoff", !self.min_backoff.is_zero()),
         ];
         if let Some((argument, _)) = positive.iter().find(|(_, is_positive)| !is_positive) {
-            return Err((argument, "must be above zero".to_owned()));
+            return Err((argument, "must be greater than zero".to_owned()));
         }
         if self.min_shards > self.max_shards {
-            return Err(("min_shards", "must not be above max_shards".to_owned()));
+            return Err((
+                "min_shards",
+                "must not be greater than max_shards".to_owned(),
+            ));
         }
         if self.min_backoff > self.max_backoff {
-            return Err(("min_backoff", "must not be above max_backoff".to_owned()));
+            return Err((
+                "min_backoff",
+                "must not be greater than max_backoff".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -346,7 +365,7 @@ impl QueueConfig {
         }
     }
 
-    /// The queue, and how its records become requests.
+    /// The queue and batch settings.
     pub(super) fn queue(&self, age_max: Option<Duration>) -> QueueSettings {
         let wait = self.batch_send_deadline.as_millis();
         QueueSettings {
@@ -358,13 +377,13 @@ impl QueueConfig {
                 items_max: self.max_samples_per_send,
                 wait_milliseconds: u64::try_from(wait).unwrap_or(u64::MAX),
             }),
-            // Samples that the operator no longer wants make room, as in Prometheus.
+            // Expired samples are dropped, as in Prometheus.
             budget: Budget {
                 age: age_max,
                 on_full: OnFull::DropOldest,
                 ..Budget::default()
             },
-            // Series are sent in the order of their samples.
+            // Samples must arrive in order.
             catch_up: CatchUp::InOrder,
             ..QueueSettings::default()
         }
@@ -376,7 +395,7 @@ impl QueueConfig {
             initial: self.min_backoff,
             max: self.max_backoff,
             multiplier: 2.0,
-            // Prometheus has none; with it, nodes do not come back in step.
+            // Prometheus has no jitter. It keeps nodes from retrying in step.
             randomization: 0.1,
             max_elapsed: None,
         }
@@ -386,13 +405,16 @@ impl QueueConfig {
 impl MetadataConfig {
     fn check(&self) -> Result<(), Wrong> {
         match self.max_samples_per_send {
-            0 => Err(("max_samples_per_send", "must be above zero".to_owned())),
+            0 => Err((
+                "max_samples_per_send",
+                "must be greater than zero".to_owned(),
+            )),
             _ => Ok(()),
         }
     }
 }
 
-/// What Alloy's log does when nothing is set.
+/// Alloy's defaults.
 const MIN_KEEPALIVE: Duration = Duration::from_secs(5 * 60);
 const MAX_KEEPALIVE: Duration = Duration::from_secs(8 * 3600);
 
@@ -421,20 +443,20 @@ mod tests {
     }
 
     #[test]
-    fn any_name_and_header_is_taken() {
+    fn accepts_any_name_and_header() {
         let text =
             "name = \"prod/mimir#1\"\nheaders = {\"User-Agent\" = \"x\", \"X-Scope-OrgID\" = 12}";
         let headers = endpoint(text).unwrap().header_map().unwrap();
         assert_eq!(headers["x-scope-orgid"], "12");
         assert_eq!(headers[header::USER_AGENT], "x");
         let text = "url = \"http://mimir/push\"\nheaders = {\"Content-Type\" = \"x\"}";
-        let expected =
-            "headers has \"Content-Type\", which has no effect: it belongs to remote write itself";
+        let expected = "headers has \"Content-Type\", which has no effect: the remote write protocol sets \
+             it";
         assert_eq!(warnings::<Endpoint>(text), [expected]);
     }
 
     #[test]
-    fn one_cloud_says_who_writes() {
+    fn allows_only_one_kind_of_credentials() {
         let azuread = |inner: &str| format!("azuread {{\n{inner}\n}}");
         let machine = azuread("managed_identity {\nclient_id = \"a\"\n}");
         for good in [

@@ -1,4 +1,5 @@
-//! One attempt at an endpoint: the request in the message that it knows, and what its answer means.
+//! Sends one remote write request in the version that the endpoint supports, and classifies the
+//! response.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -28,68 +29,68 @@ use super::{
     arguments::Endpoint,
     backlog_rules::{BacklogRules, RELABELLED, relabel},
     identity::Identity,
-    meters::{CUSTOM_BUCKETS, Meters, raise},
+    metrics::{CUSTOM_BUCKETS, EndpointMetrics, raise},
     outgoing::earliest,
 };
 
-/// Bytes of an answer that are read: a sentence about what is wrong.
+/// How much of a response body is read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// How long an endpoint that did not know 2.0 gets 1.0, before it is tried again: it may be another
-/// version of itself by then.
+/// How long an endpoint without remote write 2.0 gets 1.0 before 2.0 is tried again, in case it was
+/// upgraded.
 const FALLBACK: Duration = Duration::from_secs(3600);
 
-/// Says which version a request is of.
 const VERSION: HeaderName = HeaderName::from_static("x-prometheus-remote-write-version");
 
-/// An endpoint.
+/// A remote write endpoint.
 pub(super) struct Backend {
     client: HttpClient,
     url: Uri,
-    /// Why there is no URL, if there is none.
+    /// Why the URL is invalid, if it is.
     lacks_url: Option<String>,
-    /// Headers that go to no other host.
+    /// Headers that are not forwarded on a redirect to another host.
     headers: HeaderMap,
-    /// Whether the configuration says whose data it is.
+    /// Whether the configuration sets the tenant header.
     names_tenant: bool,
     limit: Duration,
     version: Version,
-    /// Since when it gets 1.0 instead of 2.0.
+    /// When it fell back from 2.0 to 1.0.
     fallback: Mutex<Option<Instant>>,
     retries_429: bool,
     age_max: Option<Duration>,
     identity: Option<Identity>,
     rules: BacklogRules,
-    meters: Meters,
+    meters: EndpointMetrics,
 }
 
-/// A request, made.
-struct Made {
+/// An encoded request.
+struct EncodedRequest {
     version: Version,
     body: Bytes,
     written: Written,
-    /// The latest time in it, in milliseconds since 1970.
+    /// The newest timestamp, in Unix milliseconds.
     latest: Option<i64>,
-    /// Samples that were left out because of their age.
+    /// Samples dropped for their age.
     too_old: u64,
-    /// Native histograms that were left out because this version does not know their kind.
+    /// Native histograms with custom buckets, which 1.0 does not support.
     custom_buckets: u64,
     /// Samples dropped by rules that were added after they were queued.
     relabelled: u64,
 }
 
 impl Backend {
-    /// An endpoint that nothing has been sent to yet.
+    /// Creates the client without connecting.
     ///
     /// # Errors
-    /// A sentence that names the argument or the file at fault.
+    /// Returns a message that names the invalid argument or file.
     pub(super) fn new(
         endpoint: &Endpoint,
         rules: BacklogRules,
-        meters: Meters,
+        meters: EndpointMetrics,
     ) -> Result<Self, String> {
         let mut client = endpoint.client();
-        // Alloy's default for this component: HTTP/2 keeps all requests on one connection.
+        // Alloy's default for this component, because HTTP/2 would put all requests on one
+        // connection.
         client.enable_http2.get_or_insert(false);
         let said = |(argument, why)| format!("{argument} {why}");
         let headers = endpoint.header_map().map_err(said)?;
@@ -118,7 +119,7 @@ impl Backend {
     }
 
     async fn attempt(&self, request: Request) -> Verdict {
-        let mut version = self.present_version();
+        let mut version = self.current_version();
         loop {
             let made = match self.make(version, &request).await {
                 Ok(made) => made,
@@ -130,7 +131,8 @@ impl Backend {
                 (Judgement::UnknownMessage { message }, Version::V2) => {
                     tracing::warn!(
                         url = %self.url,
-                        "the endpoint does not take remote write 2.0, it gets 1.0: {message}"
+                        "the endpoint does not support remote write 2.0; falling back to 1.0: \
+                         {message}"
                     );
                     *self.fallback() = Some(Instant::now());
                     version = Version::V1;
@@ -145,8 +147,8 @@ impl Backend {
         self.fallback.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The version that the endpoint is believed to know.
-    fn present_version(&self) -> Version {
+    /// The version to try first.
+    fn current_version(&self) -> Version {
         let fell_back = self
             .fallback()
             .is_some_and(|since| since.elapsed() < FALLBACK);
@@ -156,8 +158,8 @@ impl Backend {
         }
     }
 
-    /// The body of a request.
-    async fn make(&self, version: Version, request: &Request) -> Result<Made, String> {
+    /// Encodes a request.
+    async fn make(&self, version: Version, request: &Request) -> Result<EncodedRequest, String> {
         let (frame, rules) = (request.frame.clone(), self.rules.missing(&request.metadata));
         let since = self.age_max.map(earliest);
         let bytes = usize::try_from(frame.plain_length).unwrap_or(usize::MAX);
@@ -166,8 +168,8 @@ impl Backend {
         made.map_err(|error| error.to_string())
     }
 
-    /// Sends a request and hears what becomes of it.
-    async fn exchange(&self, made: &Made, request: &Request) -> Judgement {
+    /// Sends a request and classifies the response.
+    async fn exchange(&self, made: &EncodedRequest, request: &Request) -> Judgement {
         if made.written == Written::default() {
             return Judgement::Known(Verdict::Delivered);
         }
@@ -185,7 +187,7 @@ impl Backend {
             Ok(Ok(answer)) => answer.judge(),
             Ok(Err(message)) => Judgement::Known(no_answer(&self.client, message).await),
             Err(_) => Judgement::Known(Verdict::no_answer(format!(
-                "{} did not answer within {:?}",
+                "{} did not respond within {:?}",
                 self.url, self.limit
             ))),
         };
@@ -193,7 +195,12 @@ impl Backend {
         judgement
     }
 
-    async fn post(&self, made: &Made, private: &HeaderMap, attempt: u32) -> Result<Answer, String> {
+    async fn post(
+        &self,
+        made: &EncodedRequest,
+        private: &HeaderMap,
+        attempt: u32,
+    ) -> Result<Answer, String> {
         let (content_type, version) = match made.version {
             Version::V1 => ("application/x-protobuf", "0.1.0"),
             Version::V2 => (
@@ -221,7 +228,7 @@ impl Backend {
         })
     }
 
-    /// The headers that go to no other host.
+    /// The headers that are not forwarded on a redirect to another host.
     async fn private_headers(&self, tenant: &Tenant, body: &[u8]) -> Result<HeaderMap, String> {
         let mut headers = self.headers.clone();
         if !self.names_tenant
@@ -236,7 +243,7 @@ impl Backend {
         Ok(headers)
     }
 
-    fn count(&self, made: &Made, judgement: &Judgement) {
+    fn count(&self, made: &EncodedRequest, judgement: &Judgement) {
         match judgement {
             Judgement::Known(Verdict::Delivered | Verdict::Partial { .. }) => {
                 self.meters.sent.add(made.written);
@@ -250,8 +257,8 @@ impl Backend {
         }
     }
 
-    /// The verdict on a request of which something was left out.
-    fn with_dropped(&self, verdict: Verdict, made: &Made) -> Verdict {
+    /// Adds the samples that were dropped during encoding to a verdict.
+    fn with_dropped(&self, verdict: Verdict, made: &EncodedRequest) -> Verdict {
         let left_out = made.too_old + made.custom_buckets + made.relabelled;
         let reason = match (left_out, made.too_old) {
             (0, _) => return verdict,
@@ -300,13 +307,13 @@ impl Destination for Backend {
     }
 }
 
-/// Makes the body of a request from what the log holds: the same bytes, if nothing has to be changed.
+/// Encodes a queued body. It is reused unchanged if possible.
 fn make(
     version: Version,
     frame: &Frame,
     since: Option<i64>,
     rules: Option<&Rules>,
-) -> Result<Made, CodecError> {
+) -> Result<EncodedRequest, CodecError> {
     let mut plain = frame.codec.decompress(&frame.bytes, frame.plain_length)?;
     let mut is_as_kept = frame.codec == Codec::Snappy && version == Version::V1;
     let mut relabelled = 0;
@@ -340,7 +347,7 @@ fn make(
             ..Parts::ALL
         };
         (plain, written) = only(&plain, parts);
-        // Of those with custom buckets some may have been too old.
+        // Some histograms with custom buckets may already be counted as too old.
         custom_buckets = before - written.items() - too_old;
         is_as_kept = false;
     }
@@ -349,7 +356,7 @@ fn make(
         Version::V1 => Codec::Snappy.compress(&plain),
         Version::V2 => Codec::Snappy.compress(&Translator::new().translate(&plain)),
     };
-    Ok(Made {
+    Ok(EncodedRequest {
         version,
         body,
         written,
@@ -360,7 +367,7 @@ fn make(
     })
 }
 
-/// The request with these parts alone.
+/// Copies only these parts of a request.
 fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
     let mut writer = SeriesWriter::new();
     for series in series(plain) {
@@ -373,7 +380,7 @@ fn only(plain: &[u8], parts: Parts) -> (Bytes, Written) {
     (body.into(), written)
 }
 
-/// The body of an answer as far as it is read. What breaks off later says enough.
+/// Reads a response body up to the limit. A truncated body is still useful.
 async fn read(mut body: Body) -> Bytes {
     let mut bytes = BytesMut::new();
     while bytes.len() < ANSWER_BYTES_MAX

@@ -1,4 +1,4 @@
-//! In whose name series are written, where a cloud's own tokens or signatures say it.
+//! Authenticates remote write requests with the tokens or signatures of cloud providers.
 
 use std::time::SystemTime;
 
@@ -9,101 +9,103 @@ use tokio::sync::Mutex;
 
 use super::arguments::Endpoint;
 
-/// Who pays for a request to Google Cloud.
+/// The Google Cloud project that is billed for a request.
 const QUOTA_PROJECT: HeaderName = HeaderName::from_static("x-goog-user-project");
 
-/// What a token of Google Cloud is good for.
+/// The OAuth scope of Google Cloud tokens.
 const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/monitoring.write";
 
-/// Shows a token of Microsoft Entra, as Azure Monitor wants it. One of the blocks says as whom.
+/// Authenticates with a Microsoft Entra token, for Azure Monitor. Exactly one of the blocks must be
+/// set.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct AzureAd {
-    /// The cloud.
+    /// The Azure cloud.
     #[attr(default = Cloud::Public)]
     cloud: Cloud,
-    /// What the token is to be good for, if not for Azure Monitor of that cloud.
+    /// The scope of the token. Defaults to that of Azure Monitor in the cloud.
     #[attr(default)]
     scope: String,
-    /// As the machine.
+    /// Authenticates with the host's managed identity.
     #[block]
     managed_identity: Option<ManagedIdentity>,
-    /// As an application that has a secret.
+    /// Authenticates as an application with a client secret.
     #[block]
     oauth: Option<OAuth>,
-    /// As whom the environment says: by `AZURE_CLIENT_ID`, `AZURE_TENANT_ID` and `AZURE_CLIENT_SECRET` or
-    /// `AZURE_FEDERATED_TOKEN_FILE`; else as the machine.
+    /// Authenticates with the environment variables `AZURE_CLIENT_ID`, `AZURE_TENANT_ID`, and
+    /// `AZURE_CLIENT_SECRET` or `AZURE_FEDERATED_TOKEN_FILE`, and otherwise with the managed
+    /// identity.
     #[block]
     sdk: Option<Sdk>,
-    /// As a pod whose cluster Microsoft Entra knows.
+    /// Authenticates with the pod's workload identity.
     #[block]
     workload_identity: Option<WorkloadIdentity>,
 }
 
-/// A cloud of Azure.
+/// An Azure cloud.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cloud {
-    /// The one for everybody.
+    /// The public cloud.
     #[keyword("AzurePublic")]
     Public,
-    /// The one for authorities of the United States.
+    /// Azure Government.
     #[keyword("AzureGovernment")]
     Government,
-    /// The one in China.
+    /// Azure China.
     #[keyword("AzureChina")]
     China,
 }
 
-/// As the machine.
+/// Authenticates with the host's managed identity.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct ManagedIdentity {
-    /// Which of the identities that the machine has; its own if there is none here.
+    /// The client ID of a user-assigned identity. Defaults to the system-assigned identity.
     #[attr(default)]
     client_id: String,
 }
 
-/// As an application that has a secret.
+/// Authenticates as an application with a client secret.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct OAuth {
-    /// The application.
+    /// The application's client ID.
     #[attr]
     client_id: String,
-    /// Its secret.
+    /// The application's client secret.
     #[attr]
     client_secret: Secret,
-    /// The tenant that it belongs to.
+    /// The application's Entra tenant.
     #[attr]
     tenant_id: String,
 }
 
-/// As whom the environment says.
+/// Authenticates with credentials from environment variables.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Sdk {
-    /// The tenant, if `AZURE_TENANT_ID` does not say it.
+    /// The Entra tenant, if `AZURE_TENANT_ID` is not set.
     #[attr(default)]
     tenant_id: String,
 }
 
-/// As a pod whose cluster Microsoft Entra knows.
+/// Authenticates with the pod's workload identity.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct WorkloadIdentity {
-    /// The application or the identity that the pod stands for.
+    /// The client ID of the application or managed identity.
     #[attr]
     client_id: String,
-    /// The tenant that it belongs to.
+    /// Its Entra tenant.
     #[attr]
     tenant_id: String,
-    /// Path of the file with the pod's token, if it is not the one that `AZURE_FEDERATED_TOKEN_FILE` names.
+    /// Path of the pod's token file. Defaults to `AZURE_FEDERATED_TOKEN_FILE`.
     #[attr(default)]
     token_file_path: String,
 }
 
-/// Shows a token of Google Cloud.
+/// Authenticates with a Google Cloud token.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct GoogleIam {
-    /// Path of a file with the key of a service account. Without it, the credentials are those that
-    /// `GOOGLE_APPLICATION_CREDENTIALS` names, those that `gcloud auth application-default login` has left,
-    /// or those of the machine.
+    /// Path of a service account key file. By default, the credentials come from
+    /// `GOOGLE_APPLICATION_CREDENTIALS`, from `gcloud auth application-default login`, or from the
+    /// host's metadata server.
     #[attr(file, default)]
     credentials_file: String,
 }
@@ -150,7 +152,7 @@ impl AzureAd {
     }
 
     fn bank(&self) -> Result<azure::Bank, String> {
-        // Azure Monitor is called by a name that ends in a slash.
+        // Azure Monitor's resource name ends in a slash.
         let (authority, monitor) = match self.cloud {
             Cloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
             Cloud::Government => (
@@ -170,29 +172,29 @@ impl AzureAd {
     }
 }
 
-/// Who says in whose name requests are sent.
+/// The cloud credentials of an endpoint.
 pub(super) enum Identity {
     Aws(Signer),
-    Azure(azure::Bank, Kept),
-    Google(google::Bank, Kept),
+    Azure(azure::Bank, CachedHeaders),
+    Google(google::Bank, CachedHeaders),
 }
 
-/// The headers that were made last, when they are to be renewed, and until when they are good. Who asks for new
-/// ones lets the others wait.
-type Kept = Mutex<Option<(HeaderMap, SystemTime, SystemTime)>>;
+/// The cached headers, when to refresh them, and when they expire. Other requests wait during a
+/// refresh.
+type CachedHeaders = Mutex<Option<(HeaderMap, SystemTime, SystemTime)>>;
 
 impl Identity {
-    /// The one that an endpoint has, if it has one.
+    /// The endpoint's cloud credentials, if it has any.
     ///
     /// # Errors
-    /// If something that it needs is missing.
+    /// Fails if they are incomplete.
     pub(super) fn of(endpoint: &Endpoint) -> Result<Option<Self>, String> {
         if let Some(sigv4) = &endpoint.sigv4 {
             return Signer::new(sigv4).map(Self::Aws).map(Some);
         }
         if let Some(azuread) = &endpoint.azuread {
             let bank = azuread.bank().map_err(|why| format!("azuread: {why}"))?;
-            return Ok(Some(Self::Azure(bank, Kept::default())));
+            return Ok(Some(Self::Azure(bank, CachedHeaders::default())));
         }
         let Some(GoogleIam { credentials_file }) = &endpoint.google_iam else {
             return Ok(None);
@@ -204,13 +206,13 @@ impl Identity {
             name => std::env::var(name).ok(),
         });
         let bank = bank.map_err(|why| format!("google_iam: {why}"))?;
-        Ok(Some(Self::Google(bank, Kept::default())))
+        Ok(Some(Self::Google(bank, CachedHeaders::default())))
     }
 
-    /// The headers for a request that is sent now.
+    /// The authentication headers for a request that is sent now.
     ///
     /// # Errors
-    /// If no credentials are given out.
+    /// Fails if no credentials can be obtained.
     pub(super) async fn headers(&self, url: &Uri, body: &[u8]) -> Result<HeaderMap, String> {
         let now = SystemTime::now();
         let kept = match self {
@@ -234,7 +236,7 @@ impl Identity {
         }
     }
 
-    /// Headers with a new token, and until when it is good.
+    /// Fetches a new token, and returns its headers and expiry time.
     async fn ask(&self) -> Result<(HeaderMap, SystemTime), String> {
         match self {
             Self::Aws(_) => Ok((HeaderMap::new(), SystemTime::now())),
@@ -260,7 +262,7 @@ impl Identity {
 
 fn bearer(token: &str) -> Result<HeaderMap, String> {
     let value = HeaderValue::from_str(&format!("Bearer {token}"));
-    let mut value = value.map_err(|_| "the token cannot stand in a header".to_owned())?;
+    let mut value = value.map_err(|_| "the token is not a valid HTTP header value".to_owned())?;
     value.set_sensitive(true);
     Ok(HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
 }
@@ -277,10 +279,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_token_is_shown_until_half_of_its_time_is_over() {
+    async fn token_is_cached_for_half_its_lifetime() {
         let asked = Arc::new(AtomicUsize::new(0));
         let answer = move || {
-            // The first one is over at once.
+            // The first token expires at once.
             let (number, left) = match asked.fetch_add(1, Ordering::Relaxed) {
                 0 => (1, 0),
                 before => (before + 1, 3600),
@@ -292,7 +294,7 @@ mod tests {
         let server = axum::serve(listener, Router::new().fallback(answer));
         tokio::spawn(async move { server.await });
         let bank = google::Bank::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
-        let identity = Identity::Google(bank.unwrap(), Kept::default());
+        let identity = Identity::Google(bank.unwrap(), CachedHeaders::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {
             let headers = identity.headers(&url, b"").await.unwrap();

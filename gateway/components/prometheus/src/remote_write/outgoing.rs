@@ -1,8 +1,7 @@
-//! What an endpoint gets of the series that come in: other labels, fewer series, no more samples in one
-//! piece than it takes at once.
+//! Prepares series for an endpoint: adds external labels, relabels, and splits them into requests.
 //!
-//! This is done before the log: it holds what is sent, compressed as it is sent, so that each attempt
-//! sends the same bytes, and what nobody wants takes no room. Endpoints that want the same share it.
+//! This happens before the WAL, which stores the compressed requests. So every attempt sends the
+//! same bytes, and dropped series use no space. Endpoints with the same options share the records.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,23 +22,23 @@ use tokio::time::Instant;
 
 use super::arguments::{Arguments, Endpoint, MetadataConfig};
 
-/// Families of which the time is kept when they were described last: beyond that all are described anew,
-/// so that names that are made up cost no memory.
+/// The most metric families whose last metadata time is tracked. Above it the times are cleared, to
+/// bound memory.
 const FAMILIES_MAX: usize = 100_000;
 
-/// What an endpoint gets.
+/// Prepares series for endpoints with the same options.
 #[derive(Debug)]
-pub(super) struct Outgoing {
-    wishes: Wishes,
-    scratch: Mutex<Memory>,
-    /// When families were described last, by their names.
+pub(super) struct SeriesEncoder {
+    options: EncodingOptions,
+    scratch: Mutex<Buffers>,
+    /// When the metadata of each family was last sent.
     described: Mutex<HashMap<Box<str>, Instant>>,
 }
 
-/// What an endpoint wants; endpoints with the same wishes share what is made.
+/// The options that determine an endpoint's requests.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Wishes {
-    /// Labels for series that do not have them, sorted by name.
+pub(super) struct EncodingOptions {
+    /// The external labels, sorted by name.
     external: Vec<(String, String)>,
     rules: Rules,
     exemplars: bool,
@@ -50,39 +49,38 @@ pub(super) struct Wishes {
     version: Version,
 }
 
-/// Memory that is kept from request to request.
+/// Buffers that are reused between requests.
 #[derive(Debug, Default)]
-struct Memory {
+struct Buffers {
     set: LabelSet,
     rules: Scratch,
     labels: Vec<u8>,
 }
 
-/// What became of a request.
+/// The result of preparing a request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Made {
-    /// What is to be sent, in order.
+pub(super) struct PreparedRequests {
+    /// The requests to send, in order.
     pub(super) pieces: Vec<Prometheus>,
-    /// What is not.
-    pub(super) left_out: LeftOut,
+    pub(super) left_out: DroppedSamples,
 }
 
-/// Samples and histograms that an endpoint does not get, by why.
+/// The samples and histograms that are not sent, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LeftOut {
-    /// Rules dropped their series.
+pub(super) struct DroppedSamples {
+    /// Relabelling dropped their series.
     pub(super) by_rules: u64,
     /// They were too old.
     pub(super) too_old: u64,
-    /// They were native histograms, which are not sent unless the arguments say so.
+    /// They are native histograms, and `send_native_histograms` is off.
     pub(super) histograms: u64,
 }
 
-impl Wishes {
-    /// What this endpoint wants.
+impl EncodingOptions {
+    /// The options of an endpoint.
     ///
     /// # Errors
-    /// If a rule cannot be compiled.
+    /// Fails if a relabelling rule is invalid.
     pub(super) fn new(arguments: &Arguments, endpoint: &Endpoint) -> Result<Self, String> {
         let labels = arguments.external_labels.iter();
         let age = endpoint.queue_config.sample_age_limit;
@@ -102,58 +100,58 @@ impl Wishes {
     }
 }
 
-impl Outgoing {
-    pub(super) fn new(wishes: Wishes) -> Self {
+impl SeriesEncoder {
+    pub(super) fn new(options: EncodingOptions) -> Self {
         Self {
-            wishes,
+            options,
             scratch: Mutex::default(),
             described: Mutex::default(),
         }
     }
 
-    pub(super) fn is_for(&self, wishes: &Wishes) -> bool {
-        self.wishes == *wishes
+    pub(super) fn is_for(&self, options: &EncodingOptions) -> bool {
+        self.options == *options
     }
 
-    /// What is sent of these series.
-    pub(super) fn make(&self, came: &Prometheus) -> Made {
-        let described = self.describe(came);
-        if described.is_none() && self.passes(came) {
-            let pieces = vec![pack(came.clone())];
-            return Made {
+    /// Prepares a request.
+    pub(super) fn make(&self, received: &Prometheus) -> PreparedRequests {
+        let described = self.describe(received);
+        if described.is_none() && self.passes(received) {
+            let pieces = vec![pack(received.clone())];
+            return PreparedRequests {
                 pieces,
-                ..Made::default()
+                ..PreparedRequests::default()
             };
         }
-        self.rewrite(came, described.unwrap_or_default())
+        self.rewrite(received, described.unwrap_or_default())
     }
 
-    /// Whether the series are sent as they are.
-    fn passes(&self, came: &Prometheus) -> bool {
-        let (wishes, written) = (&self.wishes, came.written());
-        wishes.external.is_empty()
-            && wishes.rules.is_empty()
-            && (wishes.exemplars || written.exemplars == 0)
-            && (wishes.histograms || written.histograms == 0)
-            && (wishes.version == Version::V2 || written.starts == 0)
-            && wishes.age_max.is_none()
-            && written.items() <= wishes.items_max
+    /// Whether the series can be sent unchanged.
+    fn passes(&self, received: &Prometheus) -> bool {
+        let (options, written) = (&self.options, received.written());
+        options.external.is_empty()
+            && options.rules.is_empty()
+            && (options.exemplars || written.exemplars == 0)
+            && (options.histograms || written.histograms == 0)
+            && (options.version == Version::V2 || written.starts == 0)
+            && options.age_max.is_none()
+            && written.items() <= options.items_max
     }
 
-    fn rewrite(&self, came: &Prometheus, described: Vec<Metadata<'_>>) -> Made {
-        let wishes = &self.wishes;
+    fn rewrite(&self, received: &Prometheus, described: Vec<Metadata<'_>>) -> PreparedRequests {
+        let options = &self.options;
         let parts = Parts {
-            exemplars: wishes.exemplars,
-            histograms: wishes.histograms,
-            // What the endpoint knows shows when it is asked.
+            exemplars: options.exemplars,
+            histograms: options.histograms,
+            // The version that the endpoint supports is known only when sending.
             custom_buckets: true,
-            starts: wishes.version == Version::V2,
-            earliest: wishes.age_max.map_or(i64::MIN, earliest),
+            starts: options.version == Version::V2,
+            earliest: options.age_max.map_or(i64::MIN, earliest),
         };
-        let mut made = Made::default();
-        let mut pieces = Pieces::new(wishes, described);
+        let mut made = PreparedRequests::default();
+        let mut pieces = Pieces::new(options, described);
         let mut memory = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-        for series in series(came.body()) {
+        for series in series(received.body()) {
             if !self.relabel(series, &mut memory) {
                 made.left_out.by_rules += series.items();
                 continue;
@@ -177,40 +175,40 @@ impl Outgoing {
         made
     }
 
-    /// Writes the labels that a series is sent with; false if it is not sent.
-    fn relabel(&self, series: SeriesView<'_>, memory: &mut Memory) -> bool {
-        let Memory { set, rules, labels } = memory;
+    /// Encodes the relabelled labels of a series, and returns false if it is dropped.
+    fn relabel(&self, series: SeriesView<'_>, memory: &mut Buffers) -> bool {
+        let Buffers { set, rules, labels } = memory;
         labels.clear();
-        let wishes = &self.wishes;
-        if wishes.rules.is_empty() {
-            series.labels().encode_with(&wishes.external, labels);
+        let options = &self.options;
+        if options.rules.is_empty() {
+            series.labels().encode_with(&options.external, labels);
             return true;
         }
         set.clear();
         for (name, value) in series.labels().iter() {
             set.push(name, value);
         }
-        for (name, value) in &wishes.external {
+        for (name, value) in &options.external {
             if set.get(name).is_empty() {
                 set.set(name, value);
             }
         }
-        // Rules do not make a name twice.
-        wishes.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty()
+        // Relabelling cannot produce duplicate names.
+        options.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty()
     }
 
-    /// The families to describe; none if all that is said of them is sent as it is, or there is
-    /// nothing.
-    fn describe<'a>(&self, came: &'a Prometheus) -> Option<Vec<Metadata<'a>>> {
-        let config = &self.wishes.metadata;
-        if came.written().metadata == 0 {
+    /// The metadata to send. Returns `None` if the request's metadata is sent unchanged, or it has
+    /// none.
+    fn describe<'a>(&self, received: &'a Prometheus) -> Option<Vec<Metadata<'a>>> {
+        let config = &self.options.metadata;
+        if received.written().metadata == 0 {
             return None;
         }
         if !config.send {
             return Some(Vec::new());
         }
-        if self.wishes.version == Version::V2 {
-            return (!self.passes(came)).then(|| metadata(came.body()).collect());
+        if self.options.version == Version::V2 {
+            return (!self.passes(received)).then(|| metadata(received.body()).collect());
         }
         let now = Instant::now();
         let mut described = self
@@ -229,37 +227,37 @@ impl Outgoing {
             true
         };
         Some(
-            metadata(came.body())
+            metadata(received.body())
                 .filter(|one| is_due(one.family))
                 .collect(),
         )
     }
 }
 
-/// Pieces of at most so many samples. One series with more samples than that stays whole.
+/// Splits series into requests of at most `items_max` samples. A larger series stays whole.
 struct Pieces<'w, 'a> {
-    wishes: &'w Wishes,
+    options: &'w EncodingOptions,
     writer: SeriesWriter,
     done: Vec<Prometheus>,
-    /// Requests of 2.0 say with each series what it is.
+    /// The metadata by family, which remote write 2.0 sends with each series.
     families: HashMap<&'a str, Metadata<'a>>,
-    /// Families that the present piece has.
+    /// The families whose metadata the current request has.
     said: HashSet<&'a str>,
 }
 
 impl<'w, 'a> Pieces<'w, 'a> {
-    fn new(wishes: &'w Wishes, described: Vec<Metadata<'a>>) -> Self {
+    fn new(options: &'w EncodingOptions, described: Vec<Metadata<'a>>) -> Self {
         let mut pieces = Self {
-            wishes,
+            options,
             writer: SeriesWriter::new(),
             done: Vec::new(),
             families: HashMap::new(),
             said: HashSet::new(),
         };
-        match wishes.version {
+        match options.version {
             Version::V1 => {
                 for one in &described {
-                    if pieces.writer.written().metadata >= wishes.metadata.max_samples_per_send {
+                    if pieces.writer.written().metadata >= options.metadata.max_samples_per_send {
                         pieces.close();
                     }
                     pieces.writer.metadata(one);
@@ -275,7 +273,7 @@ impl<'w, 'a> Pieces<'w, 'a> {
 
     fn make_room(&mut self, items: u64) {
         let present = self.writer.written().items();
-        if present > 0 && present + items > self.wishes.items_max {
+        if present > 0 && present + items > self.options.items_max {
             self.close();
         }
     }
@@ -308,7 +306,7 @@ impl<'w, 'a> Pieces<'w, 'a> {
     }
 }
 
-/// The series with their compressed form.
+/// Adds the Snappy-compressed form to a request.
 fn pack(series: Prometheus) -> Prometheus {
     match series.frame().codec {
         Codec::Snappy => series,
@@ -319,7 +317,7 @@ fn pack(series: Prometheus) -> Prometheus {
     }
 }
 
-/// The earliest time of samples of at most that age, in milliseconds since 1970.
+/// The oldest timestamp within this age, in Unix milliseconds.
 pub(super) fn earliest(age: Duration) -> i64 {
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
     clock::milliseconds().saturating_sub(age).max(0)

@@ -10,7 +10,7 @@ use crate::delivery::{classify::refusals::look_up, payload_format::PayloadFormat
 
 /// The conditions that an error message states about the rejected items.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Rules<'w> {
+pub(crate) struct RejectionRules<'w> {
     rules: Vec<Rule<'w>>,
 }
 
@@ -38,7 +38,7 @@ enum Rule<'w> {
     Sample(u64, &'w str),
 }
 
-impl<'w> Rules<'w> {
+impl<'w> RejectionRules<'w> {
     /// Parses an error message.
     pub(crate) fn read(form: PayloadFormat, words: &'w str) -> Self {
         let mut rules = Vec::new();
@@ -82,8 +82,8 @@ impl<'w> Rules<'w> {
         let any = |fits: &dyn Fn(&Rule<'w>) -> bool| self.rules.iter().any(fits);
         let mut items = Vec::new();
         let mut item = 0;
-        let mut judge = |is_meant: bool| {
-            if is_meant {
+        let mut judge = |is_match: bool| {
+            if is_match {
                 items.push(item);
             }
             item += 1;
@@ -94,8 +94,8 @@ impl<'w> Rules<'w> {
                 let scopes = resources.flat_map(|resource| resource.scopes());
                 for span in scopes.flat_map(|scope| scope.entries()).map(Span::new) {
                     judge(any(&|rule| match rule {
-                        Rule::TraceId => is_wrong(span.trace_id(), 16),
-                        Rule::SpanId => is_wrong(span.span_id(), 8),
+                        Rule::TraceId => is_invalid_id(span.trace_id(), 16),
+                        Rule::SpanId => is_invalid_id(span.span_id(), 8),
                         _ => false,
                     }));
                 }
@@ -124,7 +124,7 @@ impl<'w> Rules<'w> {
                     // them.
                     let mut shown: Option<[String; 2]> = None;
                     let mut is_this = |text: &str| {
-                        let shown = shown.get_or_insert_with(|| show(series.labels()));
+                        let shown = shown.get_or_insert_with(|| format_series(series.labels()));
                         shown.iter().any(|shown| {
                             let rest = text.strip_prefix(shown.as_str());
                             rest.is_some_and(|rest| !rest.starts_with(is_in_name))
@@ -134,13 +134,13 @@ impl<'w> Rules<'w> {
                     let times: Vec<i64> = times.collect();
                     let histograms = series.items() - times.len() as u64;
                     for time in times {
-                        let is_meant = self.rules.iter().any(|rule| match rule {
+                        let is_match = self.rules.iter().any(|rule| match rule {
                             Rule::Sample(at, text) => {
                                 u64::try_from(time) == Ok(*at) && is_this(text)
                             }
                             _ => false,
                         });
-                        judge(is_meant);
+                        judge(is_match);
                     }
                     (0..histograms).for_each(|_| judge(false));
                 }
@@ -156,7 +156,7 @@ impl<'w> Rules<'w> {
 const LIKE: &str = " errors like: ";
 
 /// Splits an error message by cause, and returns the reason and the text of each.
-pub(crate) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
+pub(crate) fn split_by_reason(signal: Signal, words: &str) -> Vec<(Option<&'static str>, String)> {
     let Some((_, mut rest)) = words.split_once(LIKE) else {
         return vec![(look_up(signal, words).reason, words.to_owned())];
     };
@@ -181,7 +181,7 @@ pub(crate) fn complaints(signal: Signal, words: &str) -> Vec<(Option<&'static st
 }
 
 /// Whether an ID has the wrong length or is zero.
-fn is_wrong(id: &[u8], bytes: usize) -> bool {
+fn is_invalid_id(id: &[u8], bytes: usize) -> bool {
     id.len() != bytes || id.iter().all(|byte| *byte == 0)
 }
 
@@ -238,8 +238,8 @@ fn read_loki<'w>(words: &'w str, rules: &mut Vec<Rule<'w>>) {
 
 /// The text before and after each occurrence of `text`.
 fn found<'w>(words: &'w str, text: &'static str) -> impl Iterator<Item = (&'w str, &'w str)> {
-    let places = words.match_indices(text);
-    places.map(move |(place, _)| (&words[..place], &words[place + text.len()..]))
+    let indexes = words.match_indices(text);
+    indexes.map(move |(index, _)| (&words[..index], &words[index + text.len()..]))
 }
 
 /// Parses the RFC 3339 timestamp at the start of a string.
@@ -263,7 +263,7 @@ fn is_in_name(letter: char) -> bool {
 }
 
 /// Formats a series as Go does: `{__name__="up", job="a"}`, and `up{job="a"}` since 2024.
-fn show(labels: prometheus::Labels<'_>) -> [String; 2] {
+fn format_series(labels: prometheus::Labels<'_>) -> [String; 2] {
     let (mut all, mut others) = (Vec::new(), Vec::new());
     for (name, value) in labels.iter() {
         let pair = format!("{name}={value:?}");
@@ -328,7 +328,7 @@ mod tests {
             ),
             ("entry too far behind, oldest is\nnow", &[]),
         ] {
-            let rules = Rules::read(PayloadFormat::Loki, words);
+            let rules = RejectionRules::read(PayloadFormat::Loki, words);
             assert_eq!(rules.of(PayloadFormat::Loki, &body), expected, "{words}");
         }
     }
@@ -345,9 +345,9 @@ mod tests {
             (Some("label_value_too_long"), long.to_owned()),
             (Some("too_far_in_future"), new.to_owned()),
         ];
-        assert_eq!(complaints(Signal::Logs, said), expected);
+        assert_eq!(split_by_reason(Signal::Logs, said), expected);
         let other: Vec<(Option<&'static str>, String)> = vec![(None, "no".to_owned())];
-        assert_eq!(complaints(Signal::Logs, "no"), other);
+        assert_eq!(split_by_reason(Signal::Logs, "no"), other);
     }
 
     #[test]
@@ -373,7 +373,7 @@ mod tests {
                  tsdbHeadMaxTimestamp=1970-01-02T00:00:00Z, series=",
             ] {
                 let words = format!("{words}{series}");
-                let rules = Rules::read(PayloadFormat::Prometheus, &words);
+                let rules = RejectionRules::read(PayloadFormat::Prometheus, &words);
                 assert_eq!(rules.of(PayloadFormat::Prometheus, &body), [3], "{words}");
             }
         }
@@ -418,7 +418,7 @@ mod tests {
             ("no", &[]),
         ] {
             assert_eq!(
-                Rules::read(form, words).of(form, &body),
+                RejectionRules::read(form, words).of(form, &body),
                 expected,
                 "{words}"
             );

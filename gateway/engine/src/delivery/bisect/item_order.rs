@@ -27,7 +27,7 @@ pub(crate) struct Run {
     pub(crate) identity: u64,
     pub(crate) items: u64,
     /// The boundary before the run.
-    pub(crate) joint: SplitBoundary,
+    pub(crate) boundary: SplitBoundary,
 }
 
 /// A permutation of a request's items. An index is a position in the permutation; an item number is
@@ -47,7 +47,7 @@ pub(crate) struct ItemOrder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Placed {
     identity: u64,
-    joint: SplitBoundary,
+    boundary: SplitBoundary,
     record: u32,
     /// The first run with the same identity.
     first: u32,
@@ -64,7 +64,7 @@ impl ItemOrder {
                 let first = *firsts.entry(run.identity).or_insert(number);
                 runs.push(Placed {
                     identity: run.identity,
-                    joint: run.joint,
+                    boundary: run.boundary,
                     record: record as u32,
                     first,
                 });
@@ -81,9 +81,13 @@ impl ItemOrder {
 
     /// Sorts a range, moving the items for which `apart(item, identity)` holds to its end. Returns
     /// the index of the first of those.
-    pub(crate) fn arrange(&mut self, places: &Range<u64>, apart: impl Fn(u64, u64) -> bool) -> u64 {
+    pub(crate) fn arrange(
+        &mut self,
+        indexes: &Range<u64>,
+        apart: impl Fn(u64, u64) -> bool,
+    ) -> u64 {
         let is_apart = |item: u32| apart(u64::from(item), self.run(item).identity);
-        let mut keyed: Vec<(bool, u32, u32)> = self.items[range(places)]
+        let mut keyed: Vec<(bool, u32, u32)> = self.items[range(indexes)]
             .iter()
             .map(|item| {
                 let series = if self.by_series {
@@ -96,26 +100,26 @@ impl ItemOrder {
             .collect();
         keyed.sort_unstable();
         let begins = keyed.partition_point(|(is_apart, ..)| !is_apart) as u64;
-        for (place, (.., item)) in self.items[range(places)].iter_mut().zip(keyed) {
-            *place = item;
+        for (index, (.., item)) in self.items[range(indexes)].iter_mut().zip(keyed) {
+            *index = item;
         }
-        places.start + begins
+        indexes.start + begins
     }
 
     /// The index at which to split a range: the greatest boundary, and among equals the one nearest
     /// to the middle. Returns `None` if there is no boundary of at least `least`.
-    pub(crate) fn middle(&self, places: &Range<u64>, least: SplitBoundary) -> Option<u64> {
-        let middle = places.start + (places.end - places.start) / 2;
-        (places.start + 1..places.end)
-            .map(|place| (self.joint(place), Reverse(place.abs_diff(middle)), place))
-            .max_by_key(|(joint, distance, _)| (*joint, *distance))
-            .filter(|(joint, ..)| *joint >= least)
-            .map(|(.., place)| place)
+    pub(crate) fn middle(&self, indexes: &Range<u64>, least: SplitBoundary) -> Option<u64> {
+        let middle = indexes.start + (indexes.end - indexes.start) / 2;
+        (indexes.start + 1..indexes.end)
+            .map(|index| (self.boundary(index), Reverse(index.abs_diff(middle)), index))
+            .max_by_key(|(boundary, distance, _)| (*boundary, *distance))
+            .filter(|(boundary, ..)| *boundary >= least)
+            .map(|(.., index)| index)
     }
 
     /// The item numbers in a range, ascending.
-    pub(crate) fn items(&self, places: &Range<u64>) -> Vec<u64> {
-        let mut items: Vec<u64> = self.items[range(places)]
+    pub(crate) fn items(&self, indexes: &Range<u64>) -> Vec<u64> {
+        let mut items: Vec<u64> = self.items[range(indexes)]
             .iter()
             .map(|item| u64::from(*item))
             .collect();
@@ -124,12 +128,13 @@ impl ItemOrder {
     }
 
     /// The number of the last item of each series in a range, ascending.
-    pub(crate) fn newest(&self, places: &Range<u64>) -> Vec<u64> {
-        let is_last =
-            |place: &u64| *place + 1 == places.end || self.joint(*place + 1) > SplitBoundary::Item;
-        let newest = places.clone().filter(is_last);
+    pub(crate) fn newest(&self, indexes: &Range<u64>) -> Vec<u64> {
+        let is_last = |index: &u64| {
+            *index + 1 == indexes.end || self.boundary(*index + 1) > SplitBoundary::Item
+        };
+        let newest = indexes.clone().filter(is_last);
         let mut items: Vec<u64> = newest
-            .map(|place| u64::from(self.items[place as usize]))
+            .map(|index| u64::from(self.items[index as usize]))
             .collect();
         items.sort_unstable();
         items
@@ -138,7 +143,7 @@ impl ItemOrder {
     /// The indexes in this range whose sample is not the newest of its series.
     pub(crate) fn older(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
         let followed = range.start..range.end.saturating_sub(1);
-        followed.filter(|index| self.joint(index + 1) == SplitBoundary::Item)
+        followed.filter(|index| self.boundary(index + 1) == SplitBoundary::Item)
     }
 
     /// The identity of the resource, series or stream of the item with this number.
@@ -147,8 +152,8 @@ impl ItemOrder {
     }
 
     /// The identity of each item in a range.
-    pub(crate) fn origins(&self, places: &Range<u64>) -> impl Iterator<Item = u64> {
-        let items = self.items[range(places)].iter();
+    pub(crate) fn origins(&self, indexes: &Range<u64>) -> impl Iterator<Item = u64> {
+        let items = self.items[range(indexes)].iter();
         items.map(|item| self.run(*item).identity)
     }
 
@@ -159,7 +164,7 @@ impl ItemOrder {
         } else {
             (other, one)
         };
-        let first_of = |place: u64| self.run(self.items[place as usize]).first;
+        let first_of = |index: u64| self.run(self.items[index as usize]).first;
         first_of(first.end - 1) == first_of(second.start)
     }
 
@@ -168,8 +173,8 @@ impl ItemOrder {
         self.by_series
     }
 
-    fn joint(&self, place: u64) -> SplitBoundary {
-        let [before, item] = [place - 1, place].map(|place| self.items[place as usize]);
+    fn boundary(&self, index: u64) -> SplitBoundary {
+        let [before, item] = [index - 1, index].map(|index| self.items[index as usize]);
         let (one, other) = (self.run(before), self.run(item));
         if self.by_series {
             let record = |run: &Placed| self.runs[run.first as usize].record;
@@ -183,7 +188,7 @@ impl ItemOrder {
         match () {
             () if one.record != other.record => SplitBoundary::Record,
             () if one_run == other_run => SplitBoundary::Item,
-            () if one_run + 1 == other_run => other.joint,
+            () if one_run + 1 == other_run => other.boundary,
             () => SplitBoundary::Origin,
         }
     }
@@ -193,19 +198,19 @@ impl ItemOrder {
     }
 }
 
-fn range(places: &Range<u64>) -> Range<usize> {
-    places.start as usize..places.end as usize
+fn range(indexes: &Range<u64>) -> Range<usize> {
+    indexes.start as usize..indexes.end as usize
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn run(identity: u64, items: u64, joint: SplitBoundary) -> Run {
+    fn run(identity: u64, items: u64, boundary: SplitBoundary) -> Run {
         Run {
             identity,
             items,
-            joint,
+            boundary,
         }
     }
 
@@ -225,15 +230,15 @@ mod tests {
         ] {
             let mut identity = 0;
             let records = records.iter().map(|runs| {
-                let runs = runs.iter().map(|(items, joint)| {
+                let runs = runs.iter().map(|(items, boundary)| {
                     identity += 1;
-                    run(identity, *items, *joint)
+                    run(identity, *items, *boundary)
                 });
                 runs.collect()
             });
-            let layout = ItemOrder::new(records.collect::<Vec<_>>(), false);
-            let places = 0..layout.items.len() as u64;
-            assert_eq!(layout.middle(&places, SplitBoundary::Item), expected);
+            let item_order = ItemOrder::new(records.collect::<Vec<_>>(), false);
+            let indexes = 0..item_order.items.len() as u64;
+            assert_eq!(item_order.middle(&indexes, SplitBoundary::Item), expected);
         }
     }
 
@@ -245,18 +250,18 @@ mod tests {
                 .map(|series| run(series, 1, SplitBoundary::Origin))
                 .collect()
         };
-        let mut layout = ItemOrder::new([scrape(), scrape()], true);
+        let mut item_order = ItemOrder::new([scrape(), scrape()], true);
         let all = 0..6;
-        let begins = layout.arrange(&all, |_, identity| identity == 2);
+        let begins = item_order.arrange(&all, |_, identity| identity == 2);
         assert_eq!(begins, 4);
-        assert_eq!(layout.items, [0, 3, 2, 5, 1, 4]);
-        assert_eq!(layout.items(&(1..3)), [2, 3]);
-        assert_eq!(layout.newest(&all), [3, 4, 5]);
-        assert_eq!(layout.middle(&(0..4), SplitBoundary::Origin), Some(2));
-        assert_eq!(layout.middle(&(0..2), SplitBoundary::Origin), None);
-        assert_eq!(layout.middle(&(0..2), SplitBoundary::Item), Some(1));
-        assert!(layout.share_series(&(0..1), &(1..4)));
-        assert!(!layout.share_series(&(0..2), &(2..4)));
-        assert_eq!(layout.origins(&(4..6)).collect::<Vec<_>>(), [2, 2]);
+        assert_eq!(item_order.items, [0, 3, 2, 5, 1, 4]);
+        assert_eq!(item_order.items(&(1..3)), [2, 3]);
+        assert_eq!(item_order.newest(&all), [3, 4, 5]);
+        assert_eq!(item_order.middle(&(0..4), SplitBoundary::Origin), Some(2));
+        assert_eq!(item_order.middle(&(0..2), SplitBoundary::Origin), None);
+        assert_eq!(item_order.middle(&(0..2), SplitBoundary::Item), Some(1));
+        assert!(item_order.share_series(&(0..1), &(1..4)));
+        assert!(!item_order.share_series(&(0..2), &(2..4)));
+        assert_eq!(item_order.origins(&(4..6)).collect::<Vec<_>>(), [2, 2]);
     }
 }

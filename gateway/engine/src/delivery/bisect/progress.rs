@@ -425,7 +425,7 @@ mod tests {
         let run = Run {
             identity: 1,
             items,
-            joint: SplitBoundary::Origin,
+            boundary: SplitBoundary::Origin,
         };
         let rejection = Arc::new(Refused::default());
         let mut progress = Progress::new(items, SendState::Unsent);

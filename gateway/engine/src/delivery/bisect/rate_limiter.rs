@@ -11,14 +11,14 @@ use tokio::{
 };
 
 /// The minimum interval between requests, which allows 200 per second. Most of them are small.
-const BETWEEN: Duration = Duration::from_millis(5);
+const INTERVAL: Duration = Duration::from_millis(5);
 
 /// The most requests in flight, over all tenants.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct BisectionRateLimiter {
-    places: Semaphore,
+    permits: Semaphore,
     /// When the next request may start.
     next: Mutex<Instant>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct BisectionRateLimiter {
 impl Default for BisectionRateLimiter {
     fn default() -> Self {
         Self {
-            places: Semaphore::new(AT_ONCE),
+            permits: Semaphore::new(CONCURRENCY),
             next: Mutex::new(Instant::now()),
         }
     }
@@ -36,11 +36,11 @@ impl BisectionRateLimiter {
     /// Waits until a request may start. Hold the result until the request has ended.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         // The semaphore is never closed.
-        let permit = self.places.acquire().await.ok();
+        let permit = self.permits.acquire().await.ok();
         let turn = {
             let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
             let turn = Instant::now().max(*next);
-            *next = turn + BETWEEN;
+            *next = turn + INTERVAL;
             turn
         };
         tokio::time::sleep_until(turn).await;

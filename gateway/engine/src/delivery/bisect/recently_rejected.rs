@@ -40,7 +40,7 @@ impl RecentlyRejected {
     }
 
     /// Whether this origin's items were accepted recently.
-    pub(crate) fn has_cleared(&self, identity: u64) -> bool {
+    pub(crate) fn was_accepted(&self, identity: u64) -> bool {
         let found = self.good.get(&identity);
         found.is_some_and(|since| since.elapsed() < MEMORY)
     }
@@ -80,19 +80,21 @@ impl RecentlyRejected {
     /// suspect if most of its items were rejected.
     pub(crate) fn learn<'r>(
         &mut self,
-        layout: &ItemOrder,
+        item_order: &ItemOrder,
         items: u64,
         refused: impl IntoIterator<Item = (&'r Range<u64>, bool)>,
         open: impl IntoIterator<Item = &'r Range<u64>>,
     ) {
         let mut counts: HashMap<u64, (u64, u64)> = HashMap::new();
-        let open = open.into_iter().flat_map(|places| layout.origins(places));
+        let open = open
+            .into_iter()
+            .flat_map(|indexes| item_order.origins(indexes));
         let open: HashSet<u64> = open.collect();
-        for identity in layout.origins(&(0..items)) {
+        for identity in item_order.origins(&(0..items)) {
             counts.entry(identity).or_default().0 += 1;
         }
-        for (places, is_late) in refused {
-            for identity in layout.origins(places) {
+        for (indexes, is_late) in refused {
+            for identity in item_order.origins(indexes) {
                 counts.entry(identity).or_default().1 += 1;
                 match is_late {
                     true if !self.known.contains_key(&identity) => drop(self.late.insert(identity)),
@@ -151,29 +153,29 @@ mod tests {
         let run = |identity, items| Run {
             identity,
             items,
-            joint: SplitBoundary::Origin,
+            boundary: SplitBoundary::Origin,
         };
-        let layout = ItemOrder::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
+        let item_order = ItemOrder::new([vec![run(1, 10), run(2, 1), run(3, 1)]], false);
         let mut suspects = RecentlyRejected::default();
         // One of ten items of origin 1 is rejected, and the only item of origin 2.
         suspects.learn(
-            &layout,
+            &item_order,
             12,
             [(&(0..1), false), (&(10..11), true)],
             [&(11..12)],
         );
         assert!(!suspects.is_refused(2), "its next item may be valid");
-        assert_eq!([1, 2, 3].map(|one| suspects.has_cleared(one)), [false; 3]);
+        assert_eq!([1, 2, 3].map(|one| suspects.was_accepted(one)), [false; 3]);
         assert_eq!([1, 2, 3].map(|one| suspects.has(one)), [false, true, false]);
         let changes = suspects.changes();
-        suspects.learn(&layout, 12, [(&(10..11), false)], []);
+        suspects.learn(&item_order, 12, [(&(10..11), false)], []);
         assert!(suspects.is_refused(2));
-        let cleared = [1, 2, 3].map(|one| suspects.has_cleared(one));
+        let cleared = [1, 2, 3].map(|one| suspects.was_accepted(one));
         assert_eq!(cleared, [true, false, true]);
         assert_eq!(suspects.changes(), changes);
         tokio::time::sleep(MEMORY).await;
         assert!(!suspects.has(2), "the entry has expired");
-        suspects.learn(&layout, 12, [], []);
+        suspects.learn(&item_order, 12, [], []);
         assert!(suspects.is_empty() && suspects.changes() > changes);
     }
 }

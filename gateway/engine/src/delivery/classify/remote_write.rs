@@ -11,7 +11,7 @@ use http::{HeaderMap, StatusCode};
 use protos::{Signal, prometheus::Version};
 
 use super::{
-    CANCELED, SAID_BYTES_MAX, is_above_burst, is_limit, is_page, is_size, is_stranger,
+    CANCELED, ERROR_BYTES_MAX, is_above_burst, is_limit, is_page, is_proxy_error, is_size,
     refusals::{Fault, Known, Rest, is_about_exemplars, look_up},
     retry_after,
 };
@@ -61,7 +61,7 @@ impl Answer {
         if self.status.is_success() {
             return self.success();
         }
-        let said = String::from_utf8_lossy(&self.body[..self.body.len().min(SAID_BYTES_MAX)]);
+        let said = String::from_utf8_lossy(&self.body[..self.body.len().min(ERROR_BYTES_MAX)]);
         let message = match words(&said).as_str() {
             "" => format!("HTTP status {}", self.status),
             words => format!("HTTP status {}: {words}", self.status),
@@ -135,7 +135,7 @@ impl Answer {
             300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
                 Verdict::Pause { message }
             }
-            _ if is_stranger(&self.headers, &self.body) => Verdict::Pause { message },
+            _ if is_proxy_error(&self.headers, &self.body) => Verdict::Pause { message },
             400 | 409 if is_about_exemplars(said) => {
                 tracing::debug!(
                     "the endpoint rejected an exemplar and stored the samples: {message}"

@@ -25,7 +25,7 @@ const FLOOR: usize = 1;
 const START: usize = 10;
 
 /// The factor applied to the limit after a retryable failure.
-const SETBACK_FACTOR: f64 = 0.5;
+const FAILURE_FACTOR: f64 = 0.5;
 
 /// The factor applied to the limit after a slow round.
 const SLOW_FACTOR: f64 = 0.9;
@@ -65,7 +65,7 @@ pub(crate) struct AdaptiveConcurrency {
 struct State {
     limit: f64,
     ramp: Option<Ramp>,
-    usual: Option<BaselineLatency>,
+    baseline: Option<BaselineLatency>,
     round: Round,
     shown: i64,
 }
@@ -117,7 +117,7 @@ impl AdaptiveConcurrency {
         let state = State {
             limit: ceiling.min(START) as f64,
             ramp: None,
-            usual: None,
+            baseline: None,
             round: Round::new(Duration::ZERO),
             shown: 0,
         };
@@ -126,7 +126,7 @@ impl AdaptiveConcurrency {
             state: Mutex::new(state),
             gauge,
         };
-        limit.show(&mut limit.lock());
+        limit.update_gauge(&mut limit.lock());
         limit
     }
 
@@ -152,12 +152,12 @@ impl AdaptiveConcurrency {
             return;
         }
         let average = state.round.seconds / f64::from(state.round.answers);
-        let usual = state
-            .usual
+        let baseline = state
+            .baseline
             .get_or_insert_with(|| BaselineLatency::new(average));
-        let slow = usual.is_slow(average);
-        usual.learn(average);
-        let length = Duration::from_secs_f64(usual.mean);
+        let slow = baseline.is_slow(average);
+        baseline.learn(average);
+        let length = Duration::from_secs_f64(baseline.mean);
         if slow {
             state.limit *= SLOW_FACTOR;
         } else if state.round.full && state.ramp.is_none() {
@@ -165,7 +165,7 @@ impl AdaptiveConcurrency {
         }
         state.limit = state.limit.clamp(FLOOR as f64, self.ceiling as f64);
         state.round = Round::new(length);
-        self.show(&mut state);
+        self.update_gauge(&mut state);
     }
 
     /// Records a success, with the length of the outage that it ends, if any.
@@ -185,25 +185,25 @@ impl AdaptiveConcurrency {
         if ramp.window as f64 >= state.limit {
             state.ramp = None;
         }
-        self.show(&mut state);
+        self.update_gauge(&mut state);
     }
 
     /// Records a failure. Only the first of an outage indicates overload (`is_load`) and lowers the
     /// limit.
-    pub(crate) fn set_back(&self, is_load: bool) {
+    pub(crate) fn failed(&self, is_load: bool) {
         let mut state = self.lock();
         if is_load {
-            state.limit = (state.limit * SETBACK_FACTOR).max(FLOOR as f64);
+            state.limit = (state.limit * FAILURE_FACTOR).max(FLOOR as f64);
         }
         state.ramp = Some(Ramp {
             window: FLOOR,
             step: Duration::ZERO,
             due: Instant::now(),
         });
-        self.show(&mut state);
+        self.update_gauge(&mut state);
     }
 
-    fn show(&self, state: &mut State) {
+    fn update_gauge(&self, state: &mut State) {
         let window = i64::try_from(state.window()).unwrap_or(i64::MAX);
         self.gauge.inc_by(window - state.shown);
         state.shown = window;
@@ -319,8 +319,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ramps_up_slowly_after_a_long_outage() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
-        limit.set_back(true);
-        limit.set_back(false);
+        limit.failed(true);
+        limit.failed(false);
         assert_eq!(limit.window(), 1);
         let began = Instant::now();
         limit.succeeded(Some(Duration::from_secs(3600)));
@@ -341,7 +341,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ramps_up_at_once_after_a_brief_failure() {
         let limit = AdaptiveConcurrency::new(8, Gauge::default());
-        limit.set_back(true);
+        limit.failed(true);
         for _ in 0..3 {
             limit.succeeded(Some(Duration::from_millis(10)));
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -10,7 +10,7 @@ use crate::{
     batch::{Codec, CodecError, Frame, Merging, offload},
     delivery::{
         bisect::{
-            error_parser::Rules,
+            error_parser::RejectionRules,
             item_order::{ItemOrder, Run, SplitBoundary},
             progress::Progress,
             sub_request::SubRequest,
@@ -52,7 +52,7 @@ impl MergedRequest {
     }
 
     /// The series or streams whose order must be kept.
-    pub(crate) fn contents(&self) -> OrderKeys {
+    pub(crate) fn keys(&self) -> OrderKeys {
         let frames = self.records.iter().map(|record| record.frame.clone());
         OrderKeys::new(self.form, frames.collect())
     }
@@ -197,7 +197,7 @@ impl MergedRequest {
     }
 
     /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
-    pub(crate) fn layout(&self) -> ItemOrder {
+    pub(crate) fn item_order(&self) -> ItemOrder {
         let runs = |record: &Stored| {
             let runs = record.plain().map(|plain| self.form.runs(&plain));
             let is_whole = |runs: &Vec<Run>| {
@@ -208,7 +208,7 @@ impl MergedRequest {
                 vec![Run {
                     identity: 0,
                     items: record.items,
-                    joint: SplitBoundary::Record,
+                    boundary: SplitBoundary::Record,
                 }]
             })
         };
@@ -217,7 +217,7 @@ impl MergedRequest {
 
     /// The items that an error message identifies.
     pub(crate) fn named(&self, words: &str) -> HashSet<u64> {
-        let rules = Rules::read(self.form, words);
+        let rules = RejectionRules::read(self.form, words);
         let mut named = HashSet::new();
         if rules.is_empty() {
             return named;
@@ -254,7 +254,7 @@ impl MergedRequest {
         if let Some(order) = &progress.order {
             return order.clone();
         }
-        let mut order = self.layout();
+        let mut order = self.item_order();
         for sub in progress.pending().chain(current) {
             order.arrange(&sub.range, |_, _| false);
         }
@@ -290,7 +290,7 @@ impl MergedRequest {
         let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
         let (last, others) = self.records.split_last()?;
         let others = others.iter().map(|record| record.frame.bytes.clone());
-        let may = self.form.is_joined_as_it_is() && self.records.iter().all(is_plain);
+        let may = self.form.is_concatenable() && self.records.iter().all(is_plain);
         may.then(|| (others.collect(), last.frame.clone()))
     }
 
@@ -298,7 +298,7 @@ impl MergedRequest {
     fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<Frame> {
         let is_ready = |record: &Stored| record.frame.codec == codec;
         if *items != (0..self.items)
-            || !self.form.is_joined_as_it_is()
+            || !self.form.is_concatenable()
             || !self.records.iter().all(is_ready)
         {
             return None;
@@ -312,14 +312,16 @@ impl MergedRequest {
     }
 
     /// Where to split a range of items so that no part exceeds `bytes_max`, as far as possible.
-    pub(crate) fn joints(
+    pub(crate) fn split_points(
         &self,
         items: &Range<u64>,
         body: &Bytes,
         bytes_max: NonZeroU64,
     ) -> Vec<u64> {
-        let joints = self.form.joints(body, bytes_max).into_iter();
-        joints.map(|joint| items.start + joint).collect()
+        let split_points = self.form.split_points(body, bytes_max).into_iter();
+        split_points
+            .map(|boundary| items.start + boundary)
+            .collect()
     }
 
     /// The records, each with the range of its item numbers.
@@ -345,8 +347,8 @@ impl MergedRequest {
 
 /// The part of an ascending list of items that lies within a range.
 pub(crate) fn within<'i>(items: &'i [u64], range: &Range<u64>) -> &'i [u64] {
-    let place = |bound| items.partition_point(|item| *item < bound);
-    &items[place(range.start)..place(range.end)]
+    let index = |bound| items.partition_point(|item| *item < bound);
+    &items[index(range.start)..index(range.end)]
 }
 
 /// Propagates a task's panic. A cancelled task means that the runtime is shutting down, so this

@@ -28,25 +28,24 @@ struct Inner {
 
 impl InFlightOrder {
     /// Whether no request in flight shares a key with these.
-    pub(crate) fn is_free(&self, contents: &OrderKeys) -> bool {
-        !self.busy.iter().any(|(_, busy)| busy.meets(contents))
+    pub(crate) fn is_free(&self, keys: &OrderKeys) -> bool {
+        !self.busy.iter().any(|(_, busy)| busy.intersects(keys))
     }
 
     /// Whether no request in flight that starts before this position shares a key with these.
-    pub(crate) fn is_first(&self, position: wal::Position, contents: &OrderKeys) -> bool {
+    pub(crate) fn is_first(&self, position: wal::Position, keys: &OrderKeys) -> bool {
         let mut before = self.busy.iter().filter(|(other, _)| *other < position);
-        !before.any(|(_, busy)| busy.meets(contents))
+        !before.any(|(_, busy)| busy.intersects(keys))
     }
 
     /// Adds the keys of the request that starts at this position.
-    pub(crate) fn enter(&mut self, position: wal::Position, contents: &OrderKeys) {
-        self.busy.push((position, contents.clone()));
+    pub(crate) fn enter(&mut self, position: wal::Position, keys: &OrderKeys) {
+        self.busy.push((position, keys.clone()));
     }
 
     /// Removes keys that were added.
-    pub(crate) fn leave(&mut self, contents: &OrderKeys) {
-        self.busy
-            .retain(|(_, busy)| !Arc::ptr_eq(&busy.0, &contents.0));
+    pub(crate) fn leave(&mut self, keys: &OrderKeys) {
+        self.busy.retain(|(_, busy)| !Arc::ptr_eq(&busy.0, &keys.0));
     }
 }
 
@@ -85,7 +84,7 @@ impl OrderKeys {
     }
 
     /// Whether the two share a key.
-    fn meets(&self, other: &Self) -> bool {
+    fn intersects(&self, other: &Self) -> bool {
         if !self.0.form.is_ordered() {
             return false;
         }
@@ -108,7 +107,7 @@ mod tests {
     use super::*;
     use crate::batch::Codec;
 
-    fn contents(form: PayloadFormat, streams: &[&str]) -> OrderKeys {
+    fn keys(form: PayloadFormat, streams: &[&str]) -> OrderKeys {
         let frames = streams.iter().map(|stream| {
             let mut writer = Writer::default();
             writer.entry(1, "line", std::iter::empty());
@@ -129,7 +128,7 @@ mod tests {
 
     #[test]
     fn disjoint_requests_may_be_in_flight_together() {
-        let of = |streams| contents(PayloadFormat::Loki, streams);
+        let of = |streams| keys(PayloadFormat::Loki, streams);
         let mut order = InFlightOrder::default();
         let first = of(&["{a}", "{b}", "{b}"]);
         order.enter(at(1), &first);
@@ -148,7 +147,7 @@ mod tests {
     fn unordered_formats_never_conflict() {
         let form = PayloadFormat::Otlp(Signal::Logs);
         let mut order = InFlightOrder::default();
-        order.enter(at(1), &contents(form, &["{a}"]));
-        assert!(order.is_free(&contents(form, &["{a}"])));
+        order.enter(at(1), &keys(form, &["{a}"]));
+        assert!(order.is_free(&keys(form, &["{a}"])));
     }
 }

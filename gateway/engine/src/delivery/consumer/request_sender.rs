@@ -293,7 +293,7 @@ impl RequestSender {
             if let Some(bytes_max) = options.bytes_max {
                 let plain = request.body(&sub.range)?;
                 if plain.len() as u64 > bytes_max.get() {
-                    let boundaries = request.joints(&sub.range, &plain, bytes_max);
+                    let boundaries = request.split_points(&sub.range, &plain, bytes_max);
                     if !boundaries.is_empty() {
                         return Ok(Err(boundaries));
                     }

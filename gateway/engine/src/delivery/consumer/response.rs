@@ -12,7 +12,7 @@ use super::{
 use crate::delivery::{
     Refused, Verdict,
     bisect::{
-        error_parser::complaints,
+        error_parser::split_by_reason,
         item_order::SplitBoundary,
         progress::{Progress, REPLAYED},
         sub_request::{Isolation, Route, SubRequest},
@@ -231,10 +231,10 @@ impl RequestSender {
         mut sub: SubRequest,
     ) {
         let mut order = request.ensure_order(progress, Some(&sub));
-        let complaints = complaints(self.form.signal(), &rejection.said);
-        let is_single = complaints.len() == 1;
+        let split_by_reason = split_by_reason(self.form.signal(), &rejection.said);
+        let is_single = split_by_reason.len() == 1;
         let mut has_named = false;
-        for (reason, text) in complaints {
+        for (reason, text) in split_by_reason {
             let named = request.named(&text);
             let start =
                 Arc::make_mut(&mut order).arrange(&sub.range, |item, _| named.contains(&item));

@@ -173,7 +173,7 @@ impl RetryState {
 
     pub(super) fn failed(&mut self, failure: &RetryableFailure) {
         self.limit
-            .set_back(self.failures == 0 && failure.fault.is_none());
+            .failed(self.failures == 0 && failure.fault.is_none());
         self.failures = self.failures.saturating_add(1);
         self.failing_since.get_or_insert_with(Instant::now);
         if failure.fault.is_some() {

@@ -76,7 +76,7 @@ pub(crate) type RequestTask = BoxFuture<'static, TaskResult>;
 impl Outgoing {
     pub(super) fn new(request: MergedRequest, progress: Progress) -> Self {
         Self {
-            keys: request.contents(),
+            keys: request.keys(),
             request,
             progress,
             suspect_keys: None,
@@ -127,7 +127,7 @@ impl Outgoing {
         if progress.last.is_none() {
             progress.reset();
             if !suspects.is_empty() {
-                let mut order = request.layout();
+                let mut order = request.item_order();
                 let named = request.named(suspects.cited().unwrap_or_default());
                 let start = order.arrange(&(0..request.items()), |item, origin| {
                     suspects.has(origin) || named.contains(&item)
@@ -140,7 +140,7 @@ impl Outgoing {
         drop(suspects);
         let format = sender.form;
         let Some(order) = progress.order.as_ref().filter(|_| format.is_ordered()) else {
-            (self.keys, self.suspect_keys) = (request.contents(), None);
+            (self.keys, self.suspect_keys) = (request.keys(), None);
             return;
         };
         let keys = |suspects| {

@@ -84,15 +84,15 @@ enum DeadLetterAction {
 impl Selection {
     /// Decodes a record of a selected destination if its letter matches. Letters that a newer
     /// version wrote never do.
-    fn meant(&self, entry: &wal::Entry) -> Option<Letter> {
+    fn select(&self, entry: &wal::Entry) -> Option<Letter> {
         let letter = Letter::decode(&entry.record)
             .inspect_err(|reason| tracing::warn!("skipping a dead letter: {reason}"))
             .ok()?;
         let tenant = letter.key.tenant.as_str();
-        let is_meant = self.signal.is_none_or(|signal| signal == letter.key.signal)
+        let is_selected = self.signal.is_none_or(|signal| signal == letter.key.signal)
             && self.tenant.as_deref().is_none_or(|name| name == tenant)
             && (self.ids.is_empty() || self.ids.contains(&letter.id()));
-        is_meant.then_some(letter)
+        is_selected.then_some(letter)
     }
 }
 
@@ -143,7 +143,7 @@ impl DeadLetters {
         if wanted == (0, 0) {
             return Ok(());
         }
-        let mut reading = Reading::new(queue)?;
+        let mut reading = Snapshot::new(queue)?;
         let mut stored = Vec::new();
         while let Some(entry) = reading.next().await? {
             if let Ok(letter) = Letter::decode(&entry.record) {
@@ -165,7 +165,7 @@ impl DeadLetters {
         } else {
             "budget_records"
         };
-        let (mut reading, target) = (Reading::new(queue)?, queue.unlimited());
+        let (mut reading, target) = (Snapshot::new(queue)?, queue.unlimited());
         loop {
             let (step, mut plan) = (reading.step(last).await?, Plan::default());
             if step.is_empty() {
@@ -178,7 +178,7 @@ impl DeadLetters {
                     plan.append(&target, entry, None);
                 }
             }
-            self.carry_out(queue, plan, &mut Moved::default()).await?;
+            self.apply(queue, plan, &mut Moved::default()).await?;
             reading.settled();
         }
     }
@@ -191,11 +191,11 @@ impl DeadLetters {
     pub async fn list(&self, selection: &Selection) -> Result<Vec<Kept>, String> {
         let mut kept = Vec::new();
         for (component, queue) in self.queues(selection) {
-            let mut reading = Reading::new(&queue)?;
+            let mut reading = Snapshot::new(&queue)?;
             let (mut letters, mut seen) = (Vec::new(), HashSet::new());
             while let Some(entry) = reading.next().await? {
                 // A crash can duplicate a letter.
-                if let Some(letter) = selection.meant(&entry)
+                if let Some(letter) = selection.select(&entry)
                     && seen.insert(letter.id())
                 {
                     letters.push(letter);
@@ -235,12 +235,16 @@ impl DeadLetters {
         self.sweep(selection, DeadLetterAction::Remove).await
     }
 
-    async fn sweep(&self, selection: &Selection, deed: DeadLetterAction) -> Result<Moved, String> {
+    async fn sweep(
+        &self,
+        selection: &Selection,
+        action: DeadLetterAction,
+    ) -> Result<Moved, String> {
         let mut moved = Moved::default();
         for (component, queue) in self.queues(selection) {
-            let last = last_meant(&queue, selection).await?;
+            let last = last_selected(&queue, selection).await?;
             let Some(last) = last else { continue };
-            let mut reading = Reading::new(&queue)?;
+            let mut reading = Snapshot::new(&queue)?;
             let mut seen = HashSet::new();
             loop {
                 let step = reading.step(last).await?;
@@ -249,7 +253,7 @@ impl DeadLetters {
                 }
                 let mut plan = Plan::default();
                 for entry in step {
-                    let Some(letter) = selection.meant(&entry) else {
+                    let Some(letter) = selection.select(&entry) else {
                         plan.append(&queue, entry, None);
                         continue;
                     };
@@ -258,26 +262,21 @@ impl DeadLetters {
                         plan.moved.letters += 1;
                         plan.moved.items += letter.items;
                     }
-                    if twice || deed == DeadLetterAction::Remove {
+                    if twice || action == DeadLetterAction::Remove {
                         plan.ends.push((entry.position, Some(REMOVED)));
                     } else {
                         let target = self.target(&component, &letter.key).await?;
                         plan.append(&target, entry, Some(letter.revive()));
                     }
                 }
-                self.carry_out(&queue, plan, &mut moved).await?;
+                self.apply(&queue, plan, &mut moved).await?;
                 reading.settled();
             }
         }
         Ok(moved)
     }
 
-    async fn carry_out(
-        &self,
-        queue: &wal::Queue,
-        plan: Plan,
-        moved: &mut Moved,
-    ) -> Result<(), String> {
+    async fn apply(&self, queue: &wal::Queue, plan: Plan, moved: &mut Moved) -> Result<(), String> {
         let committed = self.log.commit(plan.appends).await;
         committed.map_err(|error| {
             let Moved { letters, .. } = moved;
@@ -344,14 +343,14 @@ fn size(record: &wal::Record) -> u64 {
 }
 
 /// The position of the last selected letter.
-async fn last_meant(
+async fn last_selected(
     queue: &wal::Queue,
     selection: &Selection,
 ) -> Result<Option<wal::Position>, String> {
-    let mut reading = Reading::new(queue)?;
+    let mut reading = Snapshot::new(queue)?;
     let mut last = None;
     while let Some(entry) = reading.next().await? {
-        if selection.meant(&entry).is_some() {
+        if selection.select(&entry).is_some() {
             last = Some(entry.position);
         }
     }
@@ -379,7 +378,7 @@ impl Plan {
 }
 
 /// Reads the records that a queue holds when the reading starts.
-struct Reading {
+struct Snapshot {
     reader: wal::Reader,
     /// Records that are not read yet.
     left: u64,
@@ -387,7 +386,7 @@ struct Reading {
     open: u64,
 }
 
-impl Reading {
+impl Snapshot {
     fn new(queue: &wal::Queue) -> Result<Self, String> {
         let left = queue.stats().map_err(words)?.records;
         let reader = queue.reader().map_err(words)?;

@@ -73,13 +73,13 @@ struct Model {
     kind: Kind,
     /// One in this many responses is lost, and one in this many requests must be retried; 0 is
     /// none.
-    trouble: u32,
+    failure_period: u32,
     latency: Duration,
     state: Mutex<State>,
 }
 
 struct State {
-    chance: StdRng,
+    random: StdRng,
     /// When each item was stored.
     arrived: BTreeMap<u32, Instant>,
     newest: HashMap<u32, (i64, u32)>,
@@ -329,9 +329,9 @@ pub(super) fn steady(step_milliseconds: u64) -> AbortOnDropHandle<()> {
 type All = Arc<BTreeMap<u32, Item>>;
 
 /// A backend with all items and the number of valid ones.
-struct Judging(Model, All, usize);
+struct RuleBackend(Model, All, usize);
 
-impl Destination for Judging {
+impl Destination for RuleBackend {
     fn send(&self, request: Request) -> SendFuture<'_> {
         Box::pin(async move {
             let Self(model, all, _) = self;
@@ -343,7 +343,8 @@ impl Destination for Judging {
             assert_eq!(items.len() as u64, request.items);
             let mut state = model.state.lock().unwrap();
             state.requests += 1;
-            let mut happens = || model.trouble > 0 && state.chance.random_ratio(1, model.trouble);
+            let mut happens =
+                || model.failure_period > 0 && state.random.random_ratio(1, model.failure_period);
             let (is_put_off, is_lost) = (happens(), happens());
             let (after, message) = (None, "trouble".to_owned());
             if is_put_off {
@@ -359,19 +360,19 @@ impl Destination for Judging {
 }
 
 /// Requests of several clients, each with its own series, including invalid items.
-fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
+fn requests(kind: Kind, random: &mut StdRng) -> Vec<Vec<Item>> {
     let mut number = 0;
     let mut requests = Vec::new();
-    let (clients, bad) = (chance.random_range(1..6), chance.random_range(0..8));
+    let (clients, bad) = (random.random_range(1..6), random.random_range(0..8));
     for client in 0..clients {
         let first = client * 100;
-        let is_bad = chance.random_bool(0.4);
+        let is_bad = random.random_bool(0.4);
         let mut own = Vec::new();
-        for moment in 1..chance.random_range(2..8) {
-            let series = first..first + chance.random_range(1..12);
+        for moment in 1..random.random_range(2..8) {
+            let series = first..first + random.random_range(1..12);
             let item = |series: u32| {
                 number += 1;
-                let fault = kind.faults().choose(chance).copied().unwrap();
+                let fault = kind.faults().choose(random).copied().unwrap();
                 let is_bad = is_bad && series % 10 < bad && fault != Fault::Late;
                 Item {
                     number,
@@ -406,7 +407,7 @@ fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
     }
     // Each client's requests stay in order.
     let mut order: Vec<u32> = requests.iter().map(|items| items[0].series / 100).collect();
-    order.shuffle(chance);
+    order.shuffle(random);
     let mut by_client: HashMap<u32, std::collections::VecDeque<Vec<Item>>> = HashMap::new();
     for items in requests {
         by_client
@@ -422,12 +423,17 @@ fn requests(kind: Kind, chance: &mut StdRng) -> Vec<Vec<Item>> {
     order.into_iter().filter_map(next).collect()
 }
 
-impl Judging {
-    fn new(kind: Kind, requests: &[Vec<Item>], trouble: u32, latency: Duration) -> Arc<Self> {
+impl RuleBackend {
+    fn new(
+        kind: Kind,
+        requests: &[Vec<Item>],
+        failure_period: u32,
+        latency: Duration,
+    ) -> Arc<Self> {
         let items = requests.iter().flatten();
         let all: All = Arc::new(items.map(|item| (item.number, *item)).collect());
         let state = State {
-            chance: StdRng::seed_from_u64(u64::from(trouble)),
+            random: StdRng::seed_from_u64(u64::from(failure_period)),
             arrived: BTreeMap::new(),
             newest: HashMap::new(),
             stored: BTreeSet::new(),
@@ -435,7 +441,7 @@ impl Judging {
         };
         let model = Model {
             kind,
-            trouble,
+            failure_period,
             latency,
             state: Mutex::new(state),
         };
@@ -453,15 +459,15 @@ impl Judging {
 }
 
 /// One run of a gateway with one sender.
-struct Life {
+struct GatewayRun {
     services: Services,
     sender: Arc<Sender>,
     running: JoinHandle<Result<(), String>>,
     kind: Kind,
 }
 
-impl Life {
-    fn begin(folder: &std::path::Path, backend: &Arc<Judging>, settings: Settings) -> Self {
+impl GatewayRun {
+    fn begin(folder: &std::path::Path, backend: &Arc<RuleBackend>, settings: Settings) -> Self {
         let kind = backend.0.kind;
         let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
@@ -518,26 +524,26 @@ impl Life {
 async fn run(
     kind: Kind,
     seed: u64,
-    trouble: u32,
+    failure_period: u32,
     crashes: u32,
 ) -> (wal::QueueStats, BTreeSet<u32>, BTreeSet<u32>, All) {
-    let mut chance = StdRng::seed_from_u64(seed);
-    let requests = requests(kind, &mut chance);
-    let backend = Judging::new(kind, &requests, trouble, Duration::from_millis(2));
+    let mut random = StdRng::seed_from_u64(seed);
+    let requests = requests(kind, &mut random);
+    let backend = RuleBackend::new(kind, &requests, failure_period, Duration::from_millis(2));
     let folder = tempfile::tempdir().unwrap();
     let mut waiting = requests.iter();
     for _ in 0..crashes {
-        let life = Life::begin(folder.path(), &backend, settings());
-        let share = chance.random_range(1..20);
+        let life = GatewayRun::begin(folder.path(), &backend, settings());
+        let share = random.random_range(1..20);
         for items in waiting.by_ref().take(share) {
             life.take(items).await;
-            if chance.random_bool(0.3) {
-                tokio::time::sleep(Duration::from_millis(chance.random_range(0..30))).await;
+            if random.random_bool(0.3) {
+                tokio::time::sleep(Duration::from_millis(random.random_range(0..30))).await;
             }
         }
         life.end().await;
     }
-    let life = Life::begin(folder.path(), &backend, settings());
+    let life = GatewayRun::begin(folder.path(), &backend, settings());
     for items in waiting {
         life.take(items).await;
     }
@@ -644,7 +650,7 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
     };
     let request = |request: u32| (0..ITEMS).map(|series| item(request, series)).collect();
     let requests: Vec<Vec<Item>> = (0..REQUESTS).map(request).collect();
-    let backend = Judging::new(kind, &requests, 0, Duration::from_millis(30));
+    let backend = RuleBackend::new(kind, &requests, 0, Duration::from_millis(30));
     let mut settings = settings();
     settings.queue.as_mut().unwrap().merging = Some(Merging {
         items: u64::from(ITEMS),
@@ -652,7 +658,7 @@ async fn backlog(kind: Kind, bad: u32) -> Duration {
         wait_milliseconds: 0,
     });
     let folder = tempfile::tempdir().unwrap();
-    let life = Life::begin(folder.path(), &backend, settings);
+    let life = GatewayRun::begin(folder.path(), &backend, settings);
     let began = Instant::now();
     for items in &requests {
         life.take(items).await;
@@ -695,9 +701,9 @@ async fn tenant_above_its_series_limit_does_not_lag() {
     };
     let scrapes: Vec<Vec<Item>> = (0..8).map(scrape).collect();
     let _clock = steady(5);
-    let backend = Judging::new(Kind::Mimir, &scrapes, 0, Duration::from_millis(30));
+    let backend = RuleBackend::new(Kind::Mimir, &scrapes, 0, Duration::from_millis(30));
     let folder = tempfile::tempdir().unwrap();
-    let life = Life::begin(folder.path(), &backend, settings());
+    let life = GatewayRun::begin(folder.path(), &backend, settings());
     let mut taken = Vec::new();
     for items in &scrapes {
         taken.push(Instant::now());

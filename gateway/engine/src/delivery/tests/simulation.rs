@@ -38,7 +38,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// The kind of trouble that one destination has during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum FaultKind {
     None,
     Outages(Failure),
     LostResponses,
@@ -55,7 +55,7 @@ struct Plan {
     poison: f64,
     has_crashes: bool,
     wal_budget: Option<u64>,
-    destinations: Vec<(Trouble, Behaviour, Settings)>,
+    destinations: Vec<(FaultKind, Behaviour, Settings)>,
 }
 
 impl Plan {
@@ -66,25 +66,25 @@ impl Plan {
         let may_overtake =
             protocol.signal() == protos::Signal::Metrics && !has_crashes && !has_poison;
         let destinations = (0..random.random_range(1..=3)).map(|_| {
-            let trouble = match random.random_range(0..8) {
-                0 | 1 => Trouble::None,
-                2 => Trouble::LostResponses,
-                3 | 4 if may_overtake => Trouble::Overtaken,
-                3 => Trouble::Outages(Failure::ConnectionRefused),
-                4 => Trouble::Outages(Failure::Status(*[400, 429].choose(random).unwrap())),
-                _ => Trouble::Outages(*AMBIGUOUS.choose(random).unwrap()),
+            let fault = match random.random_range(0..8) {
+                0 | 1 => FaultKind::None,
+                2 => FaultKind::LostResponses,
+                3 | 4 if may_overtake => FaultKind::Overtaken,
+                3 => FaultKind::Outages(Failure::ConnectionRefused),
+                4 => FaultKind::Outages(Failure::Status(*[400, 429].choose(random).unwrap())),
+                _ => FaultKind::Outages(*AMBIGUOUS.choose(random).unwrap()),
             };
             let behaviour = Behaviour {
                 rolls_back: random.random_bool(0.5),
                 on_poison: *AMBIGUOUS.choose(random).unwrap(),
-                lost_responses: if trouble == Trouble::LostResponses {
+                lost_responses: if fault == FaultKind::LostResponses {
                     0.1
                 } else {
                     0.0
                 },
                 latency: Duration::from_millis(random.random_range(1..80)),
             };
-            (trouble, behaviour, random_settings(random))
+            (fault, behaviour, random_settings(random))
         });
         Self {
             destinations: destinations.collect(),
@@ -128,8 +128,8 @@ async fn simulate(seed: u64) {
         sleep(Duration::from_millis(random.random_range(0..800))).await;
     }
     let context = format!("seed {seed}: {plan:?}");
-    for (index, (trouble, ..)) in plan.destinations.iter().enumerate() {
-        if *trouble == Trouble::None && plan.poison == 0.0 {
+    for (index, (fault, ..)) in plan.destinations.iter().enumerate() {
+        if *fault == FaultKind::None && plan.poison == 0.0 {
             let is_drained = gateway.wait(MINUTE, |gateway| gateway.totals(index).queued == 0);
             assert!(
                 is_drained.await,
@@ -167,11 +167,11 @@ async fn step(plan: &Plan, gateway: &mut Gateway, random: &mut StdRng) {
         2..8 => {
             let is_down = gateway.destinations[index].0.state().outage.is_some();
             let failure = match plan.destinations[index].0 {
-                Trouble::Outages(failure) => failure,
-                Trouble::Overtaken => Failure::ConnectionRefused,
-                Trouble::None | Trouble::LostResponses => return,
+                FaultKind::Outages(failure) => failure,
+                FaultKind::Overtaken => Failure::ConnectionRefused,
+                FaultKind::None | FaultKind::LostResponses => return,
             };
-            if is_down && plan.destinations[index].0 == Trouble::Overtaken {
+            if is_down && plan.destinations[index].0 == FaultKind::Overtaken {
                 gateway.overtake(index, tenant, plan.series);
                 gateway.submit(tenant, 0..plan.series, |_| false).await;
             }
@@ -187,7 +187,7 @@ async fn step(plan: &Plan, gateway: &mut Gateway, random: &mut StdRng) {
 
 /// Checks the invariants for one destination, after its queues have drained.
 async fn check(plan: &Plan, gateway: &Gateway, index: usize, context: &str) {
-    let (trouble, _, settings) = &plan.destinations[index];
+    let (fault, _, settings) = &plan.destinations[index];
     let (totals, dead_letters) = (gateway.totals(index), gateway.dead_letters(index).await);
     let stored = gateway.destinations[index].0.state().stored.clone();
     let context = format!("destination {index}: {totals:?}; {context}");
@@ -221,13 +221,13 @@ async fn check(plan: &Plan, gateway: &Gateway, index: usize, context: &str) {
     );
 
     // These faults cost nothing. The others may turn valid items into dead letters.
-    let is_harmless = match trouble {
-        Trouble::None | Trouble::LostResponses => true,
-        Trouble::Outages(Failure::ConnectionRefused | Failure::Status(429)) => true,
-        Trouble::Outages(Failure::Status(400)) | Trouble::Overtaken => false,
-        Trouble::Outages(_) => plan.protocol.signal() != protos::Signal::Metrics,
+    let is_harmless = match fault {
+        FaultKind::None | FaultKind::LostResponses => true,
+        FaultKind::Outages(Failure::ConnectionRefused | Failure::Status(429)) => true,
+        FaultKind::Outages(Failure::Status(400)) | FaultKind::Overtaken => false,
+        FaultKind::Outages(_) => plan.protocol.signal() != protos::Signal::Metrics,
     };
-    if is_harmless && (plan.poison == 0.0 || *trouble == Trouble::None) {
+    if is_harmless && (plan.poison == 0.0 || *fault == FaultKind::None) {
         let valid = &gateway.missing(index) & &dead_letters;
         assert!(
             valid.is_empty(),

@@ -41,7 +41,7 @@ impl Progress {
         let Some(order) = self.order.as_mut().map(Arc::make_mut) else {
             return;
         };
-        let start = order.arrange(&sub.range, |_, series| known.has_cleared(series));
+        let start = order.arrange(&sub.range, |_, series| known.was_accepted(series));
         if start > sub.range.start && start < sub.range.end {
             let skipped = sub.part(start..sub.range.end);
             self.verification.skipped.push(skipped);
@@ -83,7 +83,7 @@ impl Progress {
                 if sub.is_late || known.is_refused(series) {
                     let message = Some(rejection.message.clone());
                     self.lose_range(index..index + 1, rejection.reason, message);
-                } else if rejection.fault != Fault::Origin || !known.has_cleared(series) {
+                } else if rejection.fault != Fault::Origin || !known.was_accepted(series) {
                     self.lose_unconfirmed(&sub, index..index + 1);
                 }
             }

@@ -1,4 +1,4 @@
-//! What is sent and what is not, under the names that Prometheus and Alloy have for it.
+//! The metrics of `prometheus.remote_write`, under the names that Prometheus and Alloy use.
 
 use std::{
     collections::BTreeMap,
@@ -14,17 +14,17 @@ use prometheus_client::{
 use protos::prometheus::{Written, series};
 use xxhash_rust::xxh64::xxh64;
 
-use super::{active::Active, outgoing::LeftOut};
+use super::{active::ActiveSeries, outgoing::DroppedSamples};
 
-/// Bounds of the time that a request takes, in seconds, as in Prometheus.
+/// Prometheus's buckets for the request duration, in seconds.
 const SECONDS: [f64; 15] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 60.0, 120.0, 300.0,
 ];
 
-/// A gauge that is no integer.
+/// A floating-point gauge.
 type Number = Gauge<f64, AtomicU64>;
 
-/// Whose metric it is.
+/// The labels of an endpoint's metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct Labels {
     component_id: String,
@@ -32,7 +32,7 @@ pub(super) struct Labels {
     url: String,
 }
 
-/// Why samples were left out.
+/// The same with the reason for dropping samples.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DroppedLabels {
     component_id: String,
@@ -41,27 +41,27 @@ struct DroppedLabels {
     reason: String,
 }
 
-/// Counters of samples, histograms, exemplars and descriptions.
+/// Counters of samples, histograms, exemplars and metadata entries.
 #[derive(Clone, Debug)]
-pub(super) struct Kinds {
+pub(super) struct KindCounters {
     samples: Counter,
     histograms: Counter,
     exemplars: Counter,
     metadata: Counter,
 }
 
-impl Kinds {
-    fn new(names: [&'static str; 4], what: &str, metrics: &Metrics, labels: &Labels) -> Self {
+impl KindCounters {
+    fn new(names: [&'static str; 4], outcome: &str, metrics: &Metrics, labels: &Labels) -> Self {
         let counter = |at: usize, kind: &str| {
             let family: Family<Labels, Counter> =
-                metrics.family(names[at], &format!("{kind} {what}"));
+                metrics.family(names[at], &format!("{kind} {outcome}"));
             family.get_or_create(labels).clone()
         };
         Self {
             samples: counter(0, "Samples"),
             histograms: counter(1, "Native histograms"),
             exemplars: counter(2, "Exemplars"),
-            metadata: counter(3, "Descriptions of families"),
+            metadata: counter(3, "Metadata entries"),
         }
     }
 
@@ -73,21 +73,22 @@ impl Kinds {
     }
 }
 
-/// Prometheus's word for native histograms with custom buckets that are not sent by remote write 1.0.
+/// Prometheus's reason for native histograms with custom buckets, which remote write 1.0 cannot
+/// carry.
 pub(super) const CUSTOM_BUCKETS: &str = "nhcb_in_rw1_not_supported";
 
 /// The metrics of one endpoint.
 #[derive(Clone, Debug)]
-pub(super) struct Meters {
+pub(super) struct EndpointMetrics {
     labels: Labels,
     dropped: Family<DroppedLabels, Counter>,
     by_rules: Counter,
     pub(super) too_old: Counter,
     histograms_off: Counter,
     pub(super) custom_buckets: Counter,
-    pub(super) sent: Kinds,
-    pub(super) retried: Kinds,
-    /// Samples and histograms together: they are lost record by record.
+    pub(super) sent: KindCounters,
+    pub(super) retried: KindCounters,
+    /// Samples and histograms together, because the WAL does not count them separately.
     pub(super) failed: Counter,
     pub(super) bytes: Counter,
     pub(super) seconds: Histogram,
@@ -102,7 +103,7 @@ pub(super) struct Meters {
     samples_per_send: Gauge,
 }
 
-/// What the arguments say about shards.
+/// The configured queue sizes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
     pub(super) shards_max: u64,
@@ -111,7 +112,7 @@ pub(super) struct Sizes {
     pub(super) samples_per_send: u64,
 }
 
-impl Meters {
+impl EndpointMetrics {
     pub(super) fn new(ctx: &ComponentContext, name: &str, url: &str, sizes: Sizes) -> Self {
         let metrics = ctx.services().metrics();
         let labels = Labels {
@@ -133,14 +134,12 @@ impl Meters {
         };
         let seconds = metrics.histograms::<Labels>(
             "prometheus_remote_storage_sent_batch_duration_seconds",
-            "Time that requests took",
+            "Duration of remote write requests",
             || Histogram::new(SECONDS),
         );
         let dropped: Family<DroppedLabels, Counter> = metrics.family(
             "prometheus_remote_storage_samples_dropped",
-            "Samples and native histograms that were left out: dropped_series by rules, too_old by \
-             their age, native_histograms_off for want of send_native_histograms, and budget_... by a \
-             bound of what waits",
+            "Number of samples and native histograms dropped before sending, by reason",
         );
         let by_reason = |reason: &str| dropped.get_or_create(&labels.dropped(reason)).clone();
         let meters = Self {
@@ -149,49 +148,53 @@ impl Meters {
             histograms_off: by_reason("native_histograms_off"),
             custom_buckets: by_reason(CUSTOM_BUCKETS),
             dropped,
-            sent: Kinds::new(SENT, "that the endpoint has", metrics, &labels),
-            retried: Kinds::new(RETRIED, "that are sent once more", metrics, &labels),
+            sent: KindCounters::new(SENT, "that the endpoint accepted", metrics, &labels),
+            retried: KindCounters::new(RETRIED, "that were retried", metrics, &labels),
             failed: counter(
                 "prometheus_remote_storage_samples_failed",
-                "Samples and native histograms that the endpoint will not have",
+                "Number of samples and native histograms that failed permanently",
             ),
             bytes: counter(
                 "prometheus_remote_storage_bytes",
-                "Bytes of requests that the endpoint has taken, compressed",
+                "Number of compressed bytes that the endpoint accepted",
             ),
             seconds: seconds.get_or_create(&labels).clone(),
             highest: number(
                 "prometheus_remote_storage_queue_highest_timestamp_seconds",
-                "Latest time of a sample that was taken in, in seconds since 1970",
+                "Newest timestamp of a queued sample, in seconds since the Unix epoch",
             ),
             highest_sent: number(
                 "prometheus_remote_storage_queue_highest_sent_timestamp_seconds",
-                "Latest time of a sample that the endpoint has, in seconds since 1970",
+                "Newest timestamp of a sample that the endpoint accepted, in seconds since the \
+                 Unix epoch",
             ),
             pending: gauge(
                 "prometheus_remote_storage_samples_pending",
                 "Samples and native histograms that are pending for the endpoint",
             ),
-            shards: gauge("prometheus_remote_storage_shards", "Requests under way"),
+            shards: gauge(
+                "prometheus_remote_storage_shards",
+                "Number of requests in flight",
+            ),
             shards_desired: gauge(
                 "prometheus_remote_storage_shards_desired",
-                "Requests for which there is work",
+                "Number of requests needed to send the pending samples",
             ),
             shards_max: gauge(
                 "prometheus_remote_storage_shards_max",
-                "Requests that may be under way at once",
+                "Maximum number of requests in flight",
             ),
             shards_min: gauge(
                 "prometheus_remote_storage_shards_min",
-                "The argument min_shards: requests find out by themselves how many may be under way",
+                "Value of the min_shards argument, which has no effect",
             ),
             shard_capacity: gauge(
                 "prometheus_remote_storage_shard_capacity",
-                "The argument capacity",
+                "Value of the capacity argument, which has no effect",
             ),
             samples_per_send: gauge(
                 "prometheus_remote_storage_max_samples_per_send",
-                "Samples that a request may have",
+                "Maximum number of samples per request",
             ),
             labels,
         };
@@ -207,7 +210,7 @@ impl Meters {
         self.samples_per_send.set(number(sizes.samples_per_send));
     }
 
-    /// Takes over what the log knows of the endpoint's queues.
+    /// Updates the metrics from the counters of the endpoint's queues.
     pub(super) fn look<'a>(&self, queues: impl Iterator<Item = &'a wal::QueueStats>) {
         let (mut pending, mut failed) = (0, 0);
         let mut given_up: BTreeMap<&str, u64> = BTreeMap::new();
@@ -215,7 +218,7 @@ impl Meters {
             pending += queue.items;
             for (reason, items) in &queue.dropped {
                 match reason.as_str() {
-                    // The one is counted where it happens, and of the other the endpoint has them.
+                    // These are dropped on purpose, or the endpoint probably has them.
                     "too_old" | CUSTOM_BUCKETS | super::backlog_rules::RELABELLED | "replayed" => {}
                     ours if ours.starts_with("budget_") => {
                         *given_up.entry(ours).or_default() += items
@@ -228,7 +231,7 @@ impl Meters {
         self.pending.set(whole(pending));
         let requests = pending.div_ceil(self.samples_per_send.get().max(1).unsigned_abs());
         self.shards_desired.set(whole(requests));
-        // The log counts over the process's lives.
+        // The WAL's counters persist across restarts.
         let follow = |counter: &Counter, total: u64| {
             counter.inc_by(total.saturating_sub(counter.get()));
         };
@@ -241,8 +244,8 @@ impl Meters {
         }
     }
 
-    /// Counts what the endpoint does not get.
-    pub(super) fn count_left_out(&self, left_out: LeftOut) {
+    /// Counts samples that were dropped before the WAL.
+    pub(super) fn count_dropped(&self, left_out: DroppedSamples) {
         self.by_rules.inc_by(left_out.by_rules);
         self.too_old.inc_by(left_out.too_old);
         self.histograms_off.inc_by(left_out.histograms);
@@ -274,9 +277,9 @@ const RETRIED: [&str; 4] = [
     "prometheus_remote_storage_metadata_retried",
 ];
 
-/// The metrics of what a component takes in.
+/// The metrics of a component's input.
 #[derive(Clone, Debug)]
-pub(super) struct Taken {
+pub(super) struct InputMetrics {
     samples: Counter,
     histograms: Counter,
     exemplars: Counter,
@@ -284,10 +287,10 @@ pub(super) struct Taken {
     appended_exemplars: Counter,
     highest: Number,
     active_series: Gauge,
-    active: Arc<Active>,
+    active: Arc<ActiveSeries>,
 }
 
-impl Taken {
+impl InputMetrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
         let labels = ComponentLabels::of(ctx);
@@ -297,20 +300,20 @@ impl Taken {
         };
         let highest: Family<ComponentLabels, Number> = metrics.family(
             "prometheus_remote_storage_highest_timestamp_in_seconds",
-            "Latest time of a sample that was taken in, in seconds since 1970",
+            "Newest timestamp of a received sample, in seconds since the Unix epoch",
         );
         Self {
             samples: counter(
                 "prometheus_remote_storage_samples_in",
-                "Samples that came in",
+                "Number of samples received",
             ),
             histograms: counter(
                 "prometheus_remote_storage_histograms_in",
-                "Native histograms that came in",
+                "Number of native histograms received",
             ),
             exemplars: counter(
                 "prometheus_remote_storage_exemplars_in",
-                "Exemplars that came in",
+                "Number of exemplars received",
             ),
             appended: counter(
                 "prometheus_remote_write_wal_samples_appended",
@@ -324,13 +327,14 @@ impl Taken {
             active_series: meters::gauge(
                 ctx,
                 "prometheus_remote_write_wal_storage_active_series",
-                "Series that got samples in the last ten to twenty minutes, estimated to 1 %",
+                "Estimated number of series with samples in the last ten to twenty minutes",
             ),
-            active: Arc::new(Active::new()),
+            active: Arc::new(ActiveSeries::new()),
         }
     }
 
-    /// Looks at the series that came in: the latest time in them, in milliseconds since 1970.
+    /// Marks the series of a request as active, and returns its newest timestamp in Unix
+    /// milliseconds.
     pub(super) fn look(&self, body: &[u8]) -> Option<i64> {
         let mut latest = None;
         for series in series(body) {
@@ -340,14 +344,14 @@ impl Taken {
         latest
     }
 
-    /// Shows how many series there are.
-    pub(super) fn show_active(&self) {
+    /// Updates the gauge of active series.
+    pub(super) fn update_active_series(&self) {
         let count = self.active.count();
         self.active_series
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// Counts what came in; `latest` is in milliseconds since 1970.
+    /// Counts a received request; `latest` is in Unix milliseconds.
     pub(super) fn count(&self, written: Written, latest: Option<i64>) {
         self.samples.inc_by(written.samples);
         self.histograms.inc_by(written.histograms);
@@ -358,7 +362,7 @@ impl Taken {
     }
 }
 
-/// Sets a gauge to a later time, in milliseconds since 1970.
+/// Raises a gauge in seconds to a timestamp in Unix milliseconds.
 pub(super) fn raise(gauge: &Number, latest: Option<i64>) {
     if let Some(latest) = latest {
         let seconds = latest as f64 / 1000.0;
