@@ -312,7 +312,7 @@ fn what_is_not_honoured_is_refused_by_name() {
         ("wal { max_keepalive_time = \"1m\" }", "min_keepalive_time"),
         (
             "endpoint { url = \"http://a\" }\n endpoint { url = \"http://a\" }",
-            "twice",
+            "duplicated",
         ),
     ] {
         let said =
