@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use crate::delivery::Reading;
 use crate::error::Error;
+use crate::fair_share::Pool;
 use crate::fetch;
 use crate::ledger::Outcome;
 use crate::options::QueueLimits;
@@ -41,8 +42,17 @@ pub struct Queue {
     pub(crate) id: u32,
     pub(crate) name: Arc<str>,
     pub(crate) wake: Arc<Notify>,
-    /// Whether what is committed by this handle is held to the queue's limits.
-    pub(crate) is_limited: bool,
+    pub(crate) admission: Admission,
+}
+
+/// Which limits apply to commits through a [`Queue`] handle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Normal,
+    /// See [`Queue::for_transfer`].
+    Transfer,
+    /// See [`Queue::unlimited`].
+    Unlimited,
 }
 
 impl Queue {
@@ -56,9 +66,46 @@ impl Queue {
     #[must_use]
     pub fn unlimited(&self) -> Self {
         Self {
-            is_limited: false,
+            admission: Admission::Unlimited,
             ..self.clone()
         }
+    }
+
+    /// Returns a handle for records that move here from another queue of the same WAL. If this
+    /// queue is in a pool and empty, such a commit is admitted even when the WAL is full.
+    #[must_use]
+    pub fn for_transfer(mut self) -> Self {
+        if self.admission == Admission::Normal {
+            self.admission = Admission::Transfer;
+        }
+        self
+    }
+
+    /// Limits the queue to a fair share of the WAL, until the WAL is closed.
+    ///
+    /// A commit that exceeds the share fails with [`crate::CommitError::LogFull`], and commits to
+    /// other queues are still admitted. No commit is too large for a limit of a queue in a pool:
+    /// the queue exceeds its limit by at most one commit. With [`crate::Policy::DropOldest`], the
+    /// limits apply to all queues of a destination together, and the largest queue drops first.
+    pub fn join_pool(&self, pool: Pool) -> Result<(), Error> {
+        let mut book = self.shared.book();
+        let queue = book.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
+        queue.pool = Some(pool);
+        Ok(())
+    }
+
+    /// Marks the queue as having no consumer, or removes the mark. When space runs out, the oldest
+    /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit is
+    /// refused. Opening the queue removes the mark.
+    pub fn set_orphaned(&self, is_orphaned: bool) {
+        if let Some(queue) = self.shared.book().queues.get_mut(&self.id) {
+            queue.is_orphaned = is_orphaned;
+        }
+    }
+
+    /// Whether the queue has been removed from the WAL.
+    pub fn is_removed(&self) -> bool {
+        !self.shared.book().queues.contains_key(&self.id)
     }
 
     /// Takes the queue's only reader, which begins with the oldest record that is not settled.
@@ -171,6 +218,28 @@ impl Queue {
         let book = self.shared.book();
         let queue = book.queues.get(&self.id);
         queue.map_or(Position::default(), |queue| Position(queue.handed))
+    }
+
+    /// Records that nothing from `position` on has reached the destination although it was handed
+    /// out, for example because the connection was refused. This lowers [`Queue::handed_out`], also
+    /// across a restart. Does nothing while the queue has a reader.
+    pub async fn retract_handed_out(&self, position: Position) {
+        {
+            let mut book = self.shared.book();
+            let Some(queue) = book.queues.get_mut(&self.id) else {
+                return;
+            };
+            if queue.reader || queue.handed <= position.0 {
+                return;
+            }
+            queue.handed = position.0;
+            queue.handed_before = queue.handed_before.min(position.0);
+            book.dirty.insert(self.id);
+        }
+        self.shared.nudge();
+        let (shared, id) = (self.shared.clone(), self.id);
+        // It does not panic, and is cancelled only when the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || shared.handed.note(id, position.0)).await;
     }
 
     /// When the oldest record that the queue owes was accepted, or a little earlier.

@@ -266,7 +266,7 @@ fn what_is_not_honoured_is_refused_by_name() {
         ),
         (
             "headers = { \"a b\" = \"x\" }",
-            &["headers", "no name of a header"],
+            &["headers", "not a valid HTTP header name"],
         ),
         ("protobuf_message = \"x\"", &["protobuf_message"]),
         ("remote_timeout = \"0s\"", &["remote_timeout", "above zero"]),
@@ -312,7 +312,7 @@ fn what_is_not_honoured_is_refused_by_name() {
         ("wal { max_keepalive_time = \"1m\" }", "min_keepalive_time"),
         (
             "endpoint { url = \"http://a\" }\n endpoint { url = \"http://a\" }",
-            "twice",
+            "duplicated",
         ),
     ] {
         let said =

@@ -1,5 +1,4 @@
-//! How fast what was refused is looked through: beside everything else, and at the cost of so many requests a
-//! second.
+//! Limits the rate of the requests that bisections send to a destination.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -11,39 +10,37 @@ use tokio::{
     time::Instant,
 };
 
-/// The least time between two requests: so a destination gets at most two hundred a second, and mostly these are
-/// small.
-const BETWEEN: Duration = Duration::from_millis(5);
+/// The minimum interval between requests, which allows 200 per second. Most of them are small.
+const INTERVAL: Duration = Duration::from_millis(5);
 
-/// Requests that may be under way at once, of all tenants.
-const AT_ONCE: usize = 16;
+/// The most requests in flight, over all tenants.
+const CONCURRENCY: usize = 16;
 
-/// The pace at which a destination is asked about what it refused.
 #[derive(Debug)]
-pub(super) struct BisectionRateLimiter {
-    places: Semaphore,
-    /// When the next request may go.
+pub(crate) struct BisectionRateLimiter {
+    permits: Semaphore,
+    /// When the next request may start.
     next: Mutex<Instant>,
 }
 
 impl Default for BisectionRateLimiter {
     fn default() -> Self {
         Self {
-            places: Semaphore::new(AT_ONCE),
+            permits: Semaphore::new(CONCURRENCY),
             next: Mutex::new(Instant::now()),
         }
     }
 }
 
 impl BisectionRateLimiter {
-    /// Waits for the turn of a request, which lasts for as long as this is held.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        // Closed only when the process ends.
-        let permit = self.places.acquire().await.ok();
+    /// Waits until a request may start. Hold the result until the request has ended.
+    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        // The semaphore is never closed.
+        let permit = self.permits.acquire().await.ok();
         let turn = {
             let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
             let turn = Instant::now().max(*next);
-            *next = turn + BETWEEN;
+            *next = turn + INTERVAL;
             turn
         };
         tokio::time::sleep_until(turn).await;
@@ -56,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_destination_is_asked_so_often_a_second_and_no_more() {
+    async fn allows_200_requests_per_second() {
         let (pace, began) = (BisectionRateLimiter::default(), Instant::now());
         let ask = async || {
             let _turn = pace.turn().await;

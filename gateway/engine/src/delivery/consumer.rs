@@ -1,0 +1,306 @@
+//! Delivers one queue, which holds one signal of one tenant for one destination.
+//!
+//! After a failure the consumer drops the request bodies from memory and keeps only each request's
+//! bounds and progress. After the backoff it reads them from the WAL again and retries, first one
+//! request and then more. An outage therefore costs no memory, and a recovering backend is not
+//! flooded. If the failures continue, [probes](probe) check whether the data is the cause.
+//!
+//! Requests with rejected or poison items are [bisected](super::bisect) in parallel with the rest.
+
+pub(super) mod concurrency;
+mod decision;
+mod dispatcher;
+pub(super) mod health;
+pub(super) mod link;
+pub(super) mod merged_request;
+pub(super) mod order;
+mod probe;
+mod request_builder;
+pub(super) mod request_sender;
+mod response;
+pub(super) mod retry;
+pub(super) mod task;
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use futures::FutureExt;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    dispatcher::{Dispatcher, End},
+    probe::Prober,
+    request_builder::{ReadError, read_pending},
+    request_sender::RequestSender,
+    retry::{RetryState, RetryableFailure},
+};
+use super::{
+    pair::QueueSlot,
+    pauses::Pauses,
+    settings::{QueueSettings, Retry},
+};
+use crate::{
+    batch::QueueKey,
+    graph::ComponentContext,
+    ledger::{self, Halted},
+};
+
+/// The delay before a failed read of the WAL is retried.
+const READ_RETRY: Duration = Duration::from_secs(1);
+
+/// The delay before a record that a newer version wrote is read again.
+const NEWER_VERSION_RETRY: Duration = Duration::from_secs(60);
+
+/// How often a waiting consumer checks a condition for which there is no notification.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a queue with pending data may make no progress before its component is unhealthy.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(crate) struct QueueConsumer {
+    pub(super) ctx: ComponentContext,
+    pub(super) queue: wal::Queue,
+    pub(super) post: QueueSlot,
+    pub(super) context: RequestSender,
+    pub(super) settings: QueueSettings,
+    pub(super) retry: Retry,
+    pub(super) pauses: Arc<Pauses>,
+}
+
+impl QueueConsumer {
+    /// Delivers until `stop` is cancelled. Undelivered data stays in the WAL.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let stall_key = format!("{}#stalled", self.queue.name());
+        tokio::select! {
+            () = self.deliver(&stop).boxed() => {}
+            () = self.report_stalls(&stall_key) => {}
+        }
+        self.pauses.end(&self.ctx, &stall_key);
+        self.ctx.services().ledger().goes_on(self.queue.name());
+    }
+
+    async fn deliver(self: &Arc<Self>, stop: &CancellationToken) {
+        let mut state = RetryState::new(self.context.limit.clone(), self.queue.handed_out());
+        let mut prober = Prober::default();
+        let mut records_at_last_failure = None;
+        while !stop.is_cancelled() {
+            let end = Dispatcher::run(self, &mut state, stop).await;
+            if !matches!(end, End::Aborted) {
+                self.queue.retract_handed_out(state.reached()).await;
+            }
+            match end {
+                End::Stopped | End::Aborted => break,
+                End::Paused => {
+                    self.ctx.services().ledger().goes_on(self.queue.name());
+                    stop.run_until_cancelled(self.until_paused(false)).await;
+                    state.resumed();
+                }
+                End::Failed(failure) => {
+                    if state.failing().0 == 0 {
+                        prober = Prober::default();
+                    }
+                    let backoff = self.handle_failure(&mut state, &failure).await;
+                    let records = Some(self.queue.owed_records());
+                    let is_idle =
+                        std::mem::replace(&mut records_at_last_failure, records) == records;
+                    let wait = self.back_off(&mut state, &mut prober, &failure, backoff, is_idle);
+                    stop.run_until_cancelled(wait.boxed()).await;
+                    self.queue.retract_handed_out(state.reached()).await;
+                }
+                End::Unreadable(error) => {
+                    stop.run_until_cancelled(sleep(self.report_read_error(error)))
+                        .await;
+                }
+            }
+        }
+    }
+
+    /// Logs a read error and returns the delay before the next read.
+    fn report_read_error(&self, error: ReadError) -> Duration {
+        let component = self.ctx.id();
+        match error {
+            ReadError::Wal(error) => {
+                tracing::error!(%component, "cannot read the queue: {error}");
+                READ_RETRY
+            }
+            ReadError::NewerVersion(reason) => {
+                let reason = format!("{reason}; run the version that wrote it");
+                tracing::error!(%component, "delivery is blocked: {reason}");
+                self.pauses.begin(&self.ctx, self.queue.name(), reason);
+                NEWER_VERSION_RETRY
+            }
+        }
+    }
+
+    /// Reports a failure, drops the requests that the retry settings give up on, and returns the
+    /// backoff.
+    async fn handle_failure(&self, state: &mut RetryState, failure: &RetryableFailure) -> Duration {
+        state.failed(failure);
+        let (services, (failures, failing_for)) = (self.ctx.services(), state.failing());
+        let backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
+        let (message, key) = (&failure.message, &self.context.key);
+        tracing::warn!(
+            component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
+            retry_in = ?backoff, ?failing_for, "not delivered: {message}"
+        );
+        let reported = ledger::RetryableFailure {
+            message: message.clone(),
+            since: SystemTime::now().checked_sub(failing_for),
+            again: SystemTime::now() + backoff,
+        };
+        services.ledger().set_back(self.queue.name(), reported);
+        match &failure.fault {
+            Some(fault) => self
+                .pauses
+                .begin(&self.ctx, self.queue.name(), fault.clone()),
+            None => self.drop_expired(state).await,
+        }
+        backoff
+    }
+
+    /// Waits for the backoff, with at most one probe. A successful probe or the start of a drain
+    /// ends it early. So does new data, which can serve as a probe, if the queue `is_idle`.
+    async fn back_off(
+        &self,
+        state: &mut RetryState,
+        prober: &mut Prober,
+        failure: &RetryableFailure,
+        backoff: Duration,
+        is_idle: bool,
+    ) {
+        let (deadline, records) = (Instant::now() + backoff, self.queue.owed_records());
+        let shutdown = self.ctx.services().shutdown();
+        let was_draining = shutdown.is_draining();
+        let had_poison = self.context.health.assume_outage();
+        let probes = failure.may_be_poison
+            && state.has_saved()
+            && (had_poison || Prober::is_warranted(failure, state));
+        let probes_first = probes && prober.goes_first(state);
+        if probes && !probes_first && self.try_probe(prober, state, Some(failure)).await {
+            return;
+        }
+        let new_data = async {
+            while self.queue.owed_records() <= records {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = sleep_until(deadline) => {}
+            () = shutdown.draining(), if !was_draining => {}
+            () = new_data, if probes && is_idle => prober.make_due(),
+        }
+        if probes_first {
+            self.try_probe(prober, state, None).await;
+        }
+    }
+
+    /// Sends a probe if one is due, and returns whether the backend accepted it.
+    async fn try_probe(
+        &self,
+        prober: &mut Prober,
+        state: &mut RetryState,
+        failure: Option<&RetryableFailure>,
+    ) -> bool {
+        if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().halted()) {
+            return false;
+        }
+        let is_accepted = self.probe(prober, state, failure).boxed().await.is_some();
+        self.queue.retract_handed_out(state.reached()).await;
+        if is_accepted {
+            self.report_success(state);
+        }
+        is_accepted
+    }
+
+    /// Resets the backoff and the component's health after the backend processed a request.
+    fn report_success(&self, state: &mut RetryState) {
+        if let Some(outage) = state.succeeded() {
+            tracing::info!(component = %self.ctx.id(), ?outage, "backend accepts data again");
+            self.ctx.services().ledger().goes_on(self.queue.name());
+        }
+        self.pauses.end(&self.ctx, self.queue.name());
+    }
+
+    /// Drops the requests that have failed for longer than the retry settings allow.
+    async fn drop_expired(&self, state: &mut RetryState) {
+        let expired = state.take_expired(&self.retry);
+        if expired.is_empty() {
+            return;
+        }
+        let Ok(mut reader) = self.queue.reader() else {
+            return;
+        };
+        for (first, mut progress, reason) in expired {
+            let mut entry = read_pending(&mut reader).await;
+            while entry.as_ref().is_some_and(|entry| entry.position < first) {
+                entry = read_pending(&mut reader).await;
+            }
+            let Some(entry) = entry.filter(|entry| entry.position == first) else {
+                continue;
+            };
+            let Some(request) = self.reread(&mut reader, &entry, &progress).await else {
+                continue;
+            };
+            let (component, items) = (self.ctx.id(), progress.pending_items());
+            tracing::error!(%component, items, reason, "data dropped");
+            progress.give_up(reason, None);
+            self.complete(&request, &mut progress).await;
+            self.acknowledge(&request, &progress);
+        }
+    }
+
+    /// Whether an operator has paused this queue's destination.
+    fn is_paused(&self, paused: &Halted) -> bool {
+        // The queue of a replaced endpoint keeps that endpoint's name.
+        let owner = QueueKey::parse(self.queue.name()).map(|(owner, _)| owner);
+        let names = [Some(&*self.context.component), owner];
+        names
+            .iter()
+            .flatten()
+            .any(|name| paused.halt(name).is_some())
+    }
+
+    /// Waits until an operator has paused, or resumed, this queue's destination.
+    async fn until_paused(&self, is_paused: bool) {
+        let mut paused = self.ctx.services().ledger().watch_halted();
+        // The channel's sender lives as long as the process.
+        let _ = paused
+            .wait_for(|paused| self.is_paused(paused) == is_paused)
+            .await;
+    }
+
+    /// Keeps the component unhealthy while the queue is stalled. Never returns.
+    async fn report_stalls(&self, key: &str) {
+        let health = &self.context.health;
+        let (mut progress, mut since, mut is_stalled) = (health.progress(), Instant::now(), false);
+        loop {
+            sleep(if is_stalled {
+                POLL_INTERVAL
+            } else {
+                STALL_CHECK_INTERVAL
+            })
+            .await;
+            let has_advanced = std::mem::replace(&mut progress, health.progress()) != progress;
+            let is_paused = self.is_paused(&self.ctx.services().ledger().halted());
+            if has_advanced || is_paused || self.queue.owed_records() == 0 {
+                (since, is_stalled) = (Instant::now(), false);
+                self.pauses.end(&self.ctx, key);
+            } else if !is_stalled && since.elapsed() >= STALL_TIMEOUT {
+                is_stalled = true;
+                let cause = health.last_error().map(|error| format!(": {error}"));
+                let reason = format!(
+                    "queue {} has delivered nothing for over {}{}",
+                    self.queue.name(),
+                    humantime::format_duration(STALL_TIMEOUT),
+                    cause.unwrap_or_default()
+                );
+                tracing::error!(component = %self.ctx.id(), "{reason}");
+                self.pauses.begin(&self.ctx, key, reason);
+            }
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Reads records from the WAL and merges them into requests. A retried request keeps its bounds.
+
+use std::{num::NonZeroU64, time::Duration};
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
+use crate::delivery::{
+    bisect::{progress::Progress, sub_request::SendState},
+    permits::RequestPermit,
+};
+
+/// The minimum interval between requests that are not full. At hundreds of small requests per
+/// second, merging a few saves most of the cost on both sides.
+const MERGE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long to wait for a record that is read from disk again. It may have been evicted.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a consumer cannot read its queue.
+pub(super) enum ReadError {
+    Wal(wal::Error),
+    /// A newer version wrote the record.
+    NewerVersion(String),
+}
+
+impl From<wal::Error> for ReadError {
+    fn from(error: wal::Error) -> Self {
+        Self::Wal(error)
+    }
+}
+
+/// A request that is being built.
+struct Partial {
+    request: MergedRequest,
+    /// Its progress, if it is a retry.
+    saved: Option<Progress>,
+    /// When it stops waiting for more records.
+    deadline: Instant,
+}
+
+/// A queue's reader, and the records that were read but not sent.
+pub(super) struct RequestBuilder {
+    reader: wal::Reader,
+    partial: Option<Partial>,
+    /// A record that did not fit into the previous request.
+    next: Option<wal::Entry>,
+    /// When the next request may be sent if it is not full.
+    due: Instant,
+}
+
+impl RequestBuilder {
+    pub(super) fn new(reader: wal::Reader) -> Self {
+        Self {
+            reader,
+            partial: None,
+            next: None,
+            due: Instant::now(),
+        }
+    }
+
+    /// Builds the next request and waits for a permit to send it. Cancel safe.
+    pub(super) async fn next_request(
+        &mut self,
+        consumer: &QueueConsumer,
+        state: &mut RetryState,
+    ) -> Result<(MergedRequest, Progress, RequestPermit), ReadError> {
+        if self.partial.is_none() {
+            let first = match self.next.take() {
+                Some(entry) => entry,
+                None => self.reader.next().await?,
+            };
+            let request = consumer.start_request(&first)?;
+            let saved = state.resume(first.position);
+            let merging = request.first().merging.or(consumer.settings.merging);
+            let deadline = match (&saved, merging) {
+                (Some(_), _) => Instant::now() + READ_TIMEOUT,
+                (None, Some(merging)) => {
+                    Instant::now() + Duration::from_millis(merging.wait_milliseconds)
+                }
+                (None, None) => self.due,
+            };
+            self.partial = Some(Partial {
+                request,
+                saved,
+                deadline,
+            });
+        }
+        self.fill(consumer, state).await?;
+        self.reader.note().await;
+        let permit = consumer.context.permits.acquire().await;
+        self.due = Instant::now() + MERGE_INTERVAL;
+        let Partial { request, saved, .. } = self.partial.take().ok_or(wal::Error::Closed)?;
+        let progress = match saved {
+            Some(saved) if saved.request_items() == request.items() => saved,
+            // Records were evicted from it, so the saved ranges no longer apply.
+            Some(saved) if saved.reached_backend => {
+                Progress::new(request.items(), SendState::MaybeStored)
+            }
+            _ => {
+                let initial = state.initial_state(request.first_position());
+                let mut progress = Progress::new(request.items(), initial);
+                let limit = consumer.context.link.split_bytes();
+                let limit = limit.filter(|limit| request.plain_bytes() > *limit);
+                progress.bytes_max = limit.and_then(NonZeroU64::new);
+                progress
+            }
+        };
+        Ok((request, progress, permit))
+    }
+
+    /// Adds records to the partial request until it is complete or its deadline has passed.
+    async fn fill(
+        &mut self,
+        consumer: &QueueConsumer,
+        state: &RetryState,
+    ) -> Result<(), ReadError> {
+        let (merging, codec) = (consumer.settings.merging, consumer.context.codec);
+        let shutdown = consumer.ctx.services().shutdown();
+        while let Some(partial) = &mut self.partial
+            && self.next.is_none()
+        {
+            let request = &mut partial.request;
+            let last = partial.saved.as_ref().and_then(|saved| saved.last);
+            let is_complete = match last {
+                Some(last) => request.last() >= last,
+                None => request.is_full(codec, merging),
+            };
+            if is_complete {
+                break;
+            }
+            let entry = match self.reader.try_next()? {
+                Some(entry) => entry,
+                None if Instant::now() >= partial.deadline => break,
+                None => tokio::select! {
+                    biased;
+                    entry = timeout_at(partial.deadline, self.reader.next()) => match entry {
+                        Ok(entry) => entry?,
+                        Err(_) => break,
+                    },
+                    () = shutdown.draining(), if last.is_none() => break,
+                },
+            };
+            let is_added = match last {
+                Some(last) => entry.position <= last && request.append(&entry).is_ok(),
+                None => {
+                    state.may_merge(request.first_position(), entry.position)
+                        && request.add(&entry, codec, merging)
+                }
+            };
+            if !is_added {
+                self.next = Some(entry);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl QueueConsumer {
+    /// Starts a request with its first record.
+    pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
+        let bytes_max = self
+            .settings
+            .merge_bytes_max
+            .min(self.context.link.merge_bytes());
+        MergedRequest::new(self.context.form, bytes_max, first).map_err(ReadError::NewerVersion)
+    }
+
+    /// Rebuilds the request that starts with `first` and has this progress. Returns `None` if it
+    /// cannot be read in full.
+    pub(super) async fn reread(
+        &self,
+        reader: &mut wal::Reader,
+        first: &wal::Entry,
+        progress: &Progress,
+    ) -> Option<MergedRequest> {
+        let mut request = self.start_request(first).ok()?;
+        while request.last() < progress.last.unwrap_or(first.position) {
+            request.append(&read_pending(reader).await?).ok()?;
+        }
+        (request.items() == progress.request_items()).then_some(request)
+    }
+}
+
+/// Reads a record that is known to be in the queue.
+pub(super) async fn read_pending(reader: &mut wal::Reader) -> Option<wal::Entry> {
+    timeout(READ_TIMEOUT, reader.next()).await.ok()?.ok()
+}

@@ -1,0 +1,352 @@
+//! Sends a request, whole or as sub-requests, until it is done or must wait.
+
+use std::{
+    num::NonZeroU64,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    concurrency::AdaptiveConcurrency,
+    health::BackendHealth,
+    link::LinkWindow,
+    merged_request::MergedRequest,
+    response::{Response, Step},
+    retry::RetryableFailure,
+};
+use crate::{
+    batch::{Codec, CodecError, Frame, QueueKey},
+    delivery::{
+        Destination, Request,
+        bisect::{
+            item_order::{ItemOrder, SplitBoundary},
+            progress::Progress,
+            rate_limiter::BisectionRateLimiter,
+            recently_rejected::RecentlyRejected,
+            sub_request::SubRequest,
+        },
+        payload_format::PayloadFormat,
+        permits::QueuePermits,
+        settings::Retry,
+        tenant_header,
+    },
+    services::Shutdown,
+};
+
+/// The most sub-requests that one bisection has in flight.
+const BISECTION_CONCURRENCY: u64 = 8;
+
+/// Pending items that justify one more concurrent sub-request.
+const ITEMS_PER_SUB_REQUEST: u64 = 64;
+
+/// Consecutive failures that end a round of the search for poison data.
+const ROUND_FAILURES_MAX: u32 = 64;
+
+/// Why a request is not done.
+#[derive(Debug)]
+pub(super) enum Unfinished {
+    /// The consumer must back off.
+    Failed(RetryableFailure),
+    /// The rest is for a bisection.
+    Bisect,
+    /// The rest keeps failing while the backend seems to work, and waits for another round.
+    Parked(RetryableFailure),
+    /// Its verification was interrupted for newer samples.
+    Deferred,
+}
+
+/// Sends the requests of one queue.
+pub(crate) struct RequestSender {
+    pub(crate) component: Arc<str>,
+    pub(crate) key: QueueKey,
+    pub(crate) form: PayloadFormat,
+    pub(crate) destination: Arc<dyn Destination>,
+    pub(crate) codec: Codec,
+    /// The client headers that the destination forwards.
+    pub(crate) context_keys: Vec<String>,
+    /// Limits the requests in flight over all queues of the destination.
+    pub(crate) permits: QueuePermits,
+    /// Limits the requests in flight of this signal and tenant.
+    pub(crate) limit: Arc<AdaptiveConcurrency>,
+    /// Limits the bytes in flight of this queue.
+    pub(crate) link: LinkWindow,
+    pub(crate) pace: Arc<BisectionRateLimiter>,
+    pub(crate) suspects: Mutex<RecentlyRejected>,
+    pub(crate) health: BackendHealth,
+}
+
+/// The parts of a request's progress that an attempt needs while the progress is being changed.
+struct AttemptOptions {
+    order: Option<Arc<ItemOrder>>,
+    bytes_max: Option<NonZeroU64>,
+}
+
+/// The result of an attempt.
+enum Attempt {
+    Sent(Response),
+    /// It exceeds the size limit and can be split at these indexes.
+    TooLarge(Vec<u64>),
+    Unreadable(CodecError),
+}
+
+/// The body of a sub-request.
+pub(super) struct Body {
+    /// Parts that precede the frame's bytes.
+    pub(super) preceding: Vec<Bytes>,
+    pub(super) frame: Frame,
+    pub(super) items: u64,
+}
+
+impl AttemptOptions {
+    fn of(progress: &Progress) -> Self {
+        Self {
+            order: progress.order.clone(),
+            bytes_max: progress.bytes_max,
+        }
+    }
+}
+
+impl RequestSender {
+    pub(super) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
+        self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends the sub-requests that are on the main path.
+    pub(super) async fn send(
+        &self,
+        request: &MergedRequest,
+        progress: &mut Progress,
+    ) -> Result<(), Unfinished> {
+        while let Some(sub) = progress.next_main() {
+            let attempt = self
+                .attempt(request, &AttemptOptions::of(progress), &sub)
+                .await;
+            if let Attempt::Sent(response) = &attempt
+                && response.verdict.is_answer()
+            {
+                self.limit.answered(response.latency);
+            }
+            if let Step::Failed(failure) | Step::Escalate(failure) =
+                self.apply(attempt, request, progress, sub)
+            {
+                return Err(Unfinished::Failed(failure));
+            }
+        }
+        if progress.is_done() {
+            Ok(())
+        } else {
+            Err(Unfinished::Bisect)
+        }
+    }
+
+    /// Runs one bisection round: delivers the valid items and finds the rejected ones. It backs off
+    /// by itself, unless a failure concerns the whole queue. Items may be left if `end` is cancelled.
+    pub(super) async fn bisect(
+        &self,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        (retry, shutdown): (&Retry, &Shutdown),
+        end: &CancellationToken,
+    ) -> Result<(), Unfinished> {
+        request.ensure_order(progress, None);
+        progress.start_round();
+        let mut attempts = FuturesUnordered::new();
+        let mut in_flight: Vec<SubRequest> = Vec::new();
+        let (mut failures, mut poison_failures) = (0, 0);
+        let mut backoff: Option<Instant> = None;
+        let mut unfinished = Unfinished::Bisect;
+        loop {
+            let wanted = 1 + progress.pending_items() / ITEMS_PER_SUB_REQUEST;
+            while !end.is_cancelled()
+                && !matches!(unfinished, Unfinished::Failed(_))
+                && backoff.is_none()
+                && poison_failures < ROUND_FAILURES_MAX
+                && (attempts.len() as u64) < wanted.min(BISECTION_CONCURRENCY)
+                && let Some(sub) = progress.next_bisected(&in_flight)
+            {
+                in_flight.push(sub.clone());
+                let options = AttemptOptions::of(progress);
+                attempts.push(async move {
+                    let _turn = self.pace.turn().await;
+                    (self.attempt(request, &options, &sub).await, sub)
+                });
+            }
+            let Some((attempt, sub)) = attempts.next().await else {
+                let Some(until) = backoff.take().filter(|_| !end.is_cancelled()) else {
+                    break;
+                };
+                tokio::select! {
+                    () = sleep_until(until) => {}
+                    () = end.cancelled() => {}
+                    () = shutdown.draining(), if !shutdown.is_draining() => {}
+                }
+                continue;
+            };
+            in_flight.retain(|other| other.range != sub.range);
+            match self.apply(attempt, request, progress, sub) {
+                Step::Advanced => (failures, poison_failures) = (0, 0),
+                Step::Escalate(failure) => unfinished = Unfinished::Failed(failure),
+                Step::Poison(failure) => {
+                    poison_failures += 1;
+                    if !matches!(unfinished, Unfinished::Failed(_)) {
+                        unfinished = Unfinished::Parked(failure);
+                    }
+                }
+                Step::Failed(failure) => {
+                    failures += 1;
+                    if let Some(reason) = retry.gives_up(progress.since) {
+                        progress.give_up(reason, None);
+                    }
+                    let delay = failure.backoff(retry, failures, shutdown.is_draining());
+                    backoff = Some(Instant::now() + delay);
+                }
+            }
+        }
+        match unfinished {
+            Unfinished::Failed(_) => Err(unfinished),
+            _ if progress.is_done() => Ok(()),
+            _ if end.is_cancelled() => Err(Unfinished::Bisect),
+            _ => Err(unfinished),
+        }
+    }
+
+    /// Sends a sub-request once.
+    async fn attempt(
+        &self,
+        request: &MergedRequest,
+        options: &AttemptOptions,
+        sub: &SubRequest,
+    ) -> Attempt {
+        match self.body(request, options, sub).await {
+            Ok(Ok(body)) => {
+                let retry = (sub.state.is_retry(), sub.retries);
+                Attempt::Sent(self.transmit(request, body, retry).await)
+            }
+            Ok(Err(boundaries)) => Attempt::TooLarge(boundaries),
+            Err(error) => Attempt::Unreadable(error),
+        }
+    }
+
+    /// Sends a body with the headers of its request. `again` and `attempt` are those of [`Request`].
+    pub(super) async fn transmit(
+        &self,
+        request: &MergedRequest,
+        body: Body,
+        (again, attempt): (bool, u32),
+    ) -> Response {
+        let first = request.first();
+        let preceding_bytes = body.preceding.iter().map(Bytes::len).sum::<usize>();
+        let plain_bytes = body.frame.plain_length + preceding_bytes as u64;
+        let metadata = match self.form {
+            PayloadFormat::Otlp(_) => {
+                tenant_header::for_request(&first.metadata, &self.key.tenant, &self.context_keys)
+            }
+            _ => first.metadata.clone(),
+        };
+        let transfer = self.link.start(plain_bytes);
+        let sent = self.destination.send(Request {
+            signal: self.key.signal,
+            frame: body.frame,
+            preceding: body.preceding,
+            items: body.items,
+            tenant: self.key.tenant.clone(),
+            metadata,
+            accepted_at: first.accepted_at,
+            again,
+            attempt,
+        });
+        let verdict = sent.await;
+        let latency = transfer.elapsed();
+        let timed_out = if verdict.is_answer() {
+            transfer.completed();
+            false
+        } else {
+            transfer.failed()
+        };
+        Response {
+            verdict,
+            plain_bytes,
+            latency,
+            timed_out,
+        }
+    }
+
+    /// Builds the body of a sub-request, or returns where to split it if it is too large.
+    async fn body(
+        &self,
+        request: &MergedRequest,
+        options: &AttemptOptions,
+        sub: &SubRequest,
+    ) -> Result<Result<Body, Vec<u64>>, CodecError> {
+        let body = |preceding, frame, items| {
+            Ok(Ok(Body {
+                preceding,
+                frame,
+                items,
+            }))
+        };
+        let Some(order) = &options.order else {
+            if let Some(bytes_max) = options.bytes_max {
+                let plain = request.body(&sub.range)?;
+                if plain.len() as u64 > bytes_max.get() {
+                    let boundaries = request.split_points(&sub.range, &plain, bytes_max);
+                    if !boundaries.is_empty() {
+                        return Ok(Err(boundaries));
+                    }
+                }
+            } else if sub.items() == request.items()
+                && self.codec == Codec::Identity
+                && self.destination.takes_parts()
+                && let Some((preceding, last)) = request.parts()
+            {
+                return body(preceding, last, sub.items());
+            }
+            let frame = request.frame_of(&sub.range, self.codec).await?;
+            return body(Vec::new(), frame, sub.items());
+        };
+        // A backend accepts a repeat of a series' newest sample and rejects all older ones.
+        let items = if sub.state.is_verifying() && !sub.is_late && self.form.has_series() {
+            order.newest(&sub.range)
+        } else {
+            order.items(&sub.range)
+        };
+        let frame = request.frame_with(&items, self.codec).await?;
+        let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
+        if options.bytes_max.is_some_and(is_too_large)
+            && let Some(middle) = order.middle(&sub.range, SplitBoundary::Item)
+        {
+            return Ok(Err(vec![middle]));
+        }
+        body(Vec::new(), frame, items.len() as u64)
+    }
+
+    fn apply(
+        &self,
+        attempt: Attempt,
+        request: &MergedRequest,
+        progress: &mut Progress,
+        sub: SubRequest,
+    ) -> Step {
+        match attempt {
+            Attempt::Sent(response) => {
+                return self.handle_response(response, request, progress, sub);
+            }
+            Attempt::TooLarge(boundaries) => progress.split(&sub, &boundaries),
+            Attempt::Unreadable(error) => {
+                let order = request.ensure_order(progress, Some(&sub));
+                if let Some(boundary) = order.middle(&sub.range, SplitBoundary::Record) {
+                    progress.split(&sub, &[boundary]);
+                } else {
+                    let component = &self.component;
+                    tracing::error!(%component, "dropping an unreadable record: {error}");
+                    progress.lose(&sub, "unreadable", None);
+                }
+            }
+        }
+        Step::Advanced
+    }
+}

@@ -1,0 +1,212 @@
+//! What a consumer keeps between attempts: the requests to retry, and the backoff.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::concurrency::AdaptiveConcurrency;
+use crate::delivery::{
+    bisect::{progress::Progress, sub_request::SendState},
+    settings::Retry,
+};
+
+/// The first and the longest backoff while the backend rejects the credentials or the path. An
+/// operator who fixes them should see the effect within a minute.
+const PAUSED_BACKOFF_MIN: Duration = Duration::from_secs(1);
+const PAUSED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The longest backoff while something is missing locally. Those retries never reach the backend.
+const UNREADY_BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// The longest backoff while the process drains its queues for shutdown.
+const DRAIN_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// The shortest backoff, whatever the backend or the configuration specifies.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// The jitter added to `Retry-After`, because the backend gives all nodes the same delay.
+const RETRY_AFTER_JITTER: f64 = 0.1;
+
+/// Why a request must be retried.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RetryableFailure {
+    /// The delay that the backend requested.
+    pub(crate) after: Option<Duration>,
+    /// The component's health message, if only an operator can fix the cause.
+    pub(crate) fault: Option<String>,
+    /// Whether the request was not sent, because something is missing locally.
+    pub(crate) is_unready: bool,
+    /// Whether the data may be the cause.
+    pub(crate) may_be_poison: bool,
+    pub(crate) timed_out: bool,
+    /// The backend's error message.
+    pub(crate) message: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct RetryState {
+    /// The requests to retry with unchanged bounds, by their first record.
+    saved: BTreeMap<wal::Position, Progress>,
+    /// An earlier consumer may have delivered the records before this position.
+    inherited: wal::Position,
+    /// No request from this position on has reached the backend.
+    reached: wal::Position,
+    limit: Arc<AdaptiveConcurrency>,
+    /// Consecutive failures, and when the first of them occurred.
+    failures: u32,
+    failing_since: Option<Instant>,
+}
+
+impl RetryableFailure {
+    /// Combines the failures of concurrent requests. The longest requested delay applies.
+    pub(super) fn merge(self, later: Self) -> Self {
+        Self {
+            after: self.after.max(later.after),
+            fault: self.fault.or(later.fault),
+            is_unready: self.is_unready && later.is_unready,
+            may_be_poison: self.may_be_poison && later.may_be_poison,
+            timed_out: self.timed_out || later.timed_out,
+            message: later.message,
+        }
+    }
+
+    /// The backoff after this many consecutive failures.
+    pub(super) fn backoff(&self, retry: &Retry, failures: u32, is_draining: bool) -> Duration {
+        // A delay of zero is ignored: all clients retrying at once would overload the backend.
+        if let Some(after) = self.after.filter(|after| !after.is_zero()) {
+            let jitter = 1.0 + RETRY_AFTER_JITTER * rand::random::<f64>();
+            return after.mul_f64(jitter).max(BACKOFF_MIN);
+        }
+        let configured = retry.pause(failures, rand::random());
+        let backoff = if self.is_unready {
+            configured.min(UNREADY_BACKOFF_MAX)
+        } else if self.fault.is_some() {
+            let doublings = failures.saturating_sub(1).min(5);
+            (PAUSED_BACKOFF_MIN * (1 << doublings)).min(PAUSED_BACKOFF_MAX)
+        } else {
+            configured
+        };
+        let longest = if is_draining {
+            DRAIN_BACKOFF_MAX
+        } else {
+            Duration::MAX
+        };
+        backoff.clamp(BACKOFF_MIN, longest)
+    }
+}
+
+impl RetryState {
+    pub(super) fn new(limit: Arc<AdaptiveConcurrency>, handed_out: wal::Position) -> Self {
+        Self {
+            saved: BTreeMap::new(),
+            inherited: handed_out,
+            reached: handed_out,
+            limit,
+            failures: 0,
+            failing_since: None,
+        }
+    }
+
+    /// Saves the progress of the request that starts at this record, for its retry.
+    pub(crate) fn save(&mut self, first: wal::Position, progress: Progress) {
+        self.saved.insert(first, progress);
+    }
+
+    /// The saved progress of the request that starts at this record.
+    pub(super) fn saved(&self, first: wal::Position) -> Option<&Progress> {
+        self.saved.get(&first)
+    }
+
+    pub(super) fn has_saved(&self) -> bool {
+        !self.saved.is_empty()
+    }
+
+    pub(super) fn forget(&mut self, first: wal::Position) {
+        self.saved.remove(&first);
+    }
+
+    /// Returns the saved progress of the request that starts at this record, and discards that of
+    /// earlier requests, which have been resumed or have left the queue.
+    pub(super) fn resume(&mut self, first: wal::Position) -> Option<Progress> {
+        self.saved = self.saved.split_off(&first);
+        self.saved(first).cloned()
+    }
+
+    /// The state of a request that starts at this record and has no saved progress.
+    pub(super) fn initial_state(&self, first: wal::Position) -> SendState {
+        if first < self.inherited {
+            SendState::MaybeStored
+        } else {
+            SendState::Unsent
+        }
+    }
+
+    /// Whether a record may be merged into a new request that starts at `first`.
+    pub(super) fn may_merge(&self, first: wal::Position, next: wal::Position) -> bool {
+        self.initial_state(first) == self.initial_state(next) && !self.saved.contains_key(&next)
+    }
+
+    /// Records that the backend may hold records up to and including this one.
+    pub(super) fn record_reached(&mut self, last: wal::Position) {
+        let end = wal::Position::from_sequence(last.sequence() + 1);
+        self.reached = self.reached.max(end);
+    }
+
+    /// The position from which on no request has reached the backend.
+    pub(super) fn reached(&self) -> wal::Position {
+        self.reached
+    }
+
+    /// The number of consecutive failures, and the time since the first of them.
+    pub(super) fn failing(&self) -> (u32, Duration) {
+        let since = self.failing_since.map(|since| since.elapsed());
+        (self.failures, since.unwrap_or_default())
+    }
+
+    /// Records a success. Returns the length of the outage that it ends, if any.
+    pub(super) fn succeeded(&mut self) -> Option<Duration> {
+        self.failures = 0;
+        let outage = self.failing_since.take().map(|since| since.elapsed());
+        self.limit.succeeded(outage);
+        outage
+    }
+
+    pub(super) fn failed(&mut self, failure: &RetryableFailure) {
+        self.limit
+            .failed(self.failures == 0 && failure.fault.is_none());
+        self.failures = self.failures.saturating_add(1);
+        self.failing_since.get_or_insert_with(Instant::now);
+        if failure.fault.is_some() {
+            self.restart_deadlines();
+        }
+    }
+
+    /// Records that an operator has resumed delivery.
+    pub(super) fn resumed(&mut self) {
+        self.failing_since = None;
+        self.restart_deadlines();
+    }
+
+    /// Time spent waiting for an operator does not count towards `max_elapsed_time`.
+    fn restart_deadlines(&mut self) {
+        for progress in self.saved.values_mut() {
+            progress.since = None;
+        }
+    }
+
+    /// Removes the requests that the retry settings give up on, each with its first record and the
+    /// reason.
+    pub(super) fn take_expired(
+        &mut self,
+        retry: &Retry,
+    ) -> Vec<(wal::Position, Progress, &'static str)> {
+        let reason = |(first, progress): (&wal::Position, &Progress)| {
+            Some((*first, retry.gives_up(progress.since)?))
+        };
+        let expired: Vec<_> = self.saved.iter().filter_map(reason).collect();
+        expired
+            .into_iter()
+            .filter_map(|(first, reason)| Some((first, self.saved.remove(&first)?, reason)))
+            .collect()
+    }
+}
