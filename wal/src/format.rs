@@ -1,78 +1,8 @@
-//! The file with the format version. It lets an older version refuse a newer WAL with a clear
-//! error, instead of RocksDB's complaint about unknown column families.
+//! The on-disk formats.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
-
-use crate::error::OpenError;
-use crate::notes::FORMAT;
-
-/// The name of the file in the WAL directory. It holds one line of text.
-const FILE: &str = "format";
-
-/// The text before the version number.
-const BEFORE: &str = "corten log, format ";
-
-/// Refuses a WAL of a newer format. If the file is missing or unreadable, the version in the
-/// store's metadata applies.
-pub(crate) fn check(path: &Path) -> Result<Option<u32>, OpenError> {
-    let found = read(path);
-    match found {
-        Some(found) if found > FORMAT => Err(OpenError::NewerFormat {
-            found,
-            supported: FORMAT,
-        }),
-        found => Ok(found),
-    }
-}
-
-fn read(path: &Path) -> Option<u32> {
-    let text = fs::read_to_string(path.join(FILE)).ok()?;
-    text.strip_prefix(BEFORE)?.trim_end().parse().ok()
-}
-
-/// Writes the file, unless it is up to date.
-pub(crate) fn write(path: &Path) -> io::Result<()> {
-    if read(path) == Some(FORMAT) {
-        return Ok(());
-    }
-    let beside = path.join("format.new");
-    let mut file = File::create(&beside)?;
-    writeln!(file, "{BEFORE}{FORMAT}")?;
-    file.sync_all()?;
-    fs::rename(beside, path.join(FILE))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn newer_format_is_refused_and_malformed_file_is_ignored() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(check(folder.path()), Ok(None));
-        write(folder.path()).unwrap();
-        assert_eq!(check(folder.path()), Ok(Some(FORMAT)));
-        for text in ["", "nonsense", "corten log, format x\n"] {
-            fs::write(folder.path().join(FILE), text).unwrap();
-            assert_eq!(check(folder.path()), Ok(None), "{text}");
-        }
-        fs::write(
-            folder.path().join(FILE),
-            format!("{BEFORE}{}\n", FORMAT + 1),
-        )
-        .unwrap();
-        let refused = check(folder.path()).unwrap_err();
-        assert_eq!(
-            refused,
-            OpenError::NewerFormat {
-                found: FORMAT + 1,
-                supported: FORMAT
-            }
-        );
-        let text = refused.to_string();
-        assert!(text.contains(&format!("format {}", FORMAT + 1)), "{text}");
-        assert!(text.contains(&format!("up to {FORMAT}")), "{text}");
-    }
-}
+pub(crate) mod fields;
+pub(crate) mod frame;
+pub(crate) mod metadata;
+pub(crate) mod record;
+pub(crate) mod segment;
+pub(crate) mod version;

@@ -1,5 +1,19 @@
 //! The log itself: opening it, committing to it, closing it.
 
+pub(crate) mod cleaner;
+pub(crate) mod eviction;
+pub(crate) mod fetch;
+pub(crate) mod group;
+pub(crate) mod linger;
+pub(crate) mod manage;
+pub(crate) mod metrics;
+pub(crate) mod queue;
+pub(crate) mod reader;
+pub(crate) mod reservation;
+pub(crate) mod shared;
+pub(crate) mod stats;
+pub(crate) mod writer;
+
 use std::fmt;
 use std::future::Future;
 use std::path::Path;
@@ -10,24 +24,24 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::delivery::Reading;
-use crate::disk;
 use crate::error::{CommitError, Error, OpenError};
-use crate::group::Submission;
-use crate::keeper::Keeper;
-use crate::lock::Lock;
-use crate::once::{Committed, RequestKey};
+use crate::format::record::{Draft, HEADER, LARGE, Record};
+use crate::format::segment;
+use crate::index::counters::Tally;
+use crate::index::dedup::{Committed, RequestKey};
+use crate::index::dispatch::Reading;
+use crate::log::cleaner::Keeper;
+use crate::log::group::Submission;
+use crate::log::queue::{Admission, Queue, QueueSet};
+use crate::log::reservation::Share;
+use crate::log::shared::Shared;
+use crate::log::stats::{LogStats, QueueStats};
+use crate::log::writer::{Job, Writer};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
-use crate::queue::{Admission, Queue, QueueSet};
-use crate::record::{Draft, HEADER, LARGE, Record};
 use crate::recovery::{self, Opened, Recovery};
-use crate::segment;
-use crate::share::Share;
-use crate::shared::Shared;
-use crate::stats::{self, LogStats, QueueStats};
 use crate::store::Store;
-use crate::tally::Tally;
-use crate::writer::{Job, Writer};
+use crate::store::disk;
+use crate::store::lock::Lock;
 
 /// The longest name of a queue, in bytes. It is a key of a metric as well.
 pub const NAME_BYTES_MAX: usize = 512;

@@ -15,22 +15,27 @@ pub use adopt::{Adopted, adopt, adopt_in_order, adopt_telling};
 pub use check::{Check, check};
 pub use repair::{Repaired, repair};
 
-use crate::book::Book;
-use crate::counts::Counts;
-use crate::damage::Damage;
-use crate::delivery::Reading;
 use crate::error::{CommitError, OpenError};
-use crate::load;
-use crate::lock::{self, Lock, LockError};
-use crate::mark::{Mark, Marked};
-use crate::notes::FORMAT;
-use crate::once::Committed;
+use crate::format::metadata::FORMAT;
+use crate::format::record::Record;
+use crate::format::segment;
+use crate::format::version;
+use crate::index::Book;
+use crate::index::counts::Counts;
+use crate::index::dedup::Committed;
+use crate::index::dispatch::Reading;
+use crate::log::fetch;
+use crate::log::stats::{self, QueueStats};
 use crate::options::{Options, READ_CHUNK_BYTES};
-use crate::record::Record;
-use crate::replay::{self, Replayed};
-use crate::stats::{self, QueueStats};
+use crate::recovery;
+use crate::recovery::corruption::Damage;
+use crate::recovery::load;
+use crate::recovery::quarantine;
+use crate::recovery::replay::{self, Replayed};
+use crate::recovery::salvage;
+use crate::store::high_watermark::{Mark, Marked};
+use crate::store::lock::{self, Lock, LockError};
 use crate::store::{Store, StoreError};
-use crate::{fetch, format, quarantine, recovery, salvage, segment};
 
 /// Why nothing can be said of a log, or done with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,7 +195,7 @@ fn claim(path: &Path) -> Result<Lock, OfflineError> {
     if lock::is_store_held(&store) {
         return Err(locked().into());
     }
-    format::check(path)?;
+    version::check(path)?;
     Ok(lock)
 }
 
@@ -278,8 +283,9 @@ impl Opened {
         for queue in self.book.queues.values_mut() {
             for stream in queue.below.keys() {
                 let first = self.store.first(*stream, queue.next).ok().flatten();
-                let first =
-                    first.and_then(|(place, value)| crate::record::Stored::open(place, value).ok());
+                let first = first.and_then(|(place, value)| {
+                    crate::format::record::Stored::open(place, value).ok()
+                });
                 let first = first.map(|stored| stored.accepted_ms);
                 queue.unread_ms = [queue.unread_ms, first].into_iter().flatten().min();
             }

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::appender::SEGMENTS;
-use crate::fetch::AHEAD_BYTES;
-use crate::tuning::TABLE_BYTES;
+use crate::log::fetch::AHEAD_BYTES;
+use crate::store::appender::SEGMENTS;
+use crate::store::tuning::TABLE_BYTES;
 
 /// The largest single commit. RocksDB takes values of up to 4 GiB; a commit is held in memory about
 /// four times on its way (caller, group, memtable, log buffer), so the limit is far below that.

@@ -8,6 +8,15 @@
 //! beside it; if the proof fails they stay there. Holes further inside are found, and counted
 //! exactly, when they are read.
 
+pub(crate) mod corruption;
+pub(crate) mod load;
+pub(crate) mod logfile;
+pub(crate) mod quarantine;
+pub(crate) mod rebuild;
+pub(crate) mod reopen;
+pub(crate) mod replay;
+pub(crate) mod salvage;
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -16,23 +25,23 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::appender::Appender;
-use crate::book::Book;
-use crate::counts::Counts;
-use crate::damage::Damage;
-use crate::disk::sync_directory;
 use crate::error::OpenError;
-use crate::handed::Handed;
-use crate::lock::{Lock, LockError};
-use crate::mark::Mark;
-use crate::notes::{FORMAT, Key};
-use crate::once::Once;
+use crate::format::metadata::{FORMAT, Key};
+use crate::format::record::{Place, Stored};
+use crate::format::version;
+use crate::index::Book;
+use crate::index::counts::Counts;
+use crate::index::dedup::Once;
 use crate::options::Options;
-use crate::record::{Place, Stored};
-use crate::replay::{self, Replayed};
-use crate::salvage::{self, Salvage};
+use crate::recovery::corruption::Damage;
+use crate::recovery::replay::Replayed;
+use crate::recovery::salvage::Salvage;
+use crate::store::appender::Appender;
+use crate::store::disk::sync_directory;
+use crate::store::high_watermark::Mark;
+use crate::store::lock::{Lock, LockError};
+use crate::store::read_watermark::Handed;
 use crate::store::{Care, Changes, Store, StoreError};
-use crate::{format, load, quarantine, rescue};
 
 /// What was found when the log was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,7 +117,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         LockError::Taken => OpenError::Locked { path: path.clone() },
         LockError::Failed(error) => failed("cannot lock the directory")(error),
     })?;
-    format::check(path)?;
+    version::check(path)?;
     let mut mark = Mark::open(&mark_path(path)).map_err(failed("cannot open the mark"))?;
     let aside = quarantine::put_aside(path).map_err(failed("cannot link the log files"))?;
     let mut recovery = Recovery::default();
@@ -134,7 +143,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         };
         store.write(&changes, true).map_err(refused)?;
     }
-    format::write(path).map_err(failed("cannot write the format"))?;
+    version::write(path).map_err(failed("cannot write the format"))?;
     sync_directory(path).map_err(failed("cannot sync the directory"))?;
     let marked = mark.marked();
     recovery.clean = marked.closed || found_format.is_none();
@@ -197,7 +206,7 @@ fn load_book(
 ) -> Result<(Book, Option<u32>), StoreError> {
     if has_gaps {
         let marked = mark.was_found().then(|| mark.marked().sequence);
-        return Ok((rescue::load(store, path, marked, damage)?, Some(FORMAT)));
+        return Ok((rebuild::load(store, path, marked, damage)?, Some(FORMAT)));
     }
     let loaded = load::load(store, mark.marked().sequence)?;
     let format = loaded.format;
@@ -316,7 +325,7 @@ fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result
 fn repair(path: &Path, options: &Options) -> Result<Store, String> {
     let aside = path.with_extension("rescue");
     let link = || -> io::Result<()> {
-        crate::quarantine::create_private(&aside)?;
+        crate::recovery::quarantine::create_private(&aside)?;
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if entry
@@ -415,7 +424,7 @@ fn inspect(store: &Store, book: &mut Book, damage: &mut Vec<Damage>) -> Result<u
 /// Makes the directories with records accessible to their owner only: records hold payloads and
 /// forwarded headers. The storage directory itself may be a mount point that others manage.
 pub(crate) fn restrict_access(path: &Path) {
-    for directory in [store_path(path), path.join(crate::segment::FOLDER)] {
+    for directory in [store_path(path), path.join(crate::format::segment::FOLDER)] {
         if let Err(error) = fs::set_permissions(&directory, fs::Permissions::from_mode(0o700)) {
             let directory = directory.display();
             tracing::warn!(%directory, %error, "failed to restrict access to the WAL to its owner");

@@ -8,6 +8,17 @@
 //! written once, where one in a batch is written to the log first and to a file later. A bulk file
 //! counts only when a batch with the notes about it follows.
 
+pub(crate) mod appender;
+pub(crate) mod buffer;
+pub(crate) mod checkpoint;
+pub(crate) mod disk;
+pub(crate) mod high_watermark;
+pub(crate) mod lock;
+pub(crate) mod metadata_backup;
+pub(crate) mod read_watermark;
+pub(crate) mod scan;
+pub(crate) mod tuning;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,13 +33,13 @@ use rocksdb::{
 };
 use tokio::time::Instant;
 
-use crate::buffer::Buffer;
-use crate::damage::Damage;
-use crate::notes::{KEYS, Key};
+use crate::format::metadata::{KEYS, Key};
+use crate::format::record::{Place, Stored};
 use crate::options::Options;
-use crate::record::{Place, Stored};
-use crate::scan::Scan;
-use crate::tuning::{self, Memory};
+use crate::recovery::corruption::Damage;
+use crate::store::buffer::Buffer;
+use crate::store::scan::Scan;
+use crate::store::tuning::Memory;
 
 /// The column family of the records that came in small groups.
 const RECORDS: &str = "records";
@@ -316,7 +327,7 @@ impl Store {
 
     /// Whether the files every read has to look into can be read, and the notes understood.
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
-        crate::load::parse(self.notes()?)?;
+        crate::recovery::load::parse(self.notes()?)?;
         for family in [self.notes_family(), self.records()] {
             let end = Place::new(u32::MAX, u64::MAX);
             Scan::new(&self.db, family, end, None, 0).place()?;

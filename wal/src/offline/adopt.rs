@@ -10,16 +10,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use super::{OfflineError, Repaired, repair, wait};
-use crate::counts::Counts;
-use crate::damage::Damage;
-use crate::delivery::Reading;
 use crate::error::Error;
-use crate::fetch;
-use crate::ledger::{Outcome, REQUEUED};
+use crate::format::record::Stored;
+use crate::index::counts::Counts;
+use crate::index::dispatch::Reading;
+use crate::index::ledger::{Outcome, REQUEUED};
+use crate::log::fetch;
+use crate::log::queue::Queue;
 use crate::log::{Append, Log};
 use crate::options::{Options, QueueLimits, READ_CHUNK_BYTES};
-use crate::queue::Queue;
-use crate::record::Stored;
+use crate::recovery::corruption::Damage;
 
 /// The counter whose value tells a log from all others. It is drawn when a log is first adopted.
 const IDENTITY: &str = "identity";

@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use super::{Contents, OfflineError, Opened, claim};
-use crate::counts::Counts;
-use crate::damage::Damage;
-use crate::delivery::Reading;
+use crate::index::counts::Counts;
+use crate::index::dispatch::Reading;
+use crate::log::fetch;
 use crate::options::READ_CHUNK_BYTES;
-use crate::replay::Replayed;
-use crate::{fetch, recovery, salvage};
+use crate::recovery;
+use crate::recovery::corruption::Damage;
+use crate::recovery::replay::Replayed;
+use crate::recovery::salvage;
 
 /// What [`check`] has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

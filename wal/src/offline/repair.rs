@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{OfflineError, claim, failed, wait};
-use crate::counts::Counts;
+use crate::format::record::Stored;
+use crate::index::counts::Counts;
+use crate::index::dedup::RequestKey;
+use crate::log::queue::{Queue, QueueSet};
 use crate::log::{Append, Log};
-use crate::once::RequestKey;
 use crate::options::{Options, QueueLimits};
-use crate::queue::{Queue, QueueSet};
-use crate::record::Stored;
 use crate::recovery::Recovery;
-use crate::salvage::{self, Salvage};
-use crate::{quarantine, rescue};
+use crate::recovery::quarantine;
+use crate::recovery::rebuild;
+use crate::recovery::salvage::{self, Salvage};
 
 /// How long it is remembered what was put back: a repair that was interrupted may be done again much
 /// later.
@@ -120,7 +121,7 @@ fn owing(log: &Log, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String>
         .cloned()
         .or_else(|| log.stream_members(stored.place.stream));
     let Some(members) = members else {
-        return BTreeMap::from([(u32::MAX, rescue::RECOVERED.to_owned())]);
+        return BTreeMap::from([(u32::MAX, rebuild::RECOVERED.to_owned())]);
     };
     let mut owing = BTreeMap::new();
     for member in members {

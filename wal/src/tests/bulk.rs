@@ -11,8 +11,8 @@ use super::segments::frames;
 use super::{
     append, copy, drain, fill, folder, next, number, open, options, queue, record, store_files,
 };
-use crate::counts::Counts;
-use crate::record::{Draft, Place, Stored};
+use crate::format::record::{Draft, Place, Stored};
+use crate::index::counts::Counts;
 use crate::store::{Care, Store};
 use crate::{Log, offline, recovery};
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
-use crate::notes::{FORMAT, Key};
+use crate::format::metadata::{FORMAT, Key};
 use crate::store::{Care, Changes, Store};
 use crate::{Log, OpenError, Outcome, recovery};
 

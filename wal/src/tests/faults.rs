@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::{
     append, copy, drain, fill, folder, next, nothing, number, open, options, queue, record,
 };
-use crate::notes::Clock;
+use crate::format::metadata::Clock;
 use crate::options::FULL_DELAY;
 use crate::store::{Care, Store};
 use crate::{CommitError, Error, Log, Outcome, Queue, offline, recovery};

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{copy, folder, next, open, options, queue};
-use crate::notes::{FORMAT, Key};
+use crate::format::metadata::{FORMAT, Key};
 use crate::{Log, OpenError, Outcome, Position, offline};
 
 /// The log of a format, copied.

@@ -64,7 +64,7 @@ async fn a_sound_log_is_listed_checked_and_exported_without_a_trace() {
     let before = everything(folder.path());
     let contents = offline::list(folder.path()).unwrap();
     assert!(contents.closed);
-    assert_eq!(contents.format, crate::notes::FORMAT);
+    assert_eq!(contents.format, crate::format::metadata::FORMAT);
     assert_eq!(contents.tallies, [("taken".to_owned(), 7)]);
     let queues: Vec<_> = contents
         .queues

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use super::damage::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
-use crate::frame::{BLOCK, Header, Layout};
-use crate::notes::{Key, Progress};
-use crate::segment::{self, Segment, Written};
+use crate::format::frame::{BLOCK, Header, Layout};
+use crate::format::metadata::{Key, Progress};
+use crate::format::segment::{self, Segment, Written};
 use crate::store::{Care, Changes, Store};
 use crate::{Log, Outcome, offline, recovery, replay};
 

@@ -1,0 +1,334 @@
+//! A frame: one batch of changes as stored in a segment.
+//!
+//! ```text
+//!   header | index: metadata, trims, record offsets, their digest | records | zero padding to a block
+//! ```
+//!
+//! Every frame starts a new block, so acknowledged data is never rewritten. One checksum covers the
+//! header and the index. Each record has its own, so corruption in one does not affect the others.
+//! A large record has the same offset in its block as in its memory page, so direct I/O can write
+//! it without a copy, at an average cost of half a block.
+
+use std::io::IoSlice;
+use std::ops::Range;
+
+use crate::format::fields::{Reader, Writer};
+use crate::format::metadata::Key;
+use crate::format::record::{LARGE, Place, Stored};
+use crate::store::Changes;
+
+/// The alignment of direct I/O, which is a multiple of every common sector size.
+pub(crate) const BLOCK: usize = 4096;
+
+/// Bytes before the index: the segment's salt (8), a checksum over all that follows up to the end of the index (4), the
+/// lengths of index (4) and frame (8), and a [`Header`] (32).
+const HEADER: usize = 56;
+
+/// The offset at which the checksummed bytes start.
+const COVERED: usize = 12;
+
+/// Bytes in the index for each record: stream (4), sequence (8), offset in the frame (8) and length (4).
+const ENTRY: usize = 24;
+
+/// The position of a frame in the sequence of frames.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Header {
+    /// One more than the previous frame's number.
+    pub(crate) number: u64,
+    /// The last frame that had been fsynced when this one was written.
+    pub(crate) synced: u64,
+    /// The sequence numbers of its group; empty if it has no records.
+    pub(crate) sequences: Range<u64>,
+}
+
+/// The layout of a frame that is about to be written.
+pub(crate) struct Layout<'a> {
+    changes: &'a Changes,
+    index: Vec<u8>,
+    offsets: Vec<usize>,
+    length: usize,
+}
+
+/// A decoded frame, without its records.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub(crate) header: Header,
+    pub(crate) length: u64,
+    pub(crate) changes: Changes,
+    /// The offset in the frame and the length of each record.
+    pub(crate) records: Vec<(Place, u64, usize)>,
+    /// The [`digest`] of the records, if the frame has one.
+    pub(crate) digest: Option<u32>,
+}
+
+/// Ties records to their frame. If only the index reached the disk, it may be followed by intact
+/// records with the same sequence numbers, from a frame that an earlier crash tore.
+pub(crate) fn digest(records: &[Stored]) -> u32 {
+    let sums = records.iter().map(Stored::checksum);
+    sums.fold(0, u32::wrapping_add)
+}
+
+impl<'a> Layout<'a> {
+    pub(crate) fn new(changes: &'a Changes) -> Self {
+        let mut index = Writer(Vec::with_capacity(512 + ENTRY * changes.records.len()));
+        index.u32(changes.notes.len() as u32);
+        for (key, note) in &changes.notes {
+            index.bytes(&key.bytes()).bytes(note);
+        }
+        index.u32(changes.forgotten.len() as u32);
+        for key in &changes.forgotten {
+            index.bytes(&key.bytes());
+        }
+        index.u32(changes.trims.len() as u32);
+        for (stream, from, to) in &changes.trims {
+            index.u32(*stream).u64(*from).u64(*to);
+        }
+        index.u64(changes.keys_below.unwrap_or(0));
+        index.u32(changes.records.len() as u32);
+        let mut end = HEADER + index.0.len() + ENTRY * changes.records.len() + size_of::<u32>();
+        let mut offsets = Vec::with_capacity(changes.records.len());
+        for stored in &changes.records {
+            let (front, rest) = stored.pieces();
+            if rest.len() >= LARGE {
+                end += rest.as_ptr().addr().wrapping_sub(end + front.len()) % BLOCK;
+            }
+            index.u32(stored.place.stream).u64(stored.place.sequence);
+            index.u64(end as u64).u32(stored.bytes() as u32);
+            offsets.push(end);
+            end += stored.bytes();
+        }
+        index.u32(digest(&changes.records));
+        Self {
+            changes,
+            index: index.0,
+            offsets,
+            length: end.next_multiple_of(BLOCK),
+        }
+    }
+
+    /// The length of the frame in bytes.
+    pub(crate) fn length(&self) -> u64 {
+        self.length as u64
+    }
+
+    /// The frame as page-aligned slices of whole blocks. Parts that must be copied go into
+    /// `staging`.
+    pub(crate) fn slices<'s>(
+        &'s self,
+        salt: u64,
+        header: &Header,
+        staging: &'s mut Vec<u8>,
+    ) -> Vec<IoSlice<'s>> {
+        let values = self.changes.records.iter().map(Stored::pieces);
+        let in_place: usize = values.clone().map(|(_, rest)| cut(rest).1.len()).sum();
+        staging.clear();
+        // Reserve once, because a reallocation would change the alignment.
+        staging.reserve(BLOCK + self.length - in_place);
+        let start = to_block(staging);
+        staging.resize(start, 0);
+
+        let mut fields = Writer(Vec::with_capacity(HEADER));
+        fields.u32(self.index.len() as u32).u64(self.length());
+        fields.u64(header.number).u64(header.synced);
+        fields.u64(header.sequences.start).u64(header.sequences.end);
+        let sum = crc32c::crc32c_append(crc32c::crc32c(&fields.0), &self.index);
+        for part in [
+            &salt.to_le_bytes()[..],
+            &sum.to_le_bytes(),
+            &fields.0,
+            &self.index,
+        ] {
+            staging.extend_from_slice(part);
+        }
+        // The slices that are written in place, each with its offset in `staging`.
+        let (mut between, mut left_out) = (Vec::new(), 0);
+        for ((front, rest), offset) in values.zip(&self.offsets) {
+            let (head, blocks, tail) = cut(rest);
+            staging.resize(start + offset - left_out, 0);
+            staging.extend_from_slice(front);
+            staging.extend_from_slice(head);
+            if !blocks.is_empty() {
+                between.push((staging.len(), blocks));
+                left_out += blocks.len();
+                staging.extend_from_slice(tail);
+            }
+        }
+        staging.resize(start + self.length - left_out, 0);
+
+        let (mut slices, mut from) = (Vec::with_capacity(2 * between.len() + 1), start);
+        for (to, blocks) in between.into_iter().chain([(staging.len(), &[][..])]) {
+            let pieces = [&staging[from..to], blocks].into_iter();
+            slices.extend(pieces.filter(|piece| !piece.is_empty()).map(IoSlice::new));
+            from = to;
+        }
+        slices
+    }
+}
+
+/// The number of bytes from the start of `bytes` to the next page boundary.
+fn to_block(bytes: &[u8]) -> usize {
+    bytes.as_ptr().addr().wrapping_neg() % BLOCK
+}
+
+/// Splits a record into a head to copy, aligned blocks to write in place, and a tail to copy.
+fn cut(value: &[u8]) -> (&[u8], &[u8], &[u8]) {
+    if value.len() < LARGE {
+        return (value, &[], &[]);
+    }
+    let (head, rest) = value.split_at(to_block(value));
+    let (blocks, tail) = rest.split_at(rest.len() / BLOCK * BLOCK);
+    (head, blocks, tail)
+}
+
+impl Frame {
+    /// The length of header and index, if `block` starts a frame of the segment with this salt.
+    pub(crate) fn index_end(block: &[u8], salt: u64) -> Option<usize> {
+        let mut fields = Reader(block);
+        (fields.u64()? == salt).then_some(())?;
+        fields.u32()?;
+        Some(HEADER + fields.u32()? as usize)
+    }
+
+    /// Decodes the header and the index. Returns `None` if they are corrupt.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Reader(bytes);
+        fields.u64()?;
+        (fields.u32()? == crc32c::crc32c(&bytes[COVERED..])).then_some(())?;
+        fields.u32()?;
+        let length = fields.u64().filter(|length| *length > 0)?;
+        let header = Header {
+            number: fields.u64()?,
+            synced: fields.u64()?,
+            sequences: fields.u64()?..fields.u64()?,
+        };
+        let mut changes = Changes::default();
+        for _ in 0..fields.u32()? {
+            let (key, note) = (Key::parse(fields.bytes()?), fields.bytes()?);
+            changes.notes.extend(key.map(|key| (key, note.to_vec())));
+        }
+        for _ in 0..fields.u32()? {
+            changes.forgotten.extend(Key::parse(fields.bytes()?));
+        }
+        for _ in 0..fields.u32()? {
+            let trim = (fields.u32()?, fields.u64()?, fields.u64()?);
+            changes.trims.push(trim);
+        }
+        changes.keys_below = Some(fields.u64()?).filter(|below| *below > 0);
+        let mut records = Vec::new();
+        for _ in 0..fields.u32()? {
+            let place = Place::new(fields.u32()?, fields.u64()?);
+            records.push((place, fields.u64()?, fields.u32()? as usize));
+        }
+        Some(Self {
+            header,
+            length,
+            changes,
+            records,
+            digest: fields.u32(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::format::record::{Draft, Record};
+    use crate::index::counts::Counts;
+
+    const SALT: u64 = 0x0123_4567_89ab_cdef;
+
+    const ITS_HEADER: Header = Header {
+        number: 7,
+        synced: 5,
+        sequences: 20..23,
+    };
+
+    /// Builds records of these lengths and offsets in their allocations. Every second one shares
+    /// its payload.
+    fn changes(records: &[(usize, usize)]) -> Changes {
+        let stored = |(sequence, (length, shift)): (u64, &(usize, usize))| {
+            let bytes = (0..length + shift).map(|at| (at as u64 * 31 + sequence) as u8);
+            let record = Record {
+                payload: bytes.collect::<Bytes>().slice(shift..),
+                attributes: Bytes::from_static(b"tenant"),
+                items: 1,
+                accepted_at: std::time::UNIX_EPOCH,
+            };
+            let draft = [Draft::sharing, Draft::new][sequence as usize % 2](&record);
+            draft.seal(Place::new(3, sequence), 0, Counts::default())
+        };
+        Changes {
+            records: (20..).zip(records).map(stored).collect(),
+            notes: vec![(Key::Queue(1), b"name".to_vec()), (Key::Keys(9), vec![])],
+            forgotten: vec![Key::Head(2)],
+            trims: vec![(3, 4, u64::MAX)],
+            keys_below: Some(8),
+        }
+    }
+
+    fn written(changes: &Changes) -> Vec<u8> {
+        let (layout, mut staging) = (Layout::new(changes), Vec::new());
+        let mut bytes = Vec::new();
+        for slice in layout.slices(SALT, &ITS_HEADER, &mut staging) {
+            assert_eq!((to_block(&slice), slice.len() % BLOCK), (0, 0));
+            bytes.extend_from_slice(&slice);
+        }
+        assert_eq!(bytes.len() as u64, layout.length());
+        bytes
+    }
+
+    fn found(bytes: &[u8]) -> Option<Frame> {
+        Frame::decode(bytes.get(..Frame::index_end(bytes, SALT)?)?)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 64,
+            rng_seed: RngSeed::Fixed(19),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn frame_is_aligned_and_round_trips(records in prop::collection::vec((
+            prop_oneof![1..9000_usize, Just(LARGE), LARGE..3 * LARGE],
+            prop_oneof![Just(0), 0..BLOCK],
+        ), 0..8)) {
+            let changes = changes(&records);
+            let bytes = written(&changes);
+            let frame = found(&bytes).unwrap();
+            assert_eq!((frame.header, frame.length), (ITS_HEADER, bytes.len() as u64));
+            assert_eq!(frame.changes.notes, changes.notes);
+            assert_eq!(frame.changes.forgotten, changes.forgotten);
+            assert_eq!(frame.changes.trims, changes.trims);
+            assert_eq!(frame.changes.keys_below, changes.keys_below);
+            assert_eq!(frame.records.len(), records.len());
+            for ((place, at, length), stored) in frame.records.iter().zip(&changes.records) {
+                assert_eq!(*place, stored.place);
+                assert!(bytes[*at as usize..][..*length] == *stored.joined());
+            }
+        }
+    }
+
+    #[test]
+    fn large_record_is_not_copied() {
+        let changes = changes(&[(1 << 20, 100)]);
+        let mut staging = Vec::new();
+        Layout::new(&changes).slices(SALT, &ITS_HEADER, &mut staging);
+        assert!(staging.len() < 4 * BLOCK, "{}", staging.len());
+    }
+
+    #[test]
+    fn every_flipped_bit_before_the_records_is_detected() {
+        let mut bytes = written(&changes(&[(100, 0)]));
+        for bit in 0..Frame::index_end(&bytes, SALT).unwrap() * 8 {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(found(&bytes).is_none(), "bit {bit}");
+            bytes[bit / 8] ^= 1 << (bit % 8);
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! A segment: a file of frames, written past the page cache and used again and again.
+//!
+//! To write over blocks that a file has already takes neither pages of the cache nor a commit of the file system, which
+//! together cost more than everything else about a request. What a file held before stays behind its last frame, and
+//! some of it clients have chosen. So each use has a random salt, which stands in the file's name and begins each
+//! frame: no old bytes can pass for a frame.
+
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+
+use crate::format::frame::{BLOCK, Frame, Header, Layout};
+
+/// The folder of the segments, in the directory of the log.
+pub(crate) const FOLDER: &str = "segments";
+
+const EXTENSION: &str = ".segment";
+
+/// What a segment is called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name {
+    number: u64,
+    salt: u64,
+}
+
+impl Name {
+    pub(crate) fn draw(number: u64) -> Self {
+        // Never zero, which is what blocks hold that were not written.
+        let salt = RandomState::new().hash_one(number) | 1;
+        Self { number, salt }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (number, salt) = name.strip_suffix(EXTENSION)?.split_once('-')?;
+        let found = Self {
+            number: number.parse().ok()?,
+            salt: u64::from_str_radix(salt, 16).ok()?,
+        };
+        found.path().ends_with(name).then_some(found)
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.number
+    }
+
+    /// Its file, below the directory of the log.
+    pub(crate) fn path(self) -> PathBuf {
+        let Self { number, salt } = self;
+        Path::new(FOLDER).join(format!("{number:08}-{salt:016x}{EXTENSION}"))
+    }
+}
+
+/// The segments of a log, in the order in which they were begun.
+pub(crate) fn list(log: &Path) -> io::Result<Vec<Name>> {
+    let entries = match fs::read_dir(log.join(FOLDER)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        names.extend(entry?.file_name().to_str().and_then(Name::parse));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// A segment that is written to.
+pub(crate) struct Segment {
+    file: File,
+    name: Name,
+    /// Where the next frame begins.
+    end: u64,
+}
+
+impl Segment {
+    /// Begins a segment of so many bytes, in the file of an old one if there is one. Nothing may be written to it before
+    /// the folder is synced.
+    pub(crate) fn begin(log: &Path, name: Name, old: Option<Name>, bytes: u64) -> io::Result<Self> {
+        let path = log.join(name.path());
+        if let Some(old) = old {
+            fs::rename(log.join(old.path()), &path)?;
+        }
+        let mut options = File::options();
+        let file = options
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
+        // One large commit must not hold its space for ever.
+        if file.metadata()?.len() > bytes {
+            file.set_len(bytes)?;
+        }
+        reserve(&file, bytes);
+        set_direct(&file, true);
+        Ok(Self { file, name, end: 0 })
+    }
+
+    /// Goes on in a segment at `end`. The frames that begin at `torn` are wiped out, for new ones get their numbers.
+    pub(crate) fn resume(log: &Path, name: Name, end: u64, torn: &[u64]) -> io::Result<Self> {
+        let file = File::options().write(true).open(log.join(name.path()))?;
+        for at in torn {
+            file.write_all_at(&[0; BLOCK], *at)?;
+        }
+        file.sync_data()?;
+        set_direct(&file, true);
+        Ok(Self { file, name, end })
+    }
+
+    pub(crate) fn name(&self) -> Name {
+        self.name
+    }
+
+    /// Bytes of its frames.
+    pub(crate) fn length(&self) -> u64 {
+        self.end
+    }
+
+    pub(crate) fn append(
+        &mut self,
+        layout: &Layout<'_>,
+        header: &Header,
+        staging: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        let mut slices = layout.slices(self.name.salt, header, staging);
+        let mut left = &mut slices[..];
+        while !left.is_empty() {
+            match rustix::io::pwritev(&self.file, left, self.end) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => {
+                    self.end += written as u64;
+                    IoSlice::advance_slices(&mut left, written);
+                }
+                Err(Errno::INTR) => {}
+                // Its blocks are larger than ours. Nothing was written.
+                Err(Errno::INVAL) if set_direct(&self.file, false) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+/// Takes room for a file, so that progress can be written to it when somebody else has filled the disk. Where that is
+/// refused, a write will tell.
+#[cfg(target_os = "linux")]
+fn reserve(file: &File, bytes: u64) {
+    let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn reserve(_: &File, _: u64) {}
+
+/// Turns direct I/O on or off; whether that has changed anything. Without it writing only costs more.
+#[cfg(target_os = "linux")]
+fn set_direct(file: &File, is_direct: bool) -> bool {
+    use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+
+    fcntl_getfl(file).is_ok_and(|flags| {
+        flags.contains(OFlags::DIRECT) != is_direct
+            && fcntl_setfl(file, flags ^ OFlags::DIRECT).is_ok()
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_direct(_: &File, _: bool) -> bool {
+    false
+}
+
+/// A segment that is read.
+pub(crate) struct Written {
+    file: File,
+    name: Name,
+    length: u64,
+}
+
+impl Written {
+    pub(crate) fn open(log: &Path, name: Name) -> io::Result<Self> {
+        let file = File::open(log.join(name.path()))?;
+        let length = file.metadata()?.len();
+        Ok(Self { file, name, length })
+    }
+
+    pub(crate) fn name(&self) -> Name {
+        self.name
+    }
+
+    /// Its frames and where they begin; `None` for one whose index is damaged. Behind damage each block is looked at.
+    pub(crate) fn frames(&self) -> io::Result<Vec<(u64, Option<Frame>)>> {
+        let (mut frames, mut at) = (Vec::new(), 0);
+        while at < self.length {
+            let block = self.read(at, BLOCK)?;
+            let Some(end) = Frame::index_end(&block, self.name.salt) else {
+                at += BLOCK as u64;
+                continue;
+            };
+            let frame = match block.get(..end) {
+                Some(index) => Frame::decode(index),
+                None => Frame::decode(&self.read(at, end)?),
+            };
+            let length = frame.as_ref().map_or(BLOCK as u64, |frame| frame.length);
+            frames.push((at, frame));
+            at = at.saturating_add(length);
+        }
+        Ok(frames)
+    }
+
+    /// So many bytes, or what the file has of them.
+    pub(crate) fn read(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.length.saturating_sub(at).min(length as u64) as usize];
+        self.file.read_exact_at(&mut bytes, at).map_err(|error| {
+            let file = self.name.path();
+            io::Error::other(format!("{} at byte {at}: {error}", file.display()))
+        })?;
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::metadata::Key;
+    use crate::store::Changes;
+
+    fn append(segment: &mut Segment, number: u64) {
+        let changes = Changes {
+            notes: vec![(Key::Queue(1), vec![7; 5000])],
+            ..Changes::default()
+        };
+        let header = Header {
+            number,
+            ..Header::default()
+        };
+        let layout = Layout::new(&changes);
+        segment.append(&layout, &header, &mut Vec::new()).unwrap();
+    }
+
+    fn numbers(log: &Path, name: Name) -> Vec<u64> {
+        let frames = Written::open(log, name).unwrap().frames().unwrap();
+        let frames = frames.into_iter().map(|(_, frame)| frame.unwrap());
+        frames.map(|frame| frame.header.number).collect()
+    }
+
+    #[test]
+    fn a_file_that_is_used_again_shows_nothing_of_before() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path();
+        fs::create_dir(log.join(FOLDER)).unwrap();
+        let (old, new) = (Name::draw(1), Name::draw(2));
+        let mut segment = Segment::begin(log, old, None, 1 << 20).unwrap();
+        (1..=3).for_each(|number| append(&mut segment, number));
+        assert_eq!(numbers(log, old), [1, 2, 3]);
+
+        let mut segment = Segment::begin(log, new, Some(old), 1 << 20).unwrap();
+        assert_eq!(numbers(log, new), []);
+        set_direct(&segment.file, false);
+        append(&mut segment, 4);
+        assert_eq!(numbers(log, new), [4]);
+        for foreign in ["notes.txt", "1-ff.segment", "x-y.segment"] {
+            fs::write(log.join(FOLDER).join(foreign), b"not ours").unwrap();
+        }
+        assert_eq!(list(log).unwrap(), [new]);
+    }
+}

@@ -1,0 +1,421 @@
+//! The in-memory index of the WAL: every queue and stream, and their positions.
+//!
+//! ```text
+//!   stream 1 {a}     #1 ------ #4 -- #5 ---------- #9 --> head
+//!   stream 2 {a, b}     #2 #3 ---------- #6 #7 #8 ------> head
+//!   queue a reads 1 2 3 4 5 6 7 8 9; queue b reads 2 3 6 7 8
+//! ```
+//!
+//! A stream holds the records that were appended to one set of queues. Each record is stored once,
+//! and a queue reads its streams merged by sequence number. No per-destination references are
+//! written, and a dead destination retains only its own data.
+//!
+//! The index does no I/O and never blocks. The writer, the readers and the acknowledging callers
+//! share it behind one lock, which each holds for microseconds.
+
+pub(crate) mod counters;
+pub(crate) mod counts;
+pub(crate) mod dedup;
+pub(crate) mod dispatch;
+pub(crate) mod fair_share;
+pub(crate) mod ledger;
+pub(crate) mod state;
+pub(crate) mod tail;
+pub(crate) mod trim;
+pub(crate) mod window;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::format::metadata::{Clock, FORMAT, Head, Key, encode_members, encode_tally};
+use crate::index::counters::Tallies;
+use crate::index::counts::Counts;
+use crate::index::state::QueueState;
+use crate::options::QueueLimits;
+use crate::recovery::corruption::Damage;
+use crate::recovery::load::Loaded;
+
+/// A stream: its member queues, its last record, and how much of it has been deleted.
+#[derive(Debug, Default)]
+pub(crate) struct Stream {
+    pub(crate) members: Vec<u32>,
+    pub(crate) head: Head,
+    /// Records below this sequence number are deleted.
+    pub(crate) trimmed: u64,
+    /// The value of `trimmed` when its files were last reclaimed.
+    pub(crate) given_back: u64,
+    /// Whether its definition is on disk.
+    pub(crate) defined: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Book {
+    pub(crate) clock: Clock,
+    pub(crate) queues: BTreeMap<u32, QueueState>,
+    pub(crate) streams: BTreeMap<u32, Stream>,
+    names: HashMap<Arc<str>, u32>,
+    sets: HashMap<Vec<u32>, u32>,
+    /// The first sequence number that readers may not see yet. Everything below it is durable.
+    pub(crate) visible: u64,
+    /// Queues whose progress has not been written yet.
+    pub(crate) dirty: BTreeSet<u32>,
+    pub(crate) tallies: Tallies,
+    /// The memory used by all tails.
+    pub(crate) tails_bytes: usize,
+    /// Bytes that cursors have passed since the WAL was opened. It decides when to trim.
+    pub(crate) passed_bytes: u64,
+    /// Trims written since the WAL was opened. A change means that there may be files to reclaim.
+    pub(crate) trims_done: u64,
+    /// Corruption that readers found and that has not been reported yet.
+    pub(crate) missed: Vec<Damage>,
+    /// Streams without queues, whose files are to be reclaimed.
+    pub(crate) discarded: Vec<u32>,
+}
+
+impl Book {
+    /// Adds a loaded or new queue.
+    pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
+        self.names.insert(state.name.clone(), id);
+        self.queues.insert(id, state);
+    }
+
+    pub(crate) fn queue_id(&self, name: &str) -> Option<u32> {
+        self.names.get(name).copied()
+    }
+
+    /// Creates a queue that starts at the current end of the WAL.
+    pub(crate) fn create_queue(&mut self, name: &str, limits: QueueLimits) -> u32 {
+        let id = self.clock.queue;
+        self.clock.queue += 1;
+        let mut state = QueueState::new(name, self.visible);
+        state.limits = limits;
+        self.add_queue(id, state);
+        id
+    }
+
+    /// Adds a loaded or new stream.
+    pub(crate) fn add_stream(&mut self, id: u32, stream: Stream) {
+        for member in &stream.members {
+            if let Some(queue) = self.queues.get_mut(member) {
+                queue.join(id);
+            }
+        }
+        self.sets.entry(stream.members.clone()).or_insert(id);
+        self.streams.insert(id, stream);
+    }
+
+    /// The stream of a set of queues, which is created on first use.
+    pub(crate) fn stream_of(&mut self, members: &[u32]) -> u32 {
+        if let Some(id) = self.sets.get(members) {
+            return *id;
+        }
+        let id = self.clock.stream;
+        self.clock.stream += 1;
+        self.add_stream(
+            id,
+            Stream {
+                members: members.to_vec(),
+                ..Stream::default()
+            },
+        );
+        id
+    }
+
+    /// Removes a queue, and the streams that only it used. Returns its state and the IDs of those
+    /// streams.
+    pub(crate) fn remove_queue(&mut self, id: u32) -> Option<(QueueState, Vec<u32>)> {
+        let mut state = self.queues.remove(&id)?;
+        self.names.remove(&state.name);
+        self.dirty.remove(&id);
+        self.tails_bytes -= state.tail.turn_off();
+        let mut orphans = Vec::new();
+        for stream in state.below.keys() {
+            let Some(entry) = self.streams.get_mut(stream) else {
+                continue;
+            };
+            let old = entry.members.clone();
+            entry.members.retain(|member| *member != id);
+            let members = entry.members.clone();
+            if self.sets.get(&old) == Some(stream) {
+                self.sets.remove(&old);
+            }
+            if members.is_empty() {
+                self.streams.remove(stream);
+                orphans.push(*stream);
+            } else {
+                self.sets.entry(members).or_insert(*stream);
+            }
+        }
+        Some((state, orphans))
+    }
+
+    /// A queue's pending data.
+    pub(crate) fn owed(&self, queue: &QueueState) -> Counts {
+        let mut owed = Counts::default();
+        for (id, place) in &queue.below {
+            if let Some(stream) = self.streams.get(id) {
+                owed += stream.head.total - place.below;
+            }
+        }
+        owed - queue.window.above()
+    }
+
+    /// The queue that shares this queue's budget.
+    pub(crate) fn beside(&self, queue: &QueueState) -> Option<(u32, &QueueState)> {
+        let id = queue.beside?;
+        Some((id, self.queues.get(&id)?))
+    }
+
+    /// A lower bound of the time at which a queue's oldest pending record was accepted.
+    pub(crate) fn oldest_ms(&self, queue: &QueueState) -> Option<u64> {
+        if self.owed(queue).records == 0 {
+            return None;
+        }
+        queue.window.oldest_ms().or(queue.unread_ms)
+    }
+
+    /// This queue and the one that shares its budget, the one with the oldest record first.
+    pub(crate) fn oldest_first(&self, id: u32) -> Vec<u32> {
+        let Some(queue) = self.queues.get(&id) else {
+            return Vec::new();
+        };
+        let mut ids = vec![(self.oldest_ms(queue).unwrap_or(u64::MAX), id)];
+        if let Some((other, state)) = self.beside(queue) {
+            ids.push((self.oldest_ms(state).unwrap_or(u64::MAX), other));
+        }
+        ids.sort_unstable();
+        ids.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// Bytes that are pending for at least one queue, each counted once.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.streams
+            .iter()
+            .fold(0, |sum, (id, stream)| sum + self.stream_bytes(*id, stream))
+    }
+
+    /// The bytes of a stream that are pending for at least one queue.
+    pub(crate) fn stream_bytes(&self, id: u32, stream: &Stream) -> u64 {
+        let members = stream
+            .members
+            .iter()
+            .filter_map(|member| self.queues.get(member));
+        let slowest = members
+            .filter_map(|queue| queue.below.get(&id))
+            .map(|place| place.below.bytes);
+        stream
+            .head
+            .total
+            .bytes
+            .saturating_sub(slowest.min().unwrap_or(0))
+    }
+
+    /// The queue that retains the most space: the slowest member of the largest stream.
+    pub(crate) fn slowest_queue(&self) -> Option<u32> {
+        let largest = self
+            .streams
+            .iter()
+            .max_by_key(|(id, stream)| self.stream_bytes(**id, stream))?;
+        let members = largest
+            .1
+            .members
+            .iter()
+            .filter_map(|id| Some((*id, self.queues.get(id)?)));
+        members
+            .min_by_key(|(_, queue)| queue.next)
+            .map(|(id, _)| id)
+    }
+
+    /// The metadata entries that persist the progress of these queues, including a group's
+    /// additions.
+    pub(crate) fn progress_notes(
+        &self,
+        ids: &BTreeSet<u32>,
+        added: &BTreeMap<u32, Counts>,
+        notes: &mut Vec<(Key, Vec<u8>)>,
+    ) {
+        for id in ids {
+            let Some(queue) = self.queues.get(id) else {
+                continue;
+            };
+            let mut progress = queue.progress();
+            progress.ledger.accepted += added.get(id).map_or(0, |counts| counts.items);
+            notes.push((Key::Progress(*id), progress.encode()));
+        }
+    }
+
+    /// The progress of the queues that have acknowledgements above their cursors, including those.
+    /// It takes time proportional to the windows, so it is written only at shutdown.
+    pub(crate) fn closing_notes(&self, notes: &mut Vec<(Key, Vec<u8>)>) {
+        for (id, queue) in &self.queues {
+            let mut progress = queue.progress();
+            progress.acked = queue.acked_ranges();
+            if !progress.acked.is_empty() {
+                notes.retain(|(key, _)| *key != Key::Progress(*id));
+                notes.push((Key::Progress(*id), progress.encode()));
+            }
+        }
+    }
+
+    /// The metadata entries that define a stream and its last record.
+    pub(crate) fn stream_notes(&self, id: u32, head: Head, notes: &mut Vec<(Key, Vec<u8>)>) {
+        if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {
+            notes.push((Key::Stream(id), encode_members(&stream.members)));
+        }
+        notes.push((Key::Head(id), head.encode()));
+    }
+
+    /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
+    /// but never in commits.
+    pub(crate) fn all_notes(&self) -> Vec<(Key, Vec<u8>)> {
+        let mut notes = vec![
+            (Key::Format, FORMAT.to_le_bytes().to_vec()),
+            (Key::Clock, self.clock.encode()),
+        ];
+        for (id, queue) in &self.queues {
+            notes.push((Key::Queue(*id), queue.name.as_bytes().to_vec()));
+            notes.push((Key::Progress(*id), queue.progress().encode()));
+        }
+        for (id, stream) in self.streams.iter().filter(|(_, stream)| stream.defined) {
+            notes.push((Key::Stream(*id), encode_members(&stream.members)));
+            notes.push((Key::Head(*id), stream.head.encode()));
+        }
+        for (number, name, count) in self.tallies.all() {
+            notes.push((Key::Tally(number), encode_tally(name, count)));
+        }
+        notes
+    }
+
+    /// The ranges that all queues of a stream have acknowledged, as the stream and the sequences
+    /// `from..to`.
+    pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
+        let mut trims = Vec::new();
+        for (id, stream) in &self.streams {
+            let members = stream
+                .members
+                .iter()
+                .filter_map(|member| self.queues.get(member));
+            let slowest = members.map(QueueState::cursor).min().unwrap_or(0);
+            let to = slowest.min(stream.head.sequence + 1);
+            if to > stream.trimmed && stream.head.sequence >= stream.trimmed {
+                trims.push((*id, stream.trimmed, to));
+            }
+        }
+        trims
+    }
+
+    /// Builds the index from the metadata on disk.
+    pub(crate) fn load(loaded: Loaded) -> Self {
+        let mut book = Self {
+            clock: loaded.clock,
+            visible: loaded.clock.sequence,
+            discarded: loaded.discarded,
+            ..Self::default()
+        };
+        for (number, (name, count)) in &loaded.tallies {
+            book.tallies.restore(*number, name, *count);
+        }
+        for (id, (name, _)) in &loaded.queues {
+            book.add_queue(*id, QueueState::new(name, book.visible));
+        }
+        for (id, stream) in loaded.streams {
+            book.add_stream(id, stream);
+        }
+        for (id, (_, progress)) in loaded.queues {
+            if let Some(queue) = book.queues.get_mut(&id) {
+                queue.restore(progress);
+            }
+        }
+        book.level();
+        book
+    }
+
+    /// Clamps queue positions that lie beyond the end of their stream. That happens only when
+    /// corruption leaves the stream's metadata older than the queue's.
+    fn level(&mut self) {
+        for queue in self.queues.values_mut() {
+            for (id, place) in &mut queue.below {
+                let Some(stream) = self.streams.get(id) else {
+                    continue;
+                };
+                if place.below.records > stream.head.total.records {
+                    (place.below, place.read) = (stream.head.total, stream.head.total);
+                }
+            }
+        }
+    }
+
+    /// Recomputes the accepted counts, after corruption has mixed metadata of different ages.
+    pub(crate) fn balance(&mut self) {
+        let owed: Vec<u64> = self
+            .queues
+            .values()
+            .map(|queue| self.owed(queue).items)
+            .collect();
+        for (queue, owed) in self.queues.values_mut().zip(owed) {
+            let dropped: u64 = queue.kept.dropped.values().sum();
+            let accepted = queue.kept.delivered + dropped + owed;
+            if queue.kept.accepted != accepted {
+                tracing::warn!(
+                    queue = &*queue.name,
+                    before = queue.kept.accepted,
+                    after = accepted,
+                    "the count of accepted items was corrupt and has been recomputed from the \
+                     other counts"
+                );
+                queue.kept.accepted = accepted;
+            }
+            queue.live = queue.kept.clone();
+        }
+    }
+
+    /// Merges the state on disk into the index after a failed write. The index is authoritative for
+    /// acknowledgements, and the disk for commits and for which queues and streams exist.
+    pub(crate) fn reconcile(&mut self, loaded: Loaded) {
+        let mut returned = Vec::new();
+        for (id, (name, progress)) in loaded.queues {
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.kept.accepted = queue.kept.accepted.max(progress.ledger.accepted);
+                self.tails_bytes -= queue.tail.turn_off();
+            } else {
+                self.add_queue(id, QueueState::new(&name, self.visible));
+                returned.push((id, progress));
+            }
+        }
+        let mut old = std::mem::take(&mut self.streams);
+        self.sets.clear();
+        for (id, mut stream) in loaded.streams {
+            if let Some(known) = old.remove(&id) {
+                (stream.trimmed, stream.given_back) = (known.trimmed, known.given_back);
+                // Keep the head, so that readers report the records that the disk lost.
+                if known.head.sequence > stream.head.sequence {
+                    stream.head = known.head;
+                }
+            }
+            self.add_stream(id, stream);
+        }
+        // The disk lost these streams entirely, including their definitions.
+        for (id, stream) in old {
+            if stream.head.sequence >= loaded.clock.sequence {
+                let defined = false;
+                self.add_stream(id, Stream { defined, ..stream });
+            }
+        }
+        for (id, progress) in returned {
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.restore(progress);
+            }
+        }
+        for queue in self.queues.values_mut() {
+            queue
+                .below
+                .retain(|stream, _| self.streams.contains_key(stream));
+        }
+        self.discarded.extend(loaded.discarded);
+        // The disk may have lost the definition of a stream that is still in use.
+        self.discarded.retain(|id| !self.streams.contains_key(id));
+        self.clock = self.clock.max(loaded.clock);
+        self.visible = self.clock.sequence;
+        self.dirty = self.queues.keys().copied().collect();
+    }
+}

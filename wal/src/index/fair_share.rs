@@ -1,0 +1,207 @@
+//! Fair shares of the WAL's space between destinations, and between the queues of a destination.
+//!
+//! The shares are dynamic thresholds, as in the shared buffers of network switches: a pool may grow
+//! until it holds a fixed multiple of the space that is still free. No pool can use up the WAL, and
+//! nothing has to be configured or recomputed when the disk or the set of queues changes.
+//!
+//! | Pools | Most that one pool can hold |
+//! |---|---|
+//! | 1 | everything |
+//! | 2 | 3/4 |
+//! | 3 | 2/3 |
+//! | many | 1/2 |
+//!
+//! The same rule divides a pool between its queues, except that a single queue stops at 15/16.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::index::Book;
+use crate::index::counts::Counts;
+use crate::index::state::QueueState;
+use crate::log::group::Group;
+
+/// The fraction of a pool that its only queue leaves free for tenants that have not sent yet.
+const QUEUE_HEADROOM_MIN: f64 = 1.0 / 16.0;
+
+/// Staged data leaves the WAL only through another commit, so it never takes more than half.
+const STAGING_HEADROOM: f64 = 0.5;
+
+/// Queues with little data divide this fraction of the free space, whatever their pools hold.
+const SMALL_QUEUES_DIVISOR: u64 = 8;
+
+/// The group of queues with which a queue competes for space; see [`crate::Queue::join_pool`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Pool {
+    /// The queues of one destination.
+    Destination(Arc<str>),
+    /// All queues whose readers commit the data to other queues of the same WAL.
+    Staging,
+}
+
+/// Space used by the queues of one pool.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PoolUsage {
+    queues: u64,
+    /// Bytes above the cursors, including acknowledged records that cannot be deleted yet.
+    held_bytes: u64,
+    pub(crate) pending: Counts,
+}
+
+/// Space used by every pool. Measuring visits every queue, so it is done at most once per group,
+/// and only when space is short.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    pools: HashMap<Pool, PoolUsage>,
+    destinations: u64,
+    busy_queues: u64,
+}
+
+impl Usage {
+    fn measure(book: &Book, group: &Group) -> Self {
+        let mut usage = Self::default();
+        for (id, queue) in &book.queues {
+            let Some(pool) = &queue.pool else { continue };
+            let added = group.added_to(*id);
+            let held_bytes = book.held_bytes(queue) + added.bytes;
+            let of_pool = usage.pools.entry(pool.clone()).or_default();
+            of_pool.queues += 1;
+            of_pool.held_bytes += held_bytes;
+            of_pool.pending += book.owed(queue) + added;
+            usage.busy_queues += u64::from(held_bytes > 0);
+        }
+        let destinations = usage.pools.keys().filter(|pool| **pool != Pool::Staging);
+        usage.destinations = destinations.count() as u64;
+        usage
+    }
+
+    pub(crate) fn of(&self, pool: &Pool) -> PoolUsage {
+        self.pools.get(pool).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn add(&mut self, pool: &Pool, counts: Counts) {
+        if let Some(usage) = self.pools.get_mut(pool) {
+            usage.held_bytes += counts.bytes;
+            usage.pending += counts;
+        }
+    }
+}
+
+/// The fraction of the space that one of `competitors` must leave to the others. Half of the space
+/// is divided equally, and the other half goes to the first that needs it.
+fn headroom(competitors: u64) -> f64 {
+    competitors.saturating_sub(1) as f64 / (2 * competitors.max(1)) as f64
+}
+
+/// The bytes that a holder of `held` bytes may add while `free` bytes are free.
+fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
+    let reserved = (free as f64 + held as f64) * headroom;
+    free.saturating_sub(reserved as u64)
+}
+
+impl Book {
+    /// The usage of all pools, including the commits already admitted to `group`.
+    pub(crate) fn usage<'g>(&self, group: &'g mut Group) -> &'g Usage {
+        let usage = group.usage.take();
+        let usage = usage.unwrap_or_else(|| Usage::measure(self, group));
+        group.usage.insert(usage)
+    }
+
+    /// Whether a queue's share has space for `bytes` more. A queue outside any pool has no share
+    /// to exceed.
+    pub(crate) fn fits_share(
+        &self,
+        id: u32,
+        bytes: u64,
+        is_transfer: bool,
+        group: &mut Group,
+    ) -> bool {
+        let Some(queue) = self.queues.get(&id) else {
+            return true;
+        };
+        let Some(pool) = &queue.pool else { return true };
+        let free = group.free_bytes();
+        // With the largest headroom at both levels, the allowance is (free - 3 * held) / 4.
+        if group.live_bytes_max().saturating_add(bytes) <= free / 4 {
+            return true;
+        }
+        let held_by = |(id, queue)| self.held_bytes(queue) + group.added_to(id).bytes;
+        let held = held_by((id, queue)) + self.beside(queue).map_or(0, held_by);
+        // A transfer frees its source, so refusing all of them would deadlock a full WAL.
+        if is_transfer && (held == 0 || *pool == Pool::Staging && held + bytes <= free) {
+            return true;
+        }
+        let usage = self.usage(group);
+        let of_pool = usage.of(pool);
+        // An idle pool admits one commit of any size, so a shortage is never permanent.
+        if of_pool.held_bytes == 0 {
+            return true;
+        }
+        if held + bytes <= free / SMALL_QUEUES_DIVISOR / (usage.busy_queues + 1) {
+            return true;
+        }
+        let pool_headroom = match pool {
+            Pool::Destination(_) => headroom(usage.destinations),
+            Pool::Staging => STAGING_HEADROOM,
+        };
+        let pool_free = allowance(free, of_pool.held_bytes, pool_headroom);
+        let queue_headroom = headroom(of_pool.queues).max(QUEUE_HEADROOM_MIN);
+        bytes <= allowance(pool_free, held, queue_headroom)
+    }
+
+    /// The queues of a pool that have pending records, largest first.
+    pub(crate) fn largest_first(&self, pool: &Pool) -> Vec<u32> {
+        let members = self.queues.iter();
+        let members = members.filter(|(_, queue)| queue.pool.as_ref() == Some(pool));
+        let sizes = members.map(|(id, queue)| (self.owed(queue).bytes, *id));
+        let mut sizes: Vec<_> = sizes.filter(|(bytes, _)| *bytes > 0).collect();
+        sizes.sort_unstable_by(|a, b| b.cmp(a));
+        let ids = sizes.into_iter();
+        ids.flat_map(|(_, id)| self.oldest_first(id)).collect()
+    }
+
+    /// An orphaned queue whose oldest records no other queue needs, so that dropping them frees space.
+    pub(crate) fn evictable_orphan(&self) -> Option<u32> {
+        let holds_space = |queue: &QueueState| {
+            queue.below.iter().any(|(stream, place)| {
+                let Some(state) = self.streams.get(stream) else {
+                    return false;
+                };
+                let members = state.members.iter().filter_map(|id| self.queues.get(id));
+                let in_use = members.filter(|member| !member.is_orphaned);
+                let needed = in_use.filter_map(|member| member.below.get(stream));
+                let needed_from = needed.map(|place| place.below.bytes).min();
+                place.below.bytes < needed_from.unwrap_or(state.head.total.bytes)
+            })
+        };
+        let orphans = self.queues.iter().filter(|(_, queue)| queue.is_orphaned);
+        let orphans = orphans.filter(|(_, queue)| holds_space(queue));
+        let oldest = orphans.min_by_key(|(_, queue)| queue.cursor());
+        oldest.map(|(id, _)| *id)
+    }
+
+    /// Bytes above a queue's cursor.
+    fn held_bytes(&self, queue: &QueueState) -> u64 {
+        let streams = queue.below.iter();
+        let held = streams.filter_map(|(id, place)| {
+            let total = self.streams.get(id)?.head.total.bytes;
+            Some(total.saturating_sub(place.below.bytes))
+        });
+        held.sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_competitor_leaves_the_others_their_guaranteed_part() {
+        for (competitors, most) in [(1, 1200), (2, 900), (3, 800), (600, 601)] {
+            let allowed = allowance(1200, 0, headroom(competitors));
+            assert!(allowed.abs_diff(most) <= 1, "{competitors}: {allowed}");
+            let rest = allowance(1200 - most, most, headroom(competitors));
+            assert!(rest <= 1, "{competitors}: {rest}");
+        }
+    }
+}

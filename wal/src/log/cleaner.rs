@@ -1,0 +1,206 @@
+//! The housekeeping thread: reclaims disk space and memory, and expires old records.
+
+use std::fs::File;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::format::record::to_millis;
+use crate::log::shared::Shared;
+use crate::log::writer::Job;
+use crate::options::Policy;
+use crate::recovery;
+use crate::store::disk;
+use crate::store::metadata_backup::{self, Spare};
+
+/// The interval between housekeeping rounds.
+const EVERY: Duration = Duration::from_millis(500);
+
+/// The size of RocksDB's files below which reclaiming is not attempted.
+const FILES_BYTES: u64 = 32 << 20;
+
+/// The amount of dead data that is left in files, because compacting it would cost as much as it
+/// frees.
+const SLACK_BYTES: u64 = 64 << 20;
+
+/// The size above which memtables are flushed early.
+const MEMTABLE_BYTES: u64 = 1 << 20;
+
+/// The minimum interval between early flushes, each of which costs a few fsyncs.
+const FLUSH_EVERY: Duration = Duration::from_secs(20);
+
+/// The handle of the housekeeping thread. Dropping it stops the thread.
+pub(crate) struct Keeper {
+    stop: Option<mpsc::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Keeper {
+    pub(crate) fn start(shared: &Arc<Shared>) -> std::io::Result<Self> {
+        let (stop, stopped) = mpsc::channel();
+        let shared = Arc::downgrade(shared);
+        let thread = std::thread::Builder::new()
+            .name("wal-keep".to_owned())
+            .spawn(move || run(&shared, &stopped))?;
+        Ok(Self {
+            stop: Some(stop),
+            thread: Some(thread),
+        })
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.stop.take();
+        if let Some(thread) = self.thread.take() {
+            // The thread returns no result.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
+    let mut groups = 0;
+    let mut spare = Spare::new();
+    let mut flusher = Flusher::default();
+    while stopped.recv_timeout(EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let Some(shared) = shared.upgrade() else {
+            return;
+        };
+        let written = shared.meters.groups.load(Ordering::Relaxed);
+        if std::mem::replace(&mut groups, written) != written {
+            sync_mark(&shared);
+        }
+        if let Err(error) = shared.handed.sync() {
+            tracing::debug!(%error, "failed to fsync the WAL's read watermark");
+        }
+        expire(&shared);
+        copy_notes(&shared, &mut spare);
+        if let Err(error) = give_back(&shared) {
+            tracing::debug!(%error, "failed to reclaim WAL disk space");
+        }
+        if let Err(error) = flusher.look(&shared) {
+            tracing::debug!(%error, "failed to flush the WAL's memtables");
+        }
+    }
+}
+
+/// Flushes memtables early when they hold mostly acknowledged data. Such a flush writes almost
+/// nothing. Without it, a WAL that receives a few kilobytes per second would eventually use as much
+/// memory as one under full load.
+#[derive(Default)]
+struct Flusher {
+    /// The number of trims at the last check.
+    trims: u64,
+    flushed: Option<Instant>,
+}
+
+impl Flusher {
+    fn look(&mut self, shared: &Shared) -> Result<(), Error> {
+        let book = shared.book();
+        // Acknowledged data that has not been trimmed would be written to a file.
+        let is_trimmed = std::mem::replace(&mut self.trims, book.trims_done) != book.trims_done;
+        if !is_trimmed
+            || self
+                .flushed
+                .is_some_and(|last| last.elapsed() < FLUSH_EVERY)
+        {
+            return Ok(());
+        }
+        let live = book.live_bytes();
+        drop(book);
+        let store = shared.store()?;
+        let held = store.memtable_bytes();
+        if held < MEMTABLE_BYTES || live > held / 4 || disk::room(&shared.options) == Some(0) {
+            return Ok(());
+        }
+        self.flushed = Some(Instant::now());
+        store
+            .trim()
+            .and_then(|()| store.flush())
+            .map_err(|error| Error::Store(error.message))
+    }
+}
+
+/// Bounds how far the high watermark can lag behind the WAL after a power cut.
+fn sync_mark(shared: &Shared) {
+    let file = File::open(recovery::mark_path(&shared.options.path));
+    if let Err(error) = file.and_then(|file| file.sync_data()) {
+        tracing::debug!(%error, "failed to fsync the WAL's high watermark");
+    }
+}
+
+/// Refreshes the metadata backup.
+fn copy_notes(shared: &Shared, spare: &mut Spare) {
+    let groups = shared.meters.groups.load(Ordering::Relaxed);
+    let Some(notes) = spare.due(&shared.book(), groups) else {
+        return;
+    };
+    if let Err(error) = metadata_backup::write(&shared.options.path, &notes) {
+        tracing::debug!(%error, "failed to back up WAL metadata");
+    }
+}
+
+/// Asks the writer to drop records that exceed their queue's age limit.
+fn expire(shared: &Shared) {
+    let now_ms = to_millis(SystemTime::now());
+    let book = shared.book();
+    let mut old = Vec::new();
+    for (id, queue) in &book.queues {
+        let Some(age) = queue.limits.age else {
+            continue;
+        };
+        let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
+        let unread =
+            book.owed(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
+        if queue.limits.policy == Policy::DropOldest && unread {
+            old.push(Job::Expire { id: *id, before_ms });
+        }
+    }
+    drop(book);
+    for job in old {
+        // The inbox is closed only when the WAL is.
+        let _ = shared.inbox.send(job);
+    }
+}
+
+/// Deletes files that hold only acknowledged records, and compacts those that hold mostly such
+/// records.
+fn give_back(shared: &Shared) -> Result<(), Error> {
+    let store = shared.store()?;
+    let files = store.file_bytes();
+    if files < FILES_BYTES {
+        return Ok(());
+    }
+    let mut book = shared.book();
+    let done = book.trims_done;
+    let discarded = std::mem::take(&mut book.discarded);
+    if discarded.is_empty() && shared.given_back.swap(done, Ordering::AcqRel) == done {
+        return Ok(());
+    }
+    let mut dead: Vec<(u32, u64)> = discarded.into_iter().map(|id| (id, u64::MAX)).collect();
+    for (id, stream) in &mut book.streams {
+        if stream.trimmed > std::mem::replace(&mut stream.given_back, stream.trimmed) {
+            dead.push((*id, stream.trimmed));
+        }
+    }
+    let live = book.live_bytes();
+    drop(book);
+    let failed = |error: crate::store::StoreError| Error::Store(error.message);
+    // Whole files can be deleted even if this fails.
+    let trimmed = store.trim();
+    for (stream, to) in &dead {
+        store.drop_files(*stream, *to).map_err(failed)?;
+    }
+    trimmed.map_err(failed)?;
+    if store.batch_file_bytes() > live + live / 2 + SLACK_BYTES {
+        for (stream, to) in dead {
+            store.compact(stream, to);
+        }
+    }
+    Ok(())
+}

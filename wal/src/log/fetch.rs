@@ -1,0 +1,332 @@
+//! Reads records back from disk for queues that have a backlog.
+//!
+//! Reads block, so they run on dedicated threads, which start when the first reader falls behind. A
+//! chunk merges the queue's streams by sequence number. Corrupt records are skipped; the running
+//! totals in the next record show exactly what is missing.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+
+use tokio::sync::oneshot;
+
+use crate::error::Error;
+use crate::format::record::{Place, Stored};
+use crate::index::dispatch::Reading;
+use crate::log::metrics::Meters;
+use crate::log::reservation::Share;
+use crate::log::shared::Shared;
+use crate::options::READ_CHUNK_BYTES_MIN;
+use crate::recovery::corruption::Damage;
+use crate::store::scan::Scan;
+use crate::store::{Store, StoreError};
+
+/// The number of read threads. With two, one can read while the other copies; more would only
+/// contend.
+const READ_THREADS: usize = 2;
+
+/// The total read-ahead of one read's iterators. There are two iterators per stream, and one stream
+/// per set of destinations.
+pub(crate) const AHEAD_BYTES: usize = 16 << 20;
+
+/// After corruption, this many records are looked up individually before an iterator is tried
+/// again. Each lookup takes a few microseconds.
+const ASKED_ONE_BY_ONE: u64 = 4096;
+
+/// The most records in one chunk.
+const READ_CHUNK_RECORDS: usize = 8192;
+
+/// Consecutive records of a queue, read from disk.
+#[derive(Debug, Default)]
+pub(crate) struct Chunk {
+    pub(crate) records: VecDeque<Stored>,
+    /// Everything below this sequence number has been read.
+    pub(crate) end: u64,
+    /// The memory reservation of the records.
+    share: Option<Share>,
+}
+
+type Answer = oneshot::Sender<Result<Chunk, Error>>;
+type Request = (Reading, Answer);
+
+/// Submits reads to the read threads.
+#[derive(Default)]
+pub(crate) struct Fetcher {
+    requests: Mutex<Option<mpsc::Sender<Request>>>,
+    closed: AtomicBool,
+}
+
+impl Fetcher {
+    /// Requests a chunk.
+    pub(crate) fn fetch(
+        &self,
+        shared: &Arc<Shared>,
+        reading: Reading,
+    ) -> oneshot::Receiver<Result<Chunk, Error>> {
+        let (answer, receiver) = oneshot::channel();
+        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.closed.load(Ordering::Acquire) {
+            return receiver;
+        }
+        let sender = requests.get_or_insert_with(|| start(shared));
+        // If the threads have died, the request is dropped and the reader sees a closed channel.
+        let _ = sender.send((reading, answer));
+        receiver
+    }
+
+    /// Stops the threads. Later requests fail as closed.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+        self.requests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+    }
+}
+
+fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
+    let (sender, receiver) = mpsc::channel::<Request>();
+    let receiver = Arc::new(Mutex::new(receiver));
+    for number in 0..READ_THREADS {
+        let (receiver, shared) = (receiver.clone(), Arc::downgrade(shared));
+        let thread = std::thread::Builder::new().name(format!("wal-read-{number}"));
+        let body = move || {
+            loop {
+                let request = receiver
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .recv();
+                let Ok((reading, answer)) = request else {
+                    return;
+                };
+                let Some(shared) = shared.upgrade() else {
+                    return;
+                };
+                // The reader may have been dropped.
+                let _ = answer.send(read(&shared, &reading));
+            }
+        };
+        if let Err(error) = thread.spawn(body) {
+            tracing::error!(%error, "failed to start a WAL read thread");
+        }
+    }
+    sender
+}
+
+/// Reads one chunk.
+pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
+    let store = shared.store()?;
+    Meters::add(&shared.meters.disk_reads, 1);
+    let mut damage = Vec::new();
+    let chunk = merge(&store, reading, &mut damage);
+    for damage in damage {
+        shared.meters.found(damage);
+    }
+    let mut chunk = chunk.map_err(|error| Error::Store(error.message))?;
+    let bytes = chunk.records.iter().map(|stored| stored.bytes()).sum();
+    chunk.share = Some(Share::hold(&shared.chunks, bytes));
+    Ok(chunk)
+}
+
+/// Reads individual records. Corrupt ones are skipped and reported.
+pub(crate) fn read_places(
+    shared: &Shared,
+    places: impl IntoIterator<Item = Place>,
+) -> Result<Vec<Stored>, Error> {
+    let store = shared.store()?;
+    let mut records = Vec::new();
+    for place in places {
+        Meters::add(&shared.meters.disk_reads, 1);
+        let damage = match store.get(place) {
+            Ok(Some(value)) => match Stored::open(place, value) {
+                Ok(stored) => {
+                    records.push(stored);
+                    continue;
+                }
+                Err(flaw) => one_gone(&store, place, flaw.to_string()),
+            },
+            Ok(None) => one_gone(&store, place, "a record is missing".to_owned()),
+            Err(error) if error.damage => Damage::of_store(&error.message),
+            Err(error) => return Err(Error::Store(error.message)),
+        };
+        shared.meters.found(damage);
+    }
+    Ok(records)
+}
+
+/// Describes the loss of one record.
+fn one_gone(store: &Store, place: Place, what: String) -> Damage {
+    Damage {
+        sequences: Some((place.sequence, place.sequence)),
+        records: Some(1),
+        ..Damage::new(store.file_of(place), what)
+    }
+}
+
+/// Merges a queue's streams, up to the end of the range or until the chunk is full.
+pub(crate) fn merge(
+    store: &Store,
+    reading: &Reading,
+    damage: &mut Vec<Damage>,
+) -> Result<Chunk, StoreError> {
+    let ahead = AHEAD_BYTES / (2 * reading.streams.len()).max(1);
+    let ahead = ahead.clamp(
+        READ_CHUNK_BYTES_MIN,
+        reading.bytes.max(READ_CHUNK_BYTES_MIN),
+    );
+    // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
+    // between is seen twice rather than missed.
+    let mut buffered = buffered(store, reading);
+    let mut scans = Vec::new();
+    for stream in &reading.streams {
+        for mut scan in store.scan(*stream, reading.from, reading.to, ahead) {
+            let place = settle_on(&mut scan, *stream, reading.from, reading.to, damage)?;
+            scans.extend(place.map(|place| (place, scan)));
+        }
+    }
+    let mut chunk = Chunk {
+        end: reading.to,
+        ..Chunk::default()
+    };
+    let mut bytes = 0;
+    loop {
+        let first = (0..scans.len()).min_by_key(|index| scans[*index].0.sequence);
+        let scanned = first.map(|first| scans[first].0.sequence);
+        let newer = buffered.front().map(|stored| stored.place.sequence);
+        let Some(next) = scanned.into_iter().chain(newer).min() else {
+            break;
+        };
+        if is_enough(reading, chunk.records.len(), bytes) {
+            chunk.end = next;
+            break;
+        }
+        if let Some(stored) = buffered.pop_front_if(|stored| stored.place.sequence == next) {
+            bytes += stored.bytes();
+            chunk.records.push_back(stored);
+        }
+        let Some(first) = first.filter(|_| scanned == Some(next)) else {
+            continue;
+        };
+        let (place, scan) = &mut scans[first];
+        let at = *place;
+        if newer != Some(next)
+            && let Some((_, value)) = scan.current()?
+        {
+            match Stored::open(at, value) {
+                Ok(stored) => {
+                    bytes += stored.bytes();
+                    chunk.records.push_back(stored);
+                }
+                Err(flaw) => damage.push(one_gone(store, at, flaw.to_string())),
+            }
+        }
+        scan.advance();
+        match settle_on(scan, at.stream, at.sequence + 1, reading.to, damage)? {
+            Some(next) => *place = next,
+            None => drop(scans.swap_remove(first)),
+        }
+    }
+    Ok(chunk)
+}
+
+/// Whether a chunk of this size is full.
+fn is_enough(reading: &Reading, records: usize, bytes: usize) -> bool {
+    bytes >= reading.bytes || records >= READ_CHUNK_RECORDS
+}
+
+/// The write buffer's records in the range, in order. Each stream contributes up to one chunk, plus
+/// one record that marks where it continues.
+fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
+    let mut found = Vec::new();
+    for stream in &reading.streams {
+        let (buffer, mut bytes) = (store.buffer(), 0);
+        let records = buffer.records(Place::new(*stream, reading.from));
+        let records = records.take_while(|stored| stored.place.sequence < reading.to);
+        for (before, stored) in records.enumerate() {
+            found.push(stored.clone());
+            if is_enough(reading, before, bytes) {
+                break;
+            }
+            bytes += stored.bytes();
+        }
+    }
+    found.sort_by_key(|stored| stored.place.sequence);
+    found.into()
+}
+
+/// The position of an iterator, after skipping a corrupt block if it is at one.
+fn settle_on(
+    scan: &mut Scan<'_>,
+    stream: u32,
+    from: u64,
+    to: u64,
+    damage: &mut Vec<Damage>,
+) -> Result<Option<Place>, StoreError> {
+    match scan.place() {
+        Err(error) if error.damage => {
+            let next = skip(scan, stream, from, to)?;
+            let last = next.map_or(to, |next| next.sequence) - 1;
+            damage.push(Damage {
+                sequences: Some((from, last)),
+                ..Damage::of_store(&error.message)
+            });
+            Ok(next)
+        }
+        place => place,
+    }
+}
+
+/// Finds the readable records after a corrupt block. An iterator at such a block cannot advance,
+/// although the next record may be intact in another file, so records are looked up individually
+/// until an iterator works again.
+fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<Place>, StoreError> {
+    let good = first_readable(scan, stream, from, to)?;
+    let end = good.min(from.saturating_add(ASKED_ONE_BY_ONE));
+    let mut whole = Vec::new();
+    for sequence in from..end {
+        let place = Place::new(stream, sequence);
+        match scan.get(place) {
+            Err(error) if error.damage => {}
+            found => whole.extend(found?.map(|value| (place, value))),
+        }
+    }
+    match good == to && end == to {
+        true => scan.end(),
+        false => scan.seek(Place::new(stream, end)),
+    }
+    scan.put_before(whole);
+    match scan.place() {
+        Err(error) if error.damage && end < good => skip(scan, stream, end, to),
+        place => place,
+    }
+}
+
+/// The first sequence number at which an iterator can read, or the end. Uses an exponential search
+/// followed by a binary search.
+fn first_readable(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<u64, StoreError> {
+    let mut readable = |sequence: u64| {
+        scan.seek(Place::new(stream, sequence));
+        match scan.place() {
+            Err(error) if error.damage => Ok(false),
+            Err(error) => Err(error),
+            Ok(_) => Ok(true),
+        }
+    };
+    let (mut bad, mut step) = (from, 1);
+    let mut good = loop {
+        let next = bad.saturating_add(step).min(to);
+        if next == to || readable(next)? {
+            break next;
+        }
+        (bad, step) = (next, step * 2);
+    };
+    while good - bad > 1 {
+        let middle = bad + (good - bad) / 2;
+        if readable(middle)? {
+            good = middle;
+        } else {
+            bad = middle;
+        }
+    }
+    Ok(good)
+}

@@ -1,0 +1,368 @@
+//! A group: the commits that are written with one fsync.
+//!
+//! Each commit is admitted or refused as a whole, based on the pending data and the group so far.
+//! The index changes only once the group is on disk, so a failed write leaves nothing to undo.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::{Notify, oneshot};
+
+use crate::error::CommitError;
+use crate::format::metadata::Head;
+use crate::format::record::{Draft, Place, Stored};
+use crate::index::Book;
+use crate::index::counters::Tally;
+use crate::index::counts::Counts;
+use crate::index::dedup::{Committed, RequestKey};
+use crate::index::fair_share::{Pool, Usage};
+use crate::log::queue::{Admission, Queue, QueueSet};
+use crate::log::reservation::Share;
+use crate::options::{Options, Policy, QueueLimits};
+
+/// One caller's commit.
+pub(crate) struct Submission {
+    /// The records, each with its queues.
+    pub(crate) appends: Vec<(QueueSet, Draft)>,
+    /// The counter changes that are part of the commit.
+    pub(crate) tallies: Vec<(Tally, u64)>,
+    /// The deduplication key.
+    pub(crate) key: Option<RequestKey>,
+    pub(crate) waiting: Share,
+    pub(crate) reply: Reply,
+}
+
+/// The channel for a commit's result.
+pub(crate) type Reply = oneshot::Sender<Result<Committed, CommitError>>;
+
+impl Submission {
+    /// Bytes of the commit as stored.
+    pub(crate) fn bytes(&self) -> u64 {
+        let drafts = self.appends.iter();
+        drafts.map(|(_, draft)| draft.counts().bytes).sum()
+    }
+
+    /// The error for a commit to a removed queue.
+    pub(crate) fn removed(&self, id: u32) -> CommitError {
+        let mut queues = self.appends.iter().flat_map(|(queues, _)| queues.queues());
+        let queue = queues.find(|queue| queue.id == id);
+        let queue = queue.map_or_else(String::new, |queue| queue.name.to_string());
+        CommitError::QueueRemoved { queue }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Group {
+    pub(crate) records: Vec<Stored>,
+    pub(crate) heads: BTreeMap<u32, Head>,
+    pub(crate) added: BTreeMap<u32, Counts>,
+    /// The counter changes, which are reverted if the write fails.
+    pub(crate) tallies: Vec<(Tally, u64)>,
+    pub(crate) commits: u64,
+    /// The commits' memory reservations, held until the group is written.
+    waiting: Vec<Share>,
+    /// The callers to notify after the write, with their results.
+    pub(crate) replies: Vec<(Reply, Committed)>,
+    /// The deduplication keys of the commits.
+    pub(crate) keys: Vec<u128>,
+    pub(crate) bytes: u64,
+    /// Pending bytes of the whole WAL, including this group. Exact if there is a budget, and an
+    /// upper bound otherwise.
+    live_bytes: u64,
+    budget_bytes: Option<u64>,
+    /// Free disk space above the reserve, before this group is written.
+    disk_bytes: u64,
+    pub(crate) usage: Option<Usage>,
+}
+
+/// Why a commit does not fit.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// Eviction cannot help.
+    Final(CommitError),
+    /// The queue was removed.
+    Removed { id: u32 },
+    /// A queue would exceed its limits by this much.
+    Queue { id: u32, over: Counts },
+    /// The WAL would exceed its budget by this many bytes.
+    Log { over: u64 },
+    /// A queue's fair share has no space for the commit.
+    Share { id: u32 },
+}
+
+impl Group {
+    /// Starts a group. `live_bytes_max` is the previous group's upper bound; it saves visiting every
+    /// stream while there is no budget and the disk has plenty of space.
+    pub(crate) fn new(
+        book: &Book,
+        options: &Options,
+        disk_bytes: u64,
+        live_bytes_max: Option<u64>,
+    ) -> Self {
+        let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
+        let known = live_bytes_max.filter(is_enough);
+        Self {
+            live_bytes: known.unwrap_or_else(|| book.live_bytes()),
+            budget_bytes: options.budget_bytes,
+            disk_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Measures the WAL again after records were dropped.
+    pub(crate) fn measure(&mut self, book: &Book) {
+        self.live_bytes = book.live_bytes() + self.bytes;
+        self.usage = None;
+    }
+
+    pub(crate) fn live_bytes_max(&self) -> u64 {
+        self.live_bytes
+    }
+
+    /// Bytes that both the budget and the disk have space for after this group.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let budget = self.budget_bytes.unwrap_or(u64::MAX);
+        let disk = self.disk_bytes.saturating_sub(self.bytes);
+        disk.min(budget.saturating_sub(self.live_bytes))
+    }
+
+    pub(crate) fn added_to(&self, id: u32) -> Counts {
+        self.added.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Splits the records into those for the frame, and by stream those written directly as SST
+    /// files, because there are many and their stream has a backlog.
+    pub(crate) fn split(
+        &self,
+        book: &Book,
+        options: &Options,
+    ) -> (Vec<Stored>, BTreeMap<u32, Vec<Stored>>) {
+        if self.bytes < options.bulk_bytes_min {
+            return (self.records.clone(), BTreeMap::new());
+        }
+        let mut bytes: BTreeMap<u32, u64> = BTreeMap::new();
+        for stored in &self.records {
+            *bytes.entry(stored.place.stream).or_default() += stored.counts.bytes;
+        }
+        bytes.retain(|id, bytes| {
+            let owed = book
+                .streams
+                .get(id)
+                .map_or(0, |stream| book.stream_bytes(*id, stream));
+            *bytes >= options.bulk_bytes_min && owed >= options.behind_bytes
+        });
+        let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<Stored>>::new());
+        for stored in &self.records {
+            let stream = stored.place.stream;
+            if bytes.contains_key(&stream) {
+                large.entry(stream).or_default().push(stored.clone());
+            } else {
+                small.push(stored.clone());
+            }
+        }
+        (small, large)
+    }
+}
+
+impl Book {
+    /// Checks whether a commit fits in addition to the group. The shares of the queues in
+    /// `compensated` are not checked, because older records were dropped in exchange.
+    pub(crate) fn admit(
+        &self,
+        group: &mut Group,
+        submission: &Submission,
+        compensated: &[u32],
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
+        let (appends, bytes) = (&submission.appends, submission.bytes());
+        let mut wanted: BTreeMap<u32, Counts> = BTreeMap::new();
+        // A share is always within the budget, so the budget only applies to queues without one.
+        let mut needs_budget = false;
+        for (queues, draft) in appends {
+            for &Queue { id, admission, .. } in queues.queues() {
+                let queue = self.queues.get(&id).ok_or(Refusal::Removed { id })?;
+                needs_budget |= queue.pool.is_none();
+                match (admission, appends.len()) {
+                    (Admission::Unlimited, _) => {}
+                    // Most commits have one append, and need no totals.
+                    (_, 1) => self.admit_queue(id, draft.counts(), group, now_ms)?,
+                    _ => *wanted.entry(id).or_default() += draft.counts(),
+                }
+            }
+        }
+        for (id, wanted) in wanted {
+            self.admit_queue(id, wanted, group, now_ms)?;
+        }
+        for &Queue { id, admission, .. } in appends.iter().flat_map(|(set, _)| set.queues()) {
+            let is_exempt = admission == Admission::Unlimited || compensated.contains(&id);
+            if !is_exempt && !self.fits_share(id, bytes, admission == Admission::Transfer, group) {
+                return Err(Refusal::Share { id });
+            }
+        }
+        let Some(budget) = group.budget_bytes.filter(|_| needs_budget) else {
+            return Ok(());
+        };
+        if bytes > budget {
+            return Err(Refusal::Final(CommitError::TooLarge { limit: budget }));
+        }
+        match (group.live_bytes + bytes).saturating_sub(budget) {
+            0 => Ok(()),
+            over => Err(Refusal::Log { over }),
+        }
+    }
+
+    /// Checks the limits that were configured for a queue.
+    fn admit_queue(
+        &self,
+        id: u32,
+        wanted: Counts,
+        group: &mut Group,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
+        let Some(queue) = self.queues.get(&id) else {
+            return Err(Refusal::Removed { id });
+        };
+        let limits = &queue.limits;
+        if *limits == QueueLimits::default() {
+            return Ok(());
+        }
+        let beside = self.beside(queue);
+        let pending = match &queue.pool {
+            Some(pool @ Pool::Destination(_)) if limits.policy == Policy::DropOldest => {
+                self.usage(group).of(pool).pending
+            }
+            _ => {
+                let of = |(id, queue)| self.owed(queue) + group.added_to(id);
+                of((id, queue)) + beside.map(of).unwrap_or_default()
+            }
+        };
+        let mut over = Counts::default();
+        for (limit, wanted, pending, over) in [
+            (limits.bytes, wanted.bytes, pending.bytes, &mut over.bytes),
+            (
+                limits.records,
+                wanted.records,
+                pending.records,
+                &mut over.records,
+            ),
+            (limits.items, wanted.items, pending.items, &mut over.items),
+        ] {
+            let Some(limit) = limit else { continue };
+            *over = match wanted {
+                wanted if wanted <= limit => (pending + wanted).saturating_sub(limit),
+                // Waiting for an empty queue instead would starve it behind smaller commits.
+                _ if queue.pool.is_some() => (pending + 1).saturating_sub(limit.max(1)),
+                _ => return Err(Refusal::Final(CommitError::TooLarge { limit })),
+            };
+        }
+        if over != Counts::default() {
+            return Err(Refusal::Queue { id, over });
+        }
+        let too_old = limits.age.is_some_and(|age| {
+            let oldest = [Some(queue), beside.map(|(_, state)| state)].into_iter();
+            let oldest = oldest.flatten().filter_map(|queue| self.oldest_ms(queue));
+            let oldest = oldest.min().unwrap_or(now_ms);
+            limits.policy == Policy::Refuse
+                && now_ms.saturating_sub(oldest) > age.as_millis() as u64
+        });
+        if too_old {
+            let queue = queue.name.to_string();
+            return Err(Refusal::Final(CommitError::QueueFull { queue }));
+        }
+        Ok(())
+    }
+
+    /// Adds an admitted commit to the group, and assigns its sequence numbers.
+    pub(crate) fn enter(&mut self, group: &mut Group, submission: Submission) {
+        for (queues, draft) in submission.appends {
+            if queues.ids().is_empty() {
+                continue;
+            }
+            let counts = draft.counts();
+            let stream = self.stream_of(queues.ids());
+            let sequence = self.clock.sequence;
+            self.clock.sequence += 1;
+            let head = group.heads.entry(stream).or_insert_with(|| {
+                self.streams
+                    .get(&stream)
+                    .map_or_else(Head::default, |s| s.head)
+            });
+            let stored = draft.seal(Place::new(stream, sequence), head.sequence, head.total);
+            *head = Head {
+                sequence,
+                total: stored.total,
+            };
+            group.records.push(stored);
+            for id in queues.ids() {
+                *group.added.entry(*id).or_default() += counts;
+                if let Some(usage) = &mut group.usage
+                    && let Some(pool) = self.queues.get(id).and_then(|queue| queue.pool.as_ref())
+                {
+                    usage.add(pool, counts);
+                }
+            }
+            group.bytes += counts.bytes;
+            group.live_bytes += counts.bytes;
+        }
+        for (tally, count) in &submission.tallies {
+            tally.cell.add(*count);
+        }
+        group.tallies.extend(submission.tallies);
+        group.commits += 1;
+        group.keys.extend(submission.key.map(|key| key.0));
+        group.waiting.push(submission.waiting);
+        group.replies.push((submission.reply, Committed::Appended));
+    }
+
+    /// Makes a durable group visible to readers, and returns those to wake.
+    pub(crate) fn publish(&mut self, group: &Group, options: &Options) -> Vec<Arc<Notify>> {
+        for (id, added) in &group.added {
+            let Some(queue) = self.queues.get(id) else {
+                continue;
+            };
+            let idle = self.owed(queue).records == 0;
+            let Some(queue) = self.queues.get_mut(id) else {
+                continue;
+            };
+            queue.kept.accepted += added.items;
+            if idle {
+                queue.unread_ms = group.records.first().map(|stored| stored.accepted_ms);
+            }
+        }
+        for (id, head) in &group.heads {
+            if let Some(stream) = self.streams.get_mut(id) {
+                stream.head = *head;
+                stream.defined = true;
+            }
+        }
+        for stored in &group.records {
+            self.hand_over(stored, options);
+        }
+        self.visible = self.clock.sequence;
+        let queues = group.added.keys().filter_map(|id| self.queues.get(id));
+        queues.map(|queue| queue.wake.clone()).collect()
+    }
+
+    /// Appends a record to the tails of its queues. A tail that grows too large is disabled.
+    fn hand_over(&mut self, stored: &Stored, options: &Options) {
+        let Some(stream) = self.streams.get(&stored.place.stream) else {
+            return;
+        };
+        for id in &stream.members {
+            let Some(queue) = self.queues.get_mut(id) else {
+                continue;
+            };
+            if queue
+                .tail
+                .from()
+                .is_none_or(|from| stored.place.sequence < from)
+            {
+                continue;
+            }
+            self.tails_bytes += queue.tail.push(stored.clone());
+            if queue.tail.bytes() > options.tail_bytes || self.tails_bytes > options.tails_bytes {
+                self.tails_bytes -= queue.tail.turn_off();
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Making sense of a store that had to be repaired, or of segments with gaps: notes may be gone, or of different ages, and
+//! there may be records of which no note knows.
+//!
+//! What is gone comes from the copy beside the store. What neither knows is given to a queue of its
+//! own, so that it shows up in the accounts, can be exported, and goes when somebody says so.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::format::metadata::{Clock, Head, Progress};
+use crate::format::record::Stored;
+use crate::index::{Book, Stream};
+use crate::recovery::corruption::Damage;
+use crate::recovery::load::{self, Loaded, Note};
+use crate::store::metadata_backup;
+use crate::store::{Changes, Store, StoreError};
+
+/// The queue of records whose queues are not known any more.
+pub(crate) const RECOVERED: &str = "recovered";
+
+/// Loads what a repair has left, and writes it back so that it is whole. Without a mark everything
+/// that is found counts.
+pub(crate) fn load(
+    store: &Store,
+    path: &Path,
+    marked: Option<u64>,
+    damage: &mut Vec<Damage>,
+) -> Result<Book, StoreError> {
+    let found = match store.notes() {
+        Err(error) if error.damage => {
+            damage.push(Damage::of_store(&error.message));
+            Vec::new()
+        }
+        found => found?,
+    };
+    let mut notes: Vec<Note> = Vec::new();
+    for note in found {
+        match load::parse(vec![note.clone()]) {
+            Ok(_) => notes.push(note),
+            Err(error) => damage.push(Damage::new(None, error.message)),
+        }
+    }
+    let lent = lend(&mut notes, metadata_backup::read(path).unwrap_or_default());
+    if lent > 0 {
+        let what = format!(
+            "{lent} notes about queues and streams were gone; they were taken from their copy, and \
+             what was acknowledged since then is handed out once more"
+        );
+        damage.push(Damage::new(None, what));
+    }
+    let mut loaded = load::parse(notes)?;
+    let unfinished = load::compare(store, marked.unwrap_or(u64::MAX), &mut loaded)?;
+    for (from, last) in unfinished {
+        store.disown(from, last)?;
+    }
+    loaded.discarded.clear();
+    grow(store, &mut loaded, damage)?;
+    let mut book = Book::load(loaded);
+    book.balance();
+    let changes = Changes {
+        notes: book.all_notes(),
+        ..Changes::default()
+    };
+    store.write(&changes, true)?;
+    Ok(book)
+}
+
+/// Puts in what is only in the copy; gives how many notes that were.
+fn lend(notes: &mut Vec<Note>, copy: Vec<Note>) -> usize {
+    let known: BTreeSet<Vec<u8>> = notes.iter().map(|(key, _)| key.bytes()).collect();
+    let before = notes.len();
+    let gone = copy.into_iter().filter(|(key, note)| {
+        !known.contains(&key.bytes()) && load::parse(vec![(*key, note.clone())]).is_ok()
+    });
+    notes.extend(gone);
+    notes.len() - before
+}
+
+/// Goes by the records where the notes are older, and finds a queue for streams without notes.
+fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<(), StoreError> {
+    for id in store.streams(damage)? {
+        let last = edge(store.last(id, u64::MAX))?;
+        let Some(last) = last else { continue };
+        let clock = Clock {
+            sequence: last.place.sequence + 1,
+            queue: 1,
+            stream: id + 1,
+        };
+        loaded.clock = loaded.clock.max(clock);
+        let members = loaded.streams.get(&id).into_iter();
+        let mut members = members.flat_map(|stream| &stream.members);
+        let known = members.any(|member| loaded.queues.contains_key(member));
+        if known {
+            loaded.extend(&last);
+        } else if let Some(first) = edge(store.first(id, 0))? {
+            adopt(loaded, &first, &last, damage);
+        }
+    }
+    let queues = loaded.queues.keys().last().map_or(1, |last| last + 1);
+    let read = loaded
+        .queues
+        .values()
+        .flat_map(|(_, progress)| &progress.below);
+    let streams = read.map(|(id, _)| id).chain(loaded.streams.keys());
+    let streams = streams.max().map_or(1, |last| last + 1);
+    loaded.pass_cursors();
+    loaded.clock.queue = loaded.clock.queue.max(queues);
+    loaded.clock.stream = loaded.clock.stream.max(streams);
+    loaded.streams.retain(|_, stream| stream.defined);
+    Ok(())
+}
+
+/// The record at one end of a stream, if it can be read.
+fn edge(
+    found: Result<Option<(crate::format::record::Place, bytes::Bytes)>, StoreError>,
+) -> Result<Option<Stored>, StoreError> {
+    match found {
+        Err(error) if error.damage => Ok(None),
+        found => Ok(found?.and_then(|(place, value)| Stored::open(place, value).ok())),
+    }
+}
+
+/// Gives a stream that nobody knows to the queue for such.
+fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Damage>) {
+    let existing = loaded
+        .queues
+        .iter()
+        .find(|(_, (name, _))| name == RECOVERED)
+        .map(|(id, _)| *id);
+    let id = existing.unwrap_or_else(|| {
+        let next = loaded.queues.keys().last().map_or(1, |last| last + 1);
+        loaded.clock.queue.max(next)
+    });
+    loaded.clock.queue = loaded.clock.queue.max(id + 1);
+    let (_, progress) = loaded.queues.entry(id).or_insert_with(|| {
+        let progress = Progress {
+            cursor: first.place.sequence,
+            ..Progress::default()
+        };
+        (RECOVERED.to_owned(), progress)
+    });
+    progress.cursor = progress.cursor.min(first.place.sequence);
+    progress.below.push((first.place.stream, first.before()));
+    let stream = Stream {
+        members: vec![id],
+        head: Head {
+            sequence: last.place.sequence,
+            total: last.total,
+        },
+        defined: true,
+        ..Stream::default()
+    };
+    loaded.streams.insert(first.place.stream, stream);
+    let records = (last.total - first.before()).records;
+    let what = format!(
+        "{records} records belong to queues that are not known any more; they are kept in the \
+         queue {RECOVERED:?}"
+    );
+    damage.push(Damage::new(None, what));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::metadata::Key;
+
+    #[test]
+    fn only_what_is_gone_is_taken_from_the_copy() {
+        let name = |id: u32, name: &str| (Key::Queue(id), name.as_bytes().to_vec());
+        let mut notes = vec![name(1, "a"), name(2, "new")];
+        let copy = vec![
+            name(1, "old"),
+            name(3, "c"),
+            (Key::Head(1), b"nonsense".to_vec()),
+        ];
+        assert_eq!(lend(&mut notes, copy), 1);
+        assert_eq!(notes, [name(1, "a"), name(2, "new"), name(3, "c")]);
+    }
+}

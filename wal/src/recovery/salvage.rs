@@ -1,0 +1,147 @@
+//! Getting records out of log files that RocksDB could not read to their end.
+//!
+//! RocksDB stops at the first damage, and what lies behind it is left out of the store although it
+//! may be whole. The files are in quarantine, and each record carries its own checksums.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use bytes::Bytes;
+
+use crate::format::metadata::{Key, Progress, decode_members};
+use crate::format::record::{Place, Stored};
+use crate::recovery::corruption::Damage;
+use crate::recovery::logfile::{self, Put};
+
+/// The column family of records, by number: the families are made in this order when the store is.
+const RECORDS: u32 = 1;
+
+/// What whole batches of log files say.
+#[derive(Debug, Default)]
+pub(crate) struct Salvage {
+    pub(crate) records: BTreeMap<u64, Stored>,
+    pub(crate) queues: BTreeMap<u32, String>,
+    pub(crate) streams: BTreeMap<u32, Vec<u32>>,
+    /// How far queues had come.
+    pub(crate) cursors: BTreeMap<u32, u64>,
+    /// Where the files are damaged, apart from torn ends that held nothing whole.
+    pub(crate) damage: Vec<Damage>,
+    /// Torn ends.
+    pub(crate) torn: Vec<Damage>,
+}
+
+/// The log files in a folder, in the order in which they were made.
+pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") && path.is_file() {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// The files of a store that RocksDB reads batch by batch: its log files and its manifests.
+fn batch_files(store: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(store) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut files = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if (name.ends_with(".log") || name.starts_with("MANIFEST-")) && path.is_file() {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Whether RocksDB would never come back from reading one of a store's files.
+pub(crate) fn is_mined(store: &Path) -> io::Result<bool> {
+    let files = batch_files(store)?;
+    let mut mined = files.iter().map(|file| logfile::mines(file));
+    Ok(mined.any(|found| found.is_ok_and(|found| !found.is_empty())))
+}
+
+/// Changes what RocksDB would never come back from reading; it is damaged before and after.
+pub(crate) fn defuse(store: &Path, damage: &mut Vec<Damage>) -> io::Result<()> {
+    for file in batch_files(store)? {
+        let mines = logfile::mines(&file)?;
+        let Some(first) = mines.first() else {
+            continue;
+        };
+        logfile::defuse(&file, &mines)?;
+        let name = Path::new("store").join(file.file_name().unwrap_or_default());
+        tracing::warn!(file = %name.display(), at = *first, "a fragment of no known type is damaged");
+        // A torn end is no damage, and cannot be told from one here; what is missing is found later.
+        if file.extension().is_none_or(|extension| extension != "log") {
+            damage.push(Damage {
+                offset: Some(*first),
+                ..Damage::new(Some(name), "a checksum does not match")
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Reads the log files in a folder. `keep` says which sequences are wanted.
+pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salvage> {
+    let mut salvage = Salvage::default();
+    for file in log_files(folder)? {
+        let found = logfile::read(&file, |_, batch| {
+            for put in logfile::puts(batch).unwrap_or_default() {
+                salvage.take(put, &keep);
+            }
+        })?;
+        let name = PathBuf::from("store").join(file.file_name().unwrap_or_default());
+        for flaw in found.flaws {
+            let damage = Damage {
+                offset: Some(flaw.offset),
+                ..Damage::new(Some(name.clone()), flaw.what)
+            };
+            match flaw.inside {
+                true => salvage.damage.push(damage),
+                false => salvage.torn.push(damage),
+            }
+        }
+    }
+    Ok(salvage)
+}
+
+impl Salvage {
+    fn take(&mut self, put: Put<'_>, keep: &impl Fn(u64) -> bool) {
+        if put.family == RECORDS {
+            let place = Place::from_key(put.key).filter(|place| keep(place.sequence));
+            let stored =
+                place.and_then(|place| Stored::open(place, Bytes::copy_from_slice(put.value)).ok());
+            self.records
+                .extend(stored.map(|stored| (stored.place.sequence, stored)));
+            return;
+        }
+        if put.family != 0 {
+            return;
+        }
+        match Key::parse(put.key) {
+            Some(Key::Queue(id)) => {
+                let name = String::from_utf8(put.value.to_vec()).ok();
+                self.queues.extend(name.map(|name| (id, name)));
+            }
+            Some(Key::Stream(id)) => {
+                let members = decode_members(put.value);
+                self.streams.extend(members.map(|members| (id, members)));
+            }
+            Some(Key::Progress(id)) => {
+                let progress = Progress::decode(put.value);
+                self.cursors
+                    .extend(progress.map(|progress| (id, progress.cursor)));
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Appends frames to the segments, rotates them, and checkpoints the oldest one.
+//!
+//! ```text
+//!   being checkpointed, then free | sealed | sealed | active
+//! ```
+//!
+//! A record that is delivered before two more segments fill up never reaches RocksDB. Checkpoints
+//! run on their own thread. The writer waits for one only when it needs the file, which bounds both
+//! disk and memory use.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::{fs, io};
+
+use crate::format::frame::{Header, Layout};
+use crate::format::segment::{self, Name, Segment};
+use crate::log::metrics::Meters;
+use crate::log::shared::Shared;
+use crate::options::Options;
+use crate::recovery::replay::{Kept, Replayed};
+use crate::store::checkpoint;
+use crate::store::disk::sync_directory;
+use crate::store::{Changes, Store, StoreError};
+
+/// The number of segment files.
+pub(crate) const SEGMENTS: usize = 4;
+
+/// The capacity of the copy buffer that is retained between frames.
+const STAGING_KEPT: usize = 1 << 20;
+
+#[derive(Default)]
+pub(crate) struct Appender {
+    active: Option<Segment>,
+    /// Oldest first.
+    sealed: VecDeque<Sealed>,
+    /// The running checkpoint, which returns its segment for reuse.
+    checkpoint: Option<JoinHandle<Result<Segment, StoreError>>>,
+    free: VecDeque<Segment>,
+    /// The number of the newest segment.
+    begun: u64,
+    /// The numbers of the last written frame and the last fsynced frame.
+    written: u64,
+    synced: u64,
+    staging: Vec<u8>,
+}
+
+struct Sealed {
+    name: Name,
+    /// The number of the first frame after this segment.
+    next: u64,
+}
+
+impl Appender {
+    /// Continues after the replayed frames, and preallocates all segment files.
+    pub(crate) fn begin(
+        options: &Options,
+        store: &Store,
+        replayed: &Replayed,
+    ) -> Result<Self, StoreError> {
+        if replayed.is_stored {
+            let changes = Changes {
+                notes: vec![checkpoint::position(replayed.next)],
+                ..Changes::default()
+            };
+            store.write(&changes, true)?;
+        }
+        Self::resume(options, replayed).map_err(|error| failed(&options.path, &error))
+    }
+
+    fn resume(options: &Options, replayed: &Replayed) -> io::Result<Self> {
+        let (log, kept) = (&options.path, &replayed.kept);
+        let mut others = segment::list(log)?;
+        let mut this = Self {
+            begun: others.last().map_or(0, |last| last.number()),
+            written: replayed.next - 1,
+            synced: replayed.next - 1,
+            ..Self::default()
+        };
+        if let Some((last, sealed)) = kept.split_last() {
+            this.active = Some(Segment::resume(log, last.name, last.end, &last.torn)?);
+            let sealed = sealed
+                .iter()
+                .map(|&Kept { name, next, .. }| Sealed { name, next });
+            this.sealed = sealed.collect();
+        }
+        others.retain(|name| kept.iter().all(|kept| kept.name != *name));
+        let wanted = SEGMENTS.saturating_sub(kept.len());
+        // After corruption, a file may be hard-linked into the quarantine, so it must not be
+        // overwritten.
+        let reusable = if replayed.is_stored { 0 } else { wanted };
+        for name in others.drain(reusable.min(others.len())..) {
+            fs::remove_file(log.join(name.path()))?;
+        }
+        fs::create_dir_all(log.join(segment::FOLDER))?;
+        for _ in 0..wanted {
+            let segment = Segment::begin(log, this.name(), others.pop(), options.segment_bytes())?;
+            this.free.push_back(segment);
+        }
+        sync_directory(&log.join(segment::FOLDER))?;
+        sync_directory(log)?;
+        Ok(this)
+    }
+
+    /// Writes a frame for the group with these `sequences`. After an error the appender must not be
+    /// used again.
+    pub(crate) fn append(
+        &mut self,
+        shared: &Arc<Shared>,
+        changes: &Changes,
+        sequences: Range<u64>,
+        sync: bool,
+    ) -> Result<(), StoreError> {
+        let store = shared.store();
+        let store = store.map_err(|error| StoreError::other(&error.to_string()))?;
+        let (layout, limit) = (Layout::new(changes), shared.options.segment_bytes());
+        let mut segment = match self.active.take() {
+            Some(segment) if segment.length() + layout.length() <= limit => segment,
+            full => self.rotate(shared, &store, full)?,
+        };
+        let header = Header {
+            number: self.written + 1,
+            synced: self.synced,
+            sequences,
+        };
+        let failed = |error| failed(&shared.options.path, &error);
+        let appended = segment.append(&layout, &header, &mut self.staging);
+        appended.map_err(failed)?;
+        self.written = header.number;
+        // A trim deletes records permanently, so the cursors that allow it must be durable first.
+        if sync || !changes.trims.is_empty() {
+            segment.sync().map_err(failed)?;
+            self.synced = self.written;
+        }
+        self.active = Some(segment);
+        if self.staging.capacity() > STAGING_KEPT {
+            self.staging = Vec::new();
+        }
+        store.buffer().apply(changes);
+        Ok(())
+    }
+
+    /// Seals the full segment and returns the next one.
+    fn rotate(
+        &mut self,
+        shared: &Arc<Shared>,
+        store: &Arc<Store>,
+        full: Option<Segment>,
+    ) -> Result<Segment, StoreError> {
+        let log = &shared.options.path;
+        if let Some(full) = full {
+            let sealed = self.seal(store, &full);
+            sealed.map_err(|error| failed(log, &error))?;
+        }
+        self.await_checkpoint()?;
+        let next = loop {
+            if let Some(next) = self.free.pop_front() {
+                break next;
+            }
+            // The previous process ended before this checkpoint finished.
+            self.start_checkpoint(shared, store)?;
+            self.await_checkpoint()?;
+        };
+        if self.free.is_empty() {
+            self.start_checkpoint(shared, store)?;
+        }
+        Ok(next)
+    }
+
+    fn seal(&mut self, store: &Store, segment: &Segment) -> io::Result<()> {
+        if self.synced < self.written {
+            segment.sync()?;
+            self.synced = self.written;
+        }
+        store.buffer().seal();
+        self.sealed.push_back(Sealed {
+            name: segment.name(),
+            next: self.written + 1,
+        });
+        Ok(())
+    }
+
+    fn name(&mut self) -> Name {
+        self.begun += 1;
+        Name::draw(self.begun)
+    }
+
+    fn start_checkpoint(
+        &mut self,
+        shared: &Arc<Shared>,
+        store: &Arc<Store>,
+    ) -> Result<(), StoreError> {
+        let oldest = self.sealed.pop_front();
+        let oldest = oldest.ok_or_else(|| StoreError::other("no segment is available"))?;
+        let (name, shared, store) = (self.name(), shared.clone(), store.clone());
+        let work = move || {
+            let (options, log) = (&shared.options, &shared.options.path);
+            let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
+            Meters::add(&shared.meters.bulk_bytes, bulk_bytes);
+            let free = Segment::begin(log, name, Some(oldest.name), options.segment_bytes());
+            let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
+            free.and_then(named).map_err(|error| failed(log, &error))
+        };
+        // The writer sees the error only when it needs the file. Until then it can write cursors,
+        // which frees space.
+        let work = move || {
+            work().inspect_err(|error| {
+                tracing::warn!(reason = error.message, "WAL checkpoint failed")
+            })
+        };
+        let thread = std::thread::Builder::new().name("wal-checkpoint".to_owned());
+        let failed = |error| StoreError::other(&format!("failed to start a thread: {error}"));
+        self.checkpoint = Some(thread.spawn(work).map_err(failed)?);
+        Ok(())
+    }
+
+    /// Waits for the running checkpoint, if any.
+    pub(crate) fn await_checkpoint(&mut self) -> Result<(), StoreError> {
+        if let Some(thread) = self.checkpoint.take() {
+            let panicked = |_| StoreError::other("the checkpoint thread panicked");
+            self.free.push_back(thread.join().map_err(panicked)??);
+        }
+        Ok(())
+    }
+
+    /// Moves everything to RocksDB and resets the segments.
+    #[cfg(test)]
+    pub(crate) fn checkpoint_all(&mut self, shared: &Shared) {
+        let (store, options) = (shared.store().unwrap(), &shared.options);
+        self.await_checkpoint().unwrap();
+        store.buffer().seal();
+        let sealed = self.sealed.drain(..).map(|sealed| sealed.next);
+        for next in sealed.chain([self.written + 1]) {
+            store.checkpoint(options, Some(next)).unwrap();
+        }
+        let mut replayed = Replayed::default();
+        (replayed.next, replayed.is_stored) = (self.written + 1, true);
+        *self = Self::resume(options, &replayed).unwrap();
+    }
+}
+
+fn failed(log: &Path, error: &io::Error) -> StoreError {
+    let folder = log.join(segment::FOLDER);
+    StoreError::other(&format!("failed to write to {}: {error}", folder.display()))
+}

@@ -1,0 +1,156 @@
+//! The write buffer: an in-memory copy of the data that is in the segments but not yet in RocksDB.
+//!
+//! Records are shared with the tails and removed when they are trimmed, so those of a destination
+//! that keeps up never reach RocksDB. For metadata, each segment keeps the latest value of every
+//! key.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::format::metadata::Key;
+use crate::format::record::{Place, Stored};
+use crate::store::Changes;
+
+/// The memory counted for each record in addition to its bytes.
+const OVERHEAD: u64 = size_of::<Stored>() as u64;
+
+#[derive(Default)]
+pub(crate) struct Buffer {
+    /// By stream, in sequence order.
+    records: BTreeMap<u32, VecDeque<Stored>>,
+    bytes: u64,
+    /// One for each sealed segment, oldest first.
+    sealed: VecDeque<Delta>,
+    /// For the active segment.
+    open: Delta,
+}
+
+/// The combined changes of a segment's frames, without the records.
+#[derive(Default)]
+struct Delta {
+    /// `None` marks a deleted entry.
+    notes: BTreeMap<Key, Option<Vec<u8>>>,
+    trims: BTreeMap<u32, (u64, u64)>,
+    keys_below: Option<u64>,
+    /// The segment's records are below this sequence number.
+    end: u64,
+}
+
+impl Delta {
+    fn trims(&self) -> impl Iterator<Item = (u32, u64, u64)> {
+        let trims = self.trims.iter();
+        trims.map(|(stream, (from, to))| (*stream, *from, *to))
+    }
+}
+
+impl Buffer {
+    /// Applies the contents of a frame.
+    pub(crate) fn apply(&mut self, changes: &Changes) {
+        for stored in &changes.records {
+            let records = self.records.entry(stored.place.stream).or_default();
+            records.push_back(stored.clone());
+            self.bytes += stored.counts.bytes + OVERHEAD;
+            self.open.end = stored.place.sequence + 1;
+        }
+        for (key, note) in &changes.notes {
+            self.open.notes.insert(*key, Some(note.clone()));
+        }
+        for key in &changes.forgotten {
+            self.open.notes.insert(*key, None);
+        }
+        for &(stream, from, to) in &changes.trims {
+            let trim = self.open.trims.entry(stream).or_insert((from, to));
+            *trim = (trim.0.min(from), trim.1.max(to));
+            self.drop_below(stream, to);
+        }
+        self.open.keys_below = self.open.keys_below.max(changes.keys_below);
+    }
+
+    fn drop_below(&mut self, stream: u32, to: u64) {
+        let Some(records) = self.records.get_mut(&stream) else {
+            return;
+        };
+        for stored in records.drain(..before(records, to)) {
+            self.bytes -= stored.counts.bytes + OVERHEAD;
+        }
+        if records.is_empty() {
+            self.records.remove(&stream);
+        }
+    }
+
+    /// Starts collecting changes for the next segment.
+    pub(crate) fn seal(&mut self) {
+        self.sealed.push_back(std::mem::take(&mut self.open));
+    }
+
+    /// The remaining changes of the oldest sealed segment, with records grouped by stream.
+    pub(crate) fn oldest(&self) -> Changes {
+        let mut changes = Changes::default();
+        let Some(delta) = self.sealed.front() else {
+            return changes;
+        };
+        for records in self.records.values() {
+            let own = records.range(..before(records, delta.end));
+            changes.records.extend(own.cloned());
+        }
+        for (key, note) in &delta.notes {
+            match note {
+                Some(note) => changes.notes.push((*key, note.clone())),
+                None => changes.forgotten.push(*key),
+            }
+        }
+        (changes.trims, changes.keys_below) = (delta.trims().collect(), delta.keys_below);
+        changes
+    }
+
+    /// Removes the oldest sealed segment's changes once RocksDB has them.
+    pub(crate) fn forget_oldest(&mut self) {
+        let end = self.sealed.pop_front().map_or(0, |delta| delta.end);
+        for stream in self.records.keys().copied().collect::<Vec<_>>() {
+            self.drop_below(stream, end);
+        }
+    }
+
+    fn deltas(&self) -> impl Iterator<Item = &Delta> {
+        self.sealed.iter().chain([&self.open])
+    }
+
+    /// All buffered trims.
+    pub(crate) fn trims(&self) -> Vec<(u32, u64, u64)> {
+        self.deltas().flat_map(Delta::trims).collect()
+    }
+
+    /// Applies the buffered changes for the wanted keys to metadata read from RocksDB.
+    pub(crate) fn amend(
+        &self,
+        notes: &mut BTreeMap<Key, Vec<u8>>,
+        is_wanted: impl Fn(Key) -> bool,
+    ) {
+        for delta in self.deltas() {
+            for (key, note) in delta.notes.iter().filter(|(key, _)| is_wanted(**key)) {
+                match note {
+                    Some(note) => notes.insert(*key, note.clone()),
+                    None => notes.remove(key),
+                };
+            }
+            if let Some(below) = delta.keys_below {
+                notes.retain(|key, _| !matches!(key, Key::Keys(first) if *first < below));
+            }
+        }
+    }
+
+    /// The records of a stream, starting at `from`.
+    pub(crate) fn records(&self, from: Place) -> impl Iterator<Item = &Stored> {
+        let records = self.records.get(&from.stream).into_iter();
+        records.flat_map(move |records| records.range(before(records, from.sequence)..))
+    }
+
+    /// The memory used by the buffered records.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+/// The number of records below `sequence`.
+fn before(records: &VecDeque<Stored>, sequence: u64) -> usize {
+    records.partition_point(|stored| stored.place.sequence < sequence)
+}

@@ -1,0 +1,62 @@
+//! Checkpoints: the pending records of the oldest segment move to RocksDB, so that its file can be
+//! reused.
+//!
+//! The metadata batch is written last, and names the first frame that still has to be replayed.
+//! Until it is fsynced, a restart replays the whole segment, and the next checkpoint skips the
+//! records that are already in SST files.
+
+use crate::format::metadata::Key;
+use crate::format::record::Stored;
+use crate::options::Options;
+use crate::store::{Changes, Store, StoreError};
+
+impl Store {
+    /// Checkpoints the oldest sealed segment. `next` is the first frame after it; with `None`, the
+    /// next start replays the segment again. Returns the bytes written as SST files.
+    pub(crate) fn checkpoint(
+        &self,
+        options: &Options,
+        next: Option<u64>,
+    ) -> Result<u64, StoreError> {
+        let _alone = self.checkpointing();
+        let mut changes = self.buffer().oldest();
+        let (records, mut bulk_bytes) = (std::mem::take(&mut changes.records), 0);
+        // An SST file may already cover the gap between two runs, and files must not overlap.
+        let follows = |one: &Stored, next: &Stored| {
+            next.place.stream == one.place.stream && next.previous == one.place.sequence
+        };
+        for run in records.chunk_by(follows) {
+            let bytes: u64 = run.iter().map(|stored| stored.counts.bytes).sum();
+            if bytes >= options.bulk_bytes_min {
+                self.ingest(run)?;
+                bulk_bytes += bytes;
+            } else {
+                changes.records.extend_from_slice(run);
+            }
+        }
+        changes.notes.extend(next.map(position));
+        self.write(&changes, true)?;
+        self.buffer().forget_oldest();
+        Ok(bulk_bytes)
+    }
+
+    /// Applies all trims to RocksDB ahead of their checkpoints, so that it can reclaim their space.
+    /// The trims and their cursors are already fsynced in the segments.
+    pub(crate) fn trim(&self) -> Result<(), StoreError> {
+        // A running checkpoint may hold records that have been trimmed since it started.
+        let _alone = self.checkpointing();
+        let changes = Changes {
+            trims: self.buffer().trims(),
+            ..Changes::default()
+        };
+        match changes.trims.is_empty() {
+            true => Ok(()),
+            false => self.write(&changes, false),
+        }
+    }
+}
+
+/// The metadata entry that records that RocksDB has every frame before `next`.
+pub(crate) fn position(next: u64) -> (Key, Vec<u8>) {
+    (Key::Checkpoint, next.to_le_bytes().to_vec())
+}
