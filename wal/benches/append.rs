@@ -12,7 +12,7 @@ use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
-use wal::{Append, Log, Options, Outcome, QueueLimits, QueueSet, Record};
+use wal::{Append, Options, Outcome, QueueLimits, QueueSet, Record, Wal};
 
 /// The number of concurrent callers.
 const CALLERS: usize = 64;
@@ -27,7 +27,7 @@ fn options(path: &std::path::Path) -> Options {
 }
 
 /// Commits `records` records of `size` bytes across all callers, and returns the elapsed time.
-fn commit_all(runtime: &Runtime, log: &Log, set: &QueueSet, size: usize, records: u64) -> Duration {
+fn commit_all(runtime: &Runtime, log: &Wal, set: &QueueSet, size: usize, records: u64) -> Duration {
     let payload = Bytes::from(vec![7; size]);
     let began = Instant::now();
     runtime.block_on(async {
@@ -69,14 +69,14 @@ fn bench_log(criterion: &mut Criterion) {
     group.measurement_time(Duration::from_secs(5));
     for size in SIZES {
         let folder = tempfile::tempdir().expect("a directory");
-        let log = Log::open(options(folder.path())).expect("the WAL should open");
+        let log = Wal::open(options(folder.path())).expect("the WAL should open");
         let queue = log.queue("bench", QueueLimits::default()).expect("a queue");
         let mut reader = queue.reader().expect("the reader");
         let drain = runtime.spawn({
             let queue = queue.clone();
             async move {
                 while let Ok(entry) = reader.next().await {
-                    queue.settle(entry.position, Outcome::Delivered);
+                    queue.ack(entry.position, Outcome::Delivered);
                 }
             }
         });
@@ -139,7 +139,7 @@ impl Usage {
         }
     }
 
-    fn report(&self, size: usize, stats: &wal::LogStats) {
+    fn report(&self, size: usize, stats: &wal::WalStats) {
         let now = Self::now();
         let gigabytes = stats.bytes as f64 / 1e9;
         let mut out = std::io::stdout().lock();

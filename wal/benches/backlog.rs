@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
-use wal::{Append, Log, Options, Outcome, QueueLimits, QueueSet, Record};
+use wal::{Append, Options, Outcome, QueueLimits, QueueSet, Record, Wal};
 
 /// Passes the WAL's path to the child process that fills it.
 const FILL: &str = "WAL_BACKLOG_FILL";
@@ -50,7 +50,7 @@ fn main() {
     let cold = Command::new("sync").status().is_ok()
         && std::fs::write("/proc/sys/vm/drop_caches", "3").is_ok();
     let began = Instant::now();
-    let log = Log::open(Options::new(&path)).expect("the WAL should open");
+    let log = Wal::open(Options::new(&path)).expect("the WAL should open");
     say(&format!(
         "opened after a crash in {:?}, with {} records pending",
         began.elapsed(),
@@ -61,7 +61,7 @@ fn main() {
 
 fn fill(path: &Path, records: usize) {
     let runtime = Runtime::new().expect("a runtime");
-    let log = Log::open(Options::new(path)).expect("the WAL should open");
+    let log = Wal::open(Options::new(path)).expect("the WAL should open");
     let queue = log.queue("away", QueueLimits::default()).expect("a queue");
     let set = QueueSet::from(&queue);
     runtime.block_on(async {
@@ -99,7 +99,7 @@ fn fill(path: &Path, records: usize) {
     ));
 }
 
-fn drain(log: &Log, gigabytes: f64, cold: bool) {
+fn drain(log: &Wal, gigabytes: f64, cold: bool) {
     let runtime = Runtime::new().expect("a runtime");
     let queue = log.queue("away", QueueLimits::default()).expect("a queue");
     let mut reader = queue.reader().expect("the reader");
@@ -110,7 +110,7 @@ fn drain(log: &Log, gigabytes: f64, cold: bool) {
         while queue.stats().expect("an account").records > 0 {
             let entry = reader.next().await.expect("a record");
             bytes += entry.record.payload.len();
-            queue.settle(entry.position, Outcome::Delivered);
+            queue.ack(entry.position, Outcome::Delivered);
             if bytes % (64 * RECORD) == 0 {
                 memory = memory.max(log.stats().memory_bytes());
             }

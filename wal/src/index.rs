@@ -27,12 +27,12 @@ pub(crate) mod window;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::format::metadata::{Clock, FORMAT, Head, Key, encode_members, encode_tally};
-use crate::index::counters::Tallies;
+use crate::format::metadata::{Clock, FORMAT, Head, MetadataKey, encode_members, encode_tally};
+use crate::index::counters::PersistentCounters;
 use crate::index::counts::Counts;
 use crate::index::state::QueueState;
 use crate::options::QueueLimits;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::recovery::load::Loaded;
 
 /// A stream: its member queues, its last record, and how much of it has been deleted.
@@ -49,7 +49,7 @@ pub(crate) struct Stream {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Book {
+pub(crate) struct Index {
     pub(crate) clock: Clock,
     pub(crate) queues: BTreeMap<u32, QueueState>,
     pub(crate) streams: BTreeMap<u32, Stream>,
@@ -59,7 +59,7 @@ pub(crate) struct Book {
     pub(crate) visible: u64,
     /// Queues whose progress has not been written yet.
     pub(crate) dirty: BTreeSet<u32>,
-    pub(crate) tallies: Tallies,
+    pub(crate) tallies: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,
     /// Bytes that cursors have passed since the WAL was opened. It decides when to trim.
@@ -67,12 +67,12 @@ pub(crate) struct Book {
     /// Trims written since the WAL was opened. A change means that there may be files to reclaim.
     pub(crate) trims_done: u64,
     /// Corruption that readers found and that has not been reported yet.
-    pub(crate) missed: Vec<Damage>,
+    pub(crate) missed: Vec<Corruption>,
     /// Streams without queues, whose files are to be reclaimed.
     pub(crate) discarded: Vec<u32>,
 }
 
-impl Book {
+impl Index {
     /// Adds a loaded or new queue.
     pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
         self.names.insert(state.name.clone(), id);
@@ -150,14 +150,14 @@ impl Book {
     }
 
     /// A queue's pending data.
-    pub(crate) fn owed(&self, queue: &QueueState) -> Counts {
-        let mut owed = Counts::default();
+    pub(crate) fn pending(&self, queue: &QueueState) -> Counts {
+        let mut pending = Counts::default();
         for (id, place) in &queue.below {
             if let Some(stream) = self.streams.get(id) {
-                owed += stream.head.total - place.below;
+                pending += stream.head.total - place.below;
             }
         }
-        owed - queue.window.above()
+        pending - queue.window.above()
     }
 
     /// The queue that shares this queue's budget.
@@ -168,7 +168,7 @@ impl Book {
 
     /// A lower bound of the time at which a queue's oldest pending record was accepted.
     pub(crate) fn oldest_ms(&self, queue: &QueueState) -> Option<u64> {
-        if self.owed(queue).records == 0 {
+        if self.pending(queue).records == 0 {
             return None;
         }
         queue.window.oldest_ms().or(queue.unread_ms)
@@ -232,7 +232,7 @@ impl Book {
         &self,
         ids: &BTreeSet<u32>,
         added: &BTreeMap<u32, Counts>,
-        notes: &mut Vec<(Key, Vec<u8>)>,
+        notes: &mut Vec<(MetadataKey, Vec<u8>)>,
     ) {
         for id in ids {
             let Some(queue) = self.queues.get(id) else {
@@ -240,48 +240,53 @@ impl Book {
             };
             let mut progress = queue.progress();
             progress.ledger.accepted += added.get(id).map_or(0, |counts| counts.items);
-            notes.push((Key::Progress(*id), progress.encode()));
+            notes.push((MetadataKey::Progress(*id), progress.encode()));
         }
     }
 
     /// The progress of the queues that have acknowledgements above their cursors, including those.
     /// It takes time proportional to the windows, so it is written only at shutdown.
-    pub(crate) fn closing_notes(&self, notes: &mut Vec<(Key, Vec<u8>)>) {
+    pub(crate) fn closing_notes(&self, notes: &mut Vec<(MetadataKey, Vec<u8>)>) {
         for (id, queue) in &self.queues {
             let mut progress = queue.progress();
             progress.acked = queue.acked_ranges();
             if !progress.acked.is_empty() {
-                notes.retain(|(key, _)| *key != Key::Progress(*id));
-                notes.push((Key::Progress(*id), progress.encode()));
+                notes.retain(|(key, _)| *key != MetadataKey::Progress(*id));
+                notes.push((MetadataKey::Progress(*id), progress.encode()));
             }
         }
     }
 
     /// The metadata entries that define a stream and its last record.
-    pub(crate) fn stream_notes(&self, id: u32, head: Head, notes: &mut Vec<(Key, Vec<u8>)>) {
+    pub(crate) fn stream_notes(
+        &self,
+        id: u32,
+        head: Head,
+        notes: &mut Vec<(MetadataKey, Vec<u8>)>,
+    ) {
         if let Some(stream) = self.streams.get(&id).filter(|stream| !stream.defined) {
-            notes.push((Key::Stream(id), encode_members(&stream.members)));
+            notes.push((MetadataKey::Stream(id), encode_members(&stream.members)));
         }
-        notes.push((Key::Head(id), head.encode()));
+        notes.push((MetadataKey::Head(id), head.encode()));
     }
 
     /// All current metadata except request keys. It may be ahead of the disk in acknowledgements,
     /// but never in commits.
-    pub(crate) fn all_notes(&self) -> Vec<(Key, Vec<u8>)> {
+    pub(crate) fn all_notes(&self) -> Vec<(MetadataKey, Vec<u8>)> {
         let mut notes = vec![
-            (Key::Format, FORMAT.to_le_bytes().to_vec()),
-            (Key::Clock, self.clock.encode()),
+            (MetadataKey::Format, FORMAT.to_le_bytes().to_vec()),
+            (MetadataKey::Clock, self.clock.encode()),
         ];
         for (id, queue) in &self.queues {
-            notes.push((Key::Queue(*id), queue.name.as_bytes().to_vec()));
-            notes.push((Key::Progress(*id), queue.progress().encode()));
+            notes.push((MetadataKey::Queue(*id), queue.name.as_bytes().to_vec()));
+            notes.push((MetadataKey::Progress(*id), queue.progress().encode()));
         }
         for (id, stream) in self.streams.iter().filter(|(_, stream)| stream.defined) {
-            notes.push((Key::Stream(*id), encode_members(&stream.members)));
-            notes.push((Key::Head(*id), stream.head.encode()));
+            notes.push((MetadataKey::Stream(*id), encode_members(&stream.members)));
+            notes.push((MetadataKey::Head(*id), stream.head.encode()));
         }
         for (number, name, count) in self.tallies.all() {
-            notes.push((Key::Tally(number), encode_tally(name, count)));
+            notes.push((MetadataKey::Tally(number), encode_tally(name, count)));
         }
         notes
     }
@@ -306,28 +311,28 @@ impl Book {
 
     /// Builds the index from the metadata on disk.
     pub(crate) fn load(loaded: Loaded) -> Self {
-        let mut book = Self {
+        let mut index = Self {
             clock: loaded.clock,
             visible: loaded.clock.sequence,
             discarded: loaded.discarded,
             ..Self::default()
         };
         for (number, (name, count)) in &loaded.tallies {
-            book.tallies.restore(*number, name, *count);
+            index.tallies.restore(*number, name, *count);
         }
         for (id, (name, _)) in &loaded.queues {
-            book.add_queue(*id, QueueState::new(name, book.visible));
+            index.add_queue(*id, QueueState::new(name, index.visible));
         }
         for (id, stream) in loaded.streams {
-            book.add_stream(id, stream);
+            index.add_stream(id, stream);
         }
         for (id, (_, progress)) in loaded.queues {
-            if let Some(queue) = book.queues.get_mut(&id) {
+            if let Some(queue) = index.queues.get_mut(&id) {
                 queue.restore(progress);
             }
         }
-        book.level();
-        book
+        index.level();
+        index
     }
 
     /// Clamps queue positions that lie beyond the end of their stream. That happens only when
@@ -347,14 +352,14 @@ impl Book {
 
     /// Recomputes the accepted counts, after corruption has mixed metadata of different ages.
     pub(crate) fn balance(&mut self) {
-        let owed: Vec<u64> = self
+        let pending: Vec<u64> = self
             .queues
             .values()
-            .map(|queue| self.owed(queue).items)
+            .map(|queue| self.pending(queue).items)
             .collect();
-        for (queue, owed) in self.queues.values_mut().zip(owed) {
+        for (queue, pending) in self.queues.values_mut().zip(pending) {
             let dropped: u64 = queue.kept.dropped.values().sum();
-            let accepted = queue.kept.delivered + dropped + owed;
+            let accepted = queue.kept.delivered + dropped + pending;
             if queue.kept.accepted != accepted {
                 tracing::warn!(
                     queue = &*queue.name,

@@ -1,24 +1,25 @@
-//! A durable log with a cursor for each consumer.
+//! A write-ahead log (WAL) with one cursor per consumer.
 //!
-//! Records are opaque bytes with a number of items. A commit appends any number of records, each to
-//! any set of queues; it is atomic, and answered when it is synced to disk. Commits of all callers
-//! are gathered into groups that share one sync. A queue hands its records out in order through a
-//! [`Reader`], each is settled in any order, and the queue's account of items balances at every
-//! moment and across restarts.
+//! Records are opaque bytes with an item count. A commit appends any number of records, each to any
+//! set of queues. It is atomic, and completes once it is fsynced. Concurrent commits form groups
+//! that share one fsync. A queue dispatches its records in order through a [`Reader`], and they can
+//! be acknowledged in any order. The queue's ledger balances at all times, including across
+//! restarts.
 //!
 //! ```text
-//!   commit ──┐                          ┌── tail ───────────────────── reader ── settle
+//!   commit ──┐                          ┌── tail ───────────────────── reader ── ack
 //!   commit ──┼── group ── write, sync ──┤
 //!   commit ──┘            (a segment)   └── buffer ── checkpoint ── RocksDB
 //!                                              └──────────┬────────────┘
-//!                                                         └─ reader ── settle      (one that is behind)
+//!                                                         └─ reader ── ack      (with a backlog)
 //! ```
 //!
-//! The surprising decision: a record is stored once, in the *stream* of the set of queues it goes
-//! to, and there are no references for each destination. See the `book` module.
+//! A record is stored once, in the *stream* of the set of queues that it goes to, with no
+//! per-destination references. See the `index` module.
 //!
-//! The crate knows nothing of telemetry, and needs no particular async runtime.
+//! The crate is independent of telemetry formats.
 
+mod deprecated;
 mod error;
 mod format;
 mod index;
@@ -30,9 +31,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use deprecated::*;
 pub use error::{CommitError, Error, OpenError};
 pub use format::record::Record;
-pub use index::counters::Tally;
+pub use index::counters::PersistentCounter;
 pub use index::counts::Counts;
 pub use index::dedup::{Committed, RequestKey};
 pub use index::fair_share::Pool;
@@ -40,11 +42,11 @@ pub use index::ledger::{Outcome, REASON_BYTES_MAX, REASONS_MAX};
 pub use log::metrics::Latency;
 pub use log::queue::{Position, Queue, QueueSet};
 pub use log::reader::{Entry, Reader};
-pub use log::stats::{LogStats, QueueStats};
-pub use log::{Append, Log, NAME_BYTES_MAX, SHARED_BYTES_MIN};
+pub use log::stats::{QueueStats, WalStats};
+pub use log::{Append, NAME_BYTES_MAX, SHARED_BYTES_MIN, Wal};
 pub use options::{
     COMMIT_BYTES_MAX, Options, PROGRESS_DELAY, Policy, QueueLimits, READ_CHUNK_BYTES,
     READ_CHUNK_BYTES_MIN,
 };
 pub use recovery::Recovery;
-pub use recovery::corruption::Damage;
+pub use recovery::corruption::Corruption;

@@ -1,4 +1,4 @@
-//! The log itself: opening it, committing to it, closing it.
+//! Opens the WAL, commits to it and closes it.
 
 pub(crate) mod cleaner;
 pub(crate) mod eviction;
@@ -27,15 +27,15 @@ use tokio::sync::oneshot;
 use crate::error::{CommitError, Error, OpenError};
 use crate::format::record::{Draft, HEADER, LARGE, Record};
 use crate::format::segment;
-use crate::index::counters::Tally;
+use crate::index::counters::PersistentCounter;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::dispatch::Reading;
-use crate::log::cleaner::Keeper;
+use crate::log::cleaner::Cleaner;
 use crate::log::group::Submission;
 use crate::log::queue::{Admission, Queue, QueueSet};
-use crate::log::reservation::Share;
+use crate::log::reservation::MemoryReservation;
 use crate::log::shared::Shared;
-use crate::log::stats::{LogStats, QueueStats};
+use crate::log::stats::{QueueStats, WalStats};
 use crate::log::writer::{Job, Writer};
 use crate::options::{COMMIT_BYTES_MAX, Options, QueueLimits};
 use crate::recovery::{self, Opened, Recovery};
@@ -43,25 +43,25 @@ use crate::store::Store;
 use crate::store::disk;
 use crate::store::lock::Lock;
 
-/// The longest name of a queue, in bytes. It is a key of a metric as well.
+/// Maximum length of a queue name in bytes. The name is also a metric label.
 pub const NAME_BYTES_MAX: usize = 512;
 
-/// Bytes of the smallest payload that [`Log::commit_sharing`] does not copy.
+/// The size of the smallest payload that [`Wal::commit_sharing`] does not copy.
 pub const SHARED_BYTES_MIN: usize = LARGE;
 
 /// One record for a set of queues.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// Who is to have it. With no queue at all there is nothing to write.
+    /// The queues to append to. If the set is empty, nothing is written.
     pub queues: QueueSet,
-    /// What they are to have.
+    /// The record to append.
     pub record: Record,
 }
 
-/// A durable log with a cursor for each of its queues. Cheap to clone; closed when the last clone
-/// is dropped.
+/// A write-ahead log with one cursor per queue. Cheap to clone; closed when the last clone is
+/// dropped.
 #[derive(Clone)]
-pub struct Log {
+pub struct Wal {
     inner: Arc<Inner>,
 }
 
@@ -71,20 +71,21 @@ struct Inner {
     running: Mutex<Option<Running>>,
 }
 
-/// What works for an open log.
+/// The threads and the lock of an open WAL.
 struct Running {
     writer: JoinHandle<()>,
-    keeper: Keeper,
+    cleaner: Cleaner,
     lock: Lock,
 }
 
-impl Log {
-    /// Opens the log, or makes a new one. Blocks; how long does not depend on what it holds.
+impl Wal {
+    /// Opens or creates a WAL. This blocks, for a time that does not depend on the size of the
+    /// backlog.
     pub fn open(options: Options) -> Result<Self, OpenError> {
         let Opened {
             store,
             appender,
-            book,
+            index,
             mark,
             once,
             handed,
@@ -94,24 +95,24 @@ impl Log {
         let path = options.path.clone();
         recovery::restrict_access(&path);
         let (inbox, jobs) = mpsc::channel();
-        let shared = Arc::new(Shared::new(options, book, store, handed, inbox));
+        let shared = Arc::new(Shared::new(options, index, store, handed, inbox));
         let failed = |error: std::io::Error| OpenError::Failed {
             path: path.clone(),
             reason: format!("cannot start a thread: {error}"),
         };
         for damage in &recovery.damage {
-            shared.meters.note(damage.clone());
+            shared.metrics.note(damage.clone());
         }
-        shared.meters.remember(&once);
+        shared.metrics.remember(&once);
         let writer = Writer::new(shared.clone(), jobs, appender, mark, once);
         let writer = std::thread::Builder::new()
             .name("wal-write".to_owned())
             .spawn(move || writer.run())
             .map_err(failed)?;
-        let keeper = Keeper::start(&shared).map_err(failed)?;
+        let cleaner = Cleaner::start(&shared).map_err(failed)?;
         let running = Mutex::new(Some(Running {
             writer,
-            keeper,
+            cleaner,
             lock,
         }));
         Ok(Self {
@@ -123,23 +124,23 @@ impl Log {
         })
     }
 
-    /// Whether commits with a key are recognised when they come again.
+    /// Whether commits with a key are deduplicated.
     pub fn remembers_requests(&self) -> bool {
         self.inner.shared.options.request_age > Duration::ZERO
     }
 
-    /// The most memory that the log takes up, about.
+    /// The approximate maximum memory use.
     pub fn memory_bytes_max(&self) -> u64 {
         self.inner.shared.options.memory_bytes_max()
     }
 
-    /// What was found when the log was opened.
+    /// What recovery found when the WAL was opened.
     pub fn recovery(&self) -> &Recovery {
         &self.inner.recovery
     }
 
-    /// Opens a queue, or makes a new one that begins at the present end of the log; sets its budget
-    /// in either case. A new queue is a synced write.
+    /// Opens a queue, or creates one that starts at the current end of the WAL, and sets its
+    /// limits. Creating a queue is an fsynced write.
     pub fn queue(&self, name: &str, limits: QueueLimits) -> Result<Queue, Error> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::BadName {
@@ -147,7 +148,7 @@ impl Log {
             });
         }
         let shared = &self.inner.shared;
-        let existing = shared.book().queue_id(name);
+        let existing = shared.index().queue_id(name);
         let id = match existing {
             Some(id) => id,
             None => {
@@ -159,8 +160,8 @@ impl Log {
                 })??
             }
         };
-        let mut book = shared.book();
-        let Some(queue) = book.queues.get_mut(&id) else {
+        let mut index = shared.index();
+        let Some(queue) = index.queues.get_mut(&id) else {
             return Err(no_queue(name));
         };
         queue.limits = limits;
@@ -176,12 +177,12 @@ impl Log {
         })
     }
 
-    /// The queue of this name, if there is one; its budget stays as it is.
+    /// Looks up a queue without changing its limits.
     pub fn find_queue(&self, name: &str) -> Option<Queue> {
         let shared = &self.inner.shared;
-        let book = shared.book();
-        let id = book.queue_id(name)?;
-        let queue = book.queues.get(&id)?;
+        let index = shared.index();
+        let id = index.queue_id(name)?;
+        let queue = index.queues.get(&id)?;
         Some(Queue {
             shared: shared.clone(),
             id,
@@ -191,29 +192,31 @@ impl Log {
         })
     }
 
-    /// The accounts of all queues, also of those nobody opened this time.
+    /// The statistics of all queues, including those not opened in this run.
     pub fn queues(&self) -> Vec<QueueStats> {
-        let book = self.inner.shared.book();
-        book.queues
+        let index = self.inner.shared.index();
+        index
+            .queues
             .values()
-            .map(|queue| stats::of_queue(&book, queue))
+            .map(|queue| stats::of_queue(&index, queue))
             .collect()
     }
 
-    /// Removes a queue and gives its space back. What it still owed counts as dropped; the final
-    /// account is returned, and is nowhere else.
+    /// Removes a queue and reclaims its space. Its pending items count as dropped. The final
+    /// statistics are returned and not retained.
     pub fn remove_queue(&self, name: &str) -> Result<QueueStats, Error> {
         self.remove(name, false)?.ok_or_else(|| no_queue(name))
     }
 
-    /// The same unless it owes something or has a reader. Only the writer can tell: a commit may be on its way while the
-    /// queue looks empty. Such a commit keeps the queue or is refused.
+    /// Removes a queue unless it has pending records or a reader. The writer decides, because a
+    /// commit may be in flight while the queue looks empty. Such a commit either keeps the queue or
+    /// is refused.
     pub fn remove_unused_queue(&self, name: &str) -> Result<Option<QueueStats>, Error> {
         self.remove(name, true)
     }
 
     fn remove(&self, name: &str, if_unused: bool) -> Result<Option<QueueStats>, Error> {
-        let id = self.inner.shared.book().queue_id(name);
+        let id = self.inner.shared.index().queue_id(name);
         let id = id.ok_or_else(|| no_queue(name))?;
         self.ask(|reply| Job::Remove {
             id,
@@ -222,32 +225,32 @@ impl Log {
         })?
     }
 
-    /// The counter of this name, which goes on where it ended when the log was closed.
-    pub fn tally(&self, name: &str) -> Result<Tally, Error> {
+    /// Opens the persistent counter with this name.
+    pub fn tally(&self, name: &str) -> Result<PersistentCounter, Error> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::BadName {
                 limit: NAME_BYTES_MAX,
             });
         }
         let shared = &self.inner.shared;
-        let cell = shared.book().tallies.open(name);
+        let cell = shared.index().tallies.open(name);
         let shared = shared.clone();
-        Ok(Tally { cell, shared })
+        Ok(PersistentCounter { cell, shared })
     }
 
-    /// All counters there are.
-    pub fn tallies(&self) -> Vec<Tally> {
+    /// All persistent counters.
+    pub fn tallies(&self) -> Vec<PersistentCounter> {
         let shared = &self.inner.shared;
-        let cells: Vec<_> = shared.book().tallies.cells().cloned().collect();
-        let tally = |cell| Tally {
+        let cells: Vec<_> = shared.index().tallies.cells().cloned().collect();
+        let tally = |cell| PersistentCounter {
             cell,
             shared: shared.clone(),
         };
         cells.into_iter().map(tally).collect()
     }
 
-    /// Commits all appends or none. The future is ready when they are synced to disk, or refused. The
-    /// commit goes on when the future is dropped.
+    /// Commits all appends or none. The future completes when they are fsynced or refused. Dropping
+    /// it does not cancel the commit.
     pub fn commit(
         &self,
         appends: Vec<Append>,
@@ -255,36 +258,36 @@ impl Log {
         self.commit_counting(appends, Vec::new())
     }
 
-    /// The same, and counts with it: the tallies are on the disk exactly when the records are.
+    /// Like [`Wal::commit`], and increments counters atomically with the records.
     pub fn commit_counting(
         &self,
         appends: Vec<Append>,
-        tallies: Vec<(Tally, u64)>,
+        tallies: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<(), CommitError>> + Send + use<> {
         let submitted = self.submit(None, appends, tallies);
         async move { answer(submitted).await.map(|_| ()) }
     }
 
-    /// The same, unless a commit with this key is in the log already: one of the last
-    /// [`Options::request_age`] and [`Options::request_keys_max`], also of the log's lives before. Then
-    /// nothing is appended or counted, and the answer is a success that says so.
+    /// Like [`Wal::commit_counting`], unless a commit with this key is within
+    /// [`Options::request_age`] and [`Options::request_keys_max`], including across restarts. In
+    /// that case nothing is appended or counted, and the result is [`Committed::Duplicate`].
     pub fn commit_once(
         &self,
         key: RequestKey,
         appends: Vec<Append>,
-        tallies: Vec<(Tally, u64)>,
+        tallies: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
         let key = self.remembers_requests().then_some(key);
         answer(self.submit(key, appends, tallies))
     }
 
-    /// One of these two, by whether there is a key, and without a copy of large payloads: the log keeps them
-    /// as they are, and counts their lengths. So none must hold on to much more memory than that.
+    /// Commits with or without a key, and does not copy large payloads. The WAL retains them and
+    /// charges only their length, so a payload must not be a slice of a much larger allocation.
     pub fn commit_sharing(
         &self,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(Tally, u64)>,
+        tallies: Vec<(PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Committed, CommitError>> + Send + use<> {
         let key = key.filter(|_| self.remembers_requests());
         answer(self.submit_drafts(Draft::sharing, key, appends, tallies))
@@ -294,7 +297,7 @@ impl Log {
         &self,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(Tally, u64)>,
+        tallies: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
         self.submit_drafts(Draft::new, key, appends, tallies)
     }
@@ -304,7 +307,7 @@ impl Log {
         draft: fn(&Record) -> Draft,
         key: Option<RequestKey>,
         appends: Vec<Append>,
-        tallies: Vec<(Tally, u64)>,
+        tallies: Vec<(PersistentCounter, u64)>,
     ) -> Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError> {
         let shared = &self.inner.shared;
         let mut bytes: usize = 0;
@@ -320,7 +323,7 @@ impl Log {
                 .iter()
                 .find(|queue| !Arc::ptr_eq(&queue.shared, shared))
             {
-                let reason = format!("the queue {:?} belongs to another log", queue.name);
+                let reason = format!("the queue {:?} belongs to another WAL", queue.name);
                 return Err(CommitError::Unavailable(reason));
             }
         }
@@ -330,8 +333,9 @@ impl Log {
             });
         }
         let limit = shared.options.waiting_bytes_max;
-        let Some(waiting) = Share::take(&shared.waiting, bytes, limit) else {
-            let reason = format!("{limit} bytes wait to be written already; the disk is too slow");
+        let Some(waiting) = MemoryReservation::take(&shared.waiting, bytes, limit) else {
+            let reason =
+                format!("{limit} bytes are already waiting to be written; the disk is too slow");
             return Err(CommitError::Unavailable(reason));
         };
         let appends = appends
@@ -339,7 +343,8 @@ impl Log {
             .map(|append| (append.queues, draft(&append.record)))
             .collect();
         let (reply, receiver) = oneshot::channel();
-        // When the writer is gone the reply is dropped with the job, and the caller sees that.
+        // If the writer is gone, the reply channel is dropped with the job, which the caller
+        // detects.
         let _ = shared.inbox.send(Job::Commit(Submission {
             appends,
             tallies,
@@ -351,41 +356,42 @@ impl Log {
         Ok(receiver)
     }
 
-    /// Bytes that some queue owes, and how many more there is room for; none if nothing bounds them.
+    /// The pending bytes, and the remaining capacity or `None` if it is unlimited.
     pub fn room(&self) -> (u64, Option<u64>) {
-        let owed = self.inner.shared.book().live_bytes();
-        (owed, self.room_bytes(owed))
+        let pending = self.inner.shared.index().live_bytes();
+        (pending, self.room_bytes(pending))
     }
 
-    /// Bytes of commits that wait for the writer.
+    /// The bytes of commits that are waiting for the writer.
     pub fn waiting_bytes(&self) -> u64 {
         self.inner.shared.waiting.load(Ordering::Relaxed) as u64
     }
 
-    /// Bytes that were written since it was opened.
+    /// The bytes written since the WAL was opened.
     pub fn written_bytes(&self) -> u64 {
-        let meters = &self.inner.shared.meters;
-        meters.bytes.load(Ordering::Relaxed)
+        let metrics = &self.inner.shared.metrics;
+        metrics.bytes.load(Ordering::Relaxed)
     }
 
-    /// What is wrong: why the log takes nothing now, and damage that was found since it was opened.
+    /// The reason the WAL is refusing commits, if any, and the corruption found since it was
+    /// opened.
     pub fn problems(&self) -> Vec<String> {
-        let meters = &self.inner.shared.meters;
-        let damage = meters.damage().into_iter();
+        let metrics = &self.inner.shared.metrics;
+        let damage = metrics.damage().into_iter();
         let damage = damage.map(|damage| format!("the WAL was damaged: {damage}"));
-        meters.health().into_iter().chain(damage).collect()
+        metrics.health().into_iter().chain(damage).collect()
     }
 
-    /// The figures of the whole log. They cost a look at every file that it has.
-    pub fn stats(&self) -> LogStats {
+    /// Statistics for the whole WAL. This calls `stat` on each of its files.
+    pub fn stats(&self) -> WalStats {
         let shared = &self.inner.shared;
-        let meters = &shared.meters;
-        let book = shared.book();
-        let (owed_bytes, tail_bytes) = (book.live_bytes(), book.tails_bytes as u64);
-        drop(book);
+        let metrics = &shared.metrics;
+        let index = shared.index();
+        let (owed_bytes, tail_bytes) = (index.live_bytes(), index.tails_bytes as u64);
+        drop(index);
         let (store, path) = (shared.store(), &shared.options.path);
         let memory = |of: fn(&Store) -> u64| store.as_deref().map_or(0, of);
-        LogStats {
+        WalStats {
             disk_bytes: directory_bytes(&recovery::store_path(path))
                 + directory_bytes(&path.join(segment::FOLDER)),
             owed_bytes,
@@ -395,24 +401,24 @@ impl Log {
             tail_bytes,
             chunk_bytes: shared.chunks.load(Ordering::Relaxed) as u64,
             waiting_bytes: shared.waiting.load(Ordering::Relaxed) as u64,
-            request_bytes: meters.request_bytes.load(Ordering::Relaxed),
-            request_keys: meters.request_keys.load(Ordering::Relaxed),
-            duplicates: meters.duplicates.load(Ordering::Relaxed),
-            groups: meters.groups.load(Ordering::Relaxed),
-            commits: meters.commits.load(Ordering::Relaxed),
-            records: meters.records.load(Ordering::Relaxed),
-            bytes: meters.bytes.load(Ordering::Relaxed),
-            bulk_bytes: meters.bulk_bytes.load(Ordering::Relaxed),
-            sync: meters.latency(),
-            reopened: meters.reopened.load(Ordering::Relaxed),
-            damaged: meters.damaged.load(Ordering::Relaxed),
-            damage: meters.damage(),
-            disk_reads: meters.disk_reads.load(Ordering::Relaxed),
-            health: meters.health(),
+            request_bytes: metrics.request_bytes.load(Ordering::Relaxed),
+            request_keys: metrics.request_keys.load(Ordering::Relaxed),
+            duplicates: metrics.duplicates.load(Ordering::Relaxed),
+            groups: metrics.groups.load(Ordering::Relaxed),
+            commits: metrics.commits.load(Ordering::Relaxed),
+            records: metrics.records.load(Ordering::Relaxed),
+            bytes: metrics.bytes.load(Ordering::Relaxed),
+            bulk_bytes: metrics.bulk_bytes.load(Ordering::Relaxed),
+            sync: metrics.latency(),
+            reopened: metrics.reopened.load(Ordering::Relaxed),
+            damaged: metrics.damaged.load(Ordering::Relaxed),
+            damage: metrics.damage(),
+            disk_reads: metrics.disk_reads.load(Ordering::Relaxed),
+            health: metrics.health(),
         }
     }
 
-    /// The smaller of what the budget and the disk have room for.
+    /// The smaller of the remaining budget and the usable disk space.
     fn room_bytes(&self, owed_bytes: u64) -> Option<u64> {
         let options = &self.inner.shared.options;
         let budget = options.budget_bytes;
@@ -420,38 +426,38 @@ impl Log {
         budget.into_iter().chain(disk::room(options)).min()
     }
 
-    /// What everybody who works for the log shares.
     pub(crate) fn shared(&self) -> &Shared {
         &self.inner.shared
     }
 
-    /// Everything that some queue owes, to be read so many bytes at a time.
-    pub(crate) fn owed_reading(&self, bytes: usize) -> Reading {
-        let book = self.inner.shared.book();
-        let next = book.queues.values().map(|queue| queue.next);
+    /// A read of all pending records, in chunks of `bytes`.
+    pub(crate) fn pending_reading(&self, bytes: usize) -> Reading {
+        let index = self.inner.shared.index();
+        let next = index.queues.values().map(|queue| queue.next);
         Reading {
-            streams: book.streams.keys().copied().collect(),
-            from: next.min().unwrap_or(book.visible),
-            to: book.visible,
+            streams: index.streams.keys().copied().collect(),
+            from: next.min().unwrap_or(index.visible),
+            to: index.visible,
             bytes,
         }
     }
 
     /// The queues of a stream.
     pub(crate) fn stream_members(&self, stream: u32) -> Option<Vec<u32>> {
-        let book = self.inner.shared.book();
-        book.streams
+        let index = self.inner.shared.index();
+        index
+            .streams
             .get(&stream)
             .map(|stream| stream.members.clone())
     }
 
-    /// The name of a queue, by its number.
+    /// The name of a queue by ID.
     pub(crate) fn queue_name(&self, id: u32) -> Option<String> {
-        let book = self.inner.shared.book();
-        book.queues.get(&id).map(|queue| queue.name.to_string())
+        let index = self.inner.shared.index();
+        index.queues.get(&id).map(|queue| queue.name.to_string())
     }
 
-    /// How many keys of requests are on the disk.
+    /// The number of request keys on disk.
     #[cfg(test)]
     pub(crate) fn written_request_keys(&self) -> usize {
         let keys = self.inner.shared.store().unwrap().request_keys().unwrap();
@@ -471,8 +477,8 @@ impl Log {
         self.ask(|reply| Job::Checkpoint { reply }).unwrap();
     }
 
-    /// Writes all progress, syncs, and closes the log. Blocks; handles that are left are answered
-    /// that it is closed.
+    /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return
+    /// [`Error::Closed`].
     pub fn close(self) {
         self.inner.close();
     }
@@ -497,20 +503,20 @@ impl Inner {
             .take();
         let Some(Running {
             writer,
-            keeper,
+            cleaner,
             lock,
         }) = running
         else {
             return;
         };
-        drop(keeper);
+        drop(cleaner);
         let (reply, done) = mpsc::sync_channel(1);
         if self.shared.inbox.send(Job::Close { reply }).is_ok() {
-            // Without an answer the writer is gone already.
+            // An error means that the writer has already stopped.
             let _ = done.recv();
         }
         if writer.join().is_err() {
-            tracing::error!("the writer of the WAL ended by a panic");
+            tracing::error!("the WAL writer panicked");
         }
         self.shared.let_go();
         drop(lock);
@@ -523,9 +529,9 @@ impl Drop for Inner {
     }
 }
 
-impl fmt::Debug for Log {
+impl fmt::Debug for Wal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Log")
+        f.debug_tuple("Wal")
             .field(&self.inner.shared.options.path)
             .finish()
     }
@@ -536,7 +542,7 @@ fn no_queue(name: &str) -> Error {
     Error::NoQueue { queue }
 }
 
-/// Waits for what becomes of a commit.
+/// Waits for the outcome of a commit.
 async fn answer(
     submitted: Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError>,
 ) -> Result<Committed, CommitError> {
@@ -544,7 +550,7 @@ async fn answer(
     submitted?.await.unwrap_or_else(|_| Err(stopped()))
 }
 
-/// The size of the files in a directory; files that vanish meanwhile count as nothing.
+/// The total size of the files in a directory, ignoring files that disappear meanwhile.
 fn directory_bytes(path: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else {
         return 0;

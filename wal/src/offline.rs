@@ -1,5 +1,5 @@
-//! Looking at a log that no process has open: what it holds, whether it is whole, and getting the
-//! data out of it. Only [`repair`] and [`adopt`] change anything on the disk.
+//! Inspects, checks and exports a WAL that no process has open. Only [`repair`] and [`adopt`]
+//! modify the disk.
 
 mod adopt;
 mod check;
@@ -20,7 +20,7 @@ use crate::format::metadata::FORMAT;
 use crate::format::record::Record;
 use crate::format::segment;
 use crate::format::version;
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::index::dedup::Committed;
 use crate::index::dispatch::Reading;
@@ -28,40 +28,40 @@ use crate::log::fetch;
 use crate::log::stats::{self, QueueStats};
 use crate::options::{Options, READ_CHUNK_BYTES};
 use crate::recovery;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::recovery::load;
 use crate::recovery::quarantine;
 use crate::recovery::replay::{self, Replayed};
 use crate::recovery::salvage;
-use crate::store::high_watermark::{Mark, Marked};
+use crate::store::high_watermark::{HighWatermark, Marked};
 use crate::store::lock::{self, Lock, LockError};
 use crate::store::{Store, StoreError};
 
-/// Why nothing can be said of a log, or done with it.
+/// An error of an offline operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OfflineError {
-    /// There is no log in this directory.
+    /// The directory contains no WAL.
     NoLog {
         /// The directory.
         path: PathBuf,
     },
-    /// It cannot be opened: a process has it open, or it is of a newer version.
+    /// The WAL is open in another process, or has a newer format.
     Open(OpenError),
-    /// It cannot be read before it is repaired.
+    /// The WAL must be repaired before it can be read.
     Damaged {
         /// The directory.
         path: PathBuf,
-        /// RocksDB's words.
+        /// RocksDB's error message.
         reason: String,
     },
-    /// There is no such queue.
+    /// The queue does not exist.
     NoQueue {
-        /// The name that was asked for.
+        /// The requested name.
         queue: String,
     },
-    /// The file system refused.
+    /// A file system operation failed.
     Failed {
-        /// What was being done, and what was said.
+        /// The operation and its error.
         reason: String,
     },
 }
@@ -99,85 +99,85 @@ impl From<OpenError> for OfflineError {
     }
 }
 
-/// What is in a log.
+/// The contents of a WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// The version of its format.
+    /// The format version.
     pub format: u32,
-    /// Whether it was closed properly.
+    /// Whether it was closed cleanly.
     pub closed: bool,
-    /// Bytes of its files.
+    /// The total size of its files.
     pub disk_bytes: u64,
     /// Its queues, by name.
     pub queues: Vec<QueueContents>,
     /// Its streams: the sets of queues that records are stored for.
     pub streams: Vec<StreamContents>,
-    /// Its tallies, by name.
+    /// Its persistent counters, by name.
     pub tallies: Vec<(String, u64)>,
-    /// Requests whose repetition would be recognised, if their time is not over.
+    /// Stored deduplication keys, which may have expired.
     pub request_keys: u64,
-    /// Damaged files that were put aside.
+    /// Quarantined corrupt files.
     pub quarantined: Vec<PathBuf>,
 }
 
-/// A queue, and how far it has come.
+/// A queue and its progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueContents {
-    /// Its account.
+    /// Its statistics.
     pub stats: QueueStats,
-    /// Everything below this sequence is settled.
+    /// All sequences below this are acknowledged.
     pub cursor: u64,
 }
 
-/// A set of queues, and the records that are stored for it.
+/// A set of queues and the records stored for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamContents {
-    /// Its number.
+    /// Its ID.
     pub id: u32,
     /// Its queues, by name.
     pub queues: Vec<String>,
     /// The sequence of its last record.
     pub last: u64,
-    /// All it ever had.
+    /// Everything ever appended to it.
     pub total: Counts,
-    /// What some queue still owes of it.
+    /// The part that is pending in at least one queue.
     pub owed: Counts,
 }
 
-/// A record on its way out of the log, as [`export`] hands it over.
+/// A record yielded by [`export`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportedRecord {
-    /// Its number, unique in the log.
+    /// Its sequence number, unique in the WAL.
     pub sequence: u64,
-    /// What was appended.
+    /// The record as it was appended.
     pub record: Record,
 }
 
-/// What [`export`] has handed over.
+/// The result of [`export`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exported {
-    /// How much.
+    /// The amount exported.
     pub counts: Counts,
     /// What could not be read.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<Corruption>,
 }
 
-/// A log that is open for reading.
+/// A WAL opened read-only.
 struct Opened {
     path: PathBuf,
     store: Store,
-    book: Book,
+    index: Index,
     replayed: Replayed,
-    /// What the mark says, if it can be read.
+    /// The high watermark, if it is readable.
     marked: Option<Marked>,
-    /// Acknowledged sequences that are gone from the end.
+    /// Acknowledged sequences missing from the end.
     missing: u64,
     format: u32,
     request_keys: u64,
     _lock: Lock,
 }
 
-/// Makes sure that there is a log, that nobody has it open and that it is of no newer version.
+/// Locks the WAL after checking that it exists, is not in use and has a supported format.
 fn claim(path: &Path) -> Result<Lock, OfflineError> {
     let store = recovery::store_path(path);
     if !store.is_dir() && !path.join(segment::FOLDER).is_dir() {
@@ -218,7 +218,7 @@ impl Opened {
             reason: error.message,
         };
         load::check_format(&store, refused)?;
-        let marked = Mark::peek(&recovery::mark_path(path));
+        let marked = HighWatermark::peek(&recovery::mark_path(path));
         let acknowledged = marked.map_or(0, |marked| marked.sequence);
         let replayed = replay::replay(path, &store, acknowledged).map_err(damaged)?;
         let notes = store.notes().map_err(damaged)?;
@@ -229,7 +229,7 @@ impl Opened {
         Ok(Self {
             path: path.to_owned(),
             format: loaded.format.unwrap_or(FORMAT),
-            book: Book::load(loaded),
+            index: Index::load(loaded),
             // Eight bytes for the time, sixteen for each key.
             request_keys: keys.iter().map(|(_, note)| note.len() as u64 / 16).sum(),
             store,
@@ -242,25 +242,25 @@ impl Opened {
 
     fn contents(&mut self) -> Contents {
         self.learn_ages();
-        let book = &self.book;
-        let name = |id: &u32| Some(book.queues.get(id)?.name.to_string());
-        let mut queues: Vec<QueueContents> = book
+        let index = &self.index;
+        let name = |id: &u32| Some(index.queues.get(id)?.name.to_string());
+        let mut queues: Vec<QueueContents> = index
             .queues
             .values()
             .map(|queue| QueueContents {
-                stats: stats::of_queue(book, queue),
+                stats: stats::of_queue(index, queue),
                 cursor: queue.cursor(),
             })
             .collect();
         queues.sort_by(|a, b| a.stats.name.cmp(&b.stats.name));
-        let streams = book.streams.iter().map(|(id, stream)| StreamContents {
+        let streams = index.streams.iter().map(|(id, stream)| StreamContents {
             id: *id,
             queues: stream.members.iter().filter_map(name).collect(),
             last: stream.head.sequence,
             total: stream.head.total,
             owed: stream.head.total - self.settled(*id).1,
         });
-        let mut tallies: Vec<(String, u64)> = book
+        let mut tallies: Vec<(String, u64)> = index
             .tallies
             .all()
             .map(|(_, name, count)| (name.to_owned(), count))
@@ -278,9 +278,9 @@ impl Opened {
         }
     }
 
-    /// Learns how old the first record of each queue is.
+    /// Reads the acceptance time of each queue's first record.
     fn learn_ages(&mut self) {
-        for queue in self.book.queues.values_mut() {
+        for queue in self.index.queues.values_mut() {
             for stream in queue.below.keys() {
                 let first = self.store.first(*stream, queue.next).ok().flatten();
                 let first = first.and_then(|(place, value)| {
@@ -292,12 +292,12 @@ impl Opened {
         }
     }
 
-    /// What every queue of a stream is done with: the sequence up to which, and how much.
+    /// The sequence up to which all queues of a stream have acknowledged, and the amount below it.
     fn settled(&self, stream: u32) -> (u64, Counts) {
-        let members = self.book.streams.get(&stream).into_iter();
+        let members = self.index.streams.get(&stream).into_iter();
         let members = members.flat_map(|stream| &stream.members);
         let places = members.filter_map(|member| {
-            let queue = self.book.queues.get(member)?;
+            let queue = self.index.queues.get(member)?;
             Some((queue.cursor(), queue.below.get(&stream)?.below))
         });
         places
@@ -306,18 +306,18 @@ impl Opened {
     }
 }
 
-/// Says what is in a log.
+/// Lists the contents of a WAL.
 ///
 /// # Errors
-/// There is no log, a process has it open, it is of a newer version, or it has to be repaired.
+/// The WAL does not exist, is in use, has a newer format, or must be repaired.
 pub fn list(path: &Path) -> Result<Contents, OfflineError> {
     Ok(Opened::new(path)?.contents())
 }
 
-/// Hands over what a queue owes, oldest first; the queue still owes it afterwards.
+/// Visits a queue's pending records, oldest first. They remain pending.
 ///
 /// # Errors
-/// As [`list`]; there is no such queue; or `visit` fails.
+/// As for [`list`]; also if the queue does not exist or `visit` fails.
 pub fn export(
     path: &Path,
     queue: &str,
@@ -327,12 +327,12 @@ pub fn export(
     let none = || OfflineError::NoQueue {
         queue: queue.to_owned(),
     };
-    let id = opened.book.queue_id(queue).ok_or_else(none)?;
-    let state = opened.book.queues.get(&id).ok_or_else(none)?;
+    let id = opened.index.queue_id(queue).ok_or_else(none)?;
+    let state = opened.index.queues.get(&id).ok_or_else(none)?;
     let mut reading = Reading {
         streams: state.below.keys().copied().collect(),
         from: state.next,
-        to: opened.book.visible,
+        to: opened.index.visible,
         bytes: READ_CHUNK_BYTES,
     };
     let mut exported = Exported::default();
@@ -354,13 +354,13 @@ pub fn export(
     Ok(exported)
 }
 
-/// Waits until a commit is on the disk.
+/// Waits until a commit is durable.
 fn wait(
     submitted: Result<oneshot::Receiver<Result<Committed, CommitError>>, CommitError>,
 ) -> Result<Committed, CommitError> {
     let stopped = || CommitError::Unavailable("the WAL is closed".to_owned());
     let reply = submitted?;
-    // In a thread of its own: the caller's may be one that drives a runtime.
+    // Block on a separate thread, because the caller's thread may be driving a runtime.
     let answer = std::thread::scope(|scope| scope.spawn(|| reply.blocking_recv()).join());
     let answer = answer.map_err(|_| stopped())?;
     answer.unwrap_or_else(|_| Err(stopped()))
@@ -372,7 +372,7 @@ fn failed(doing: &str, error: &io::Error) -> OfflineError {
     }
 }
 
-/// The size of all files below a directory.
+/// The total size of all files below a directory.
 fn directory_bytes(path: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else {
         return 0;

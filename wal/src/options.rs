@@ -1,4 +1,4 @@
-//! What an operator can set about the log, with the reason for each default.
+//! WAL settings and the rationale for their defaults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,40 +7,42 @@ use crate::log::fetch::AHEAD_BYTES;
 use crate::store::appender::SEGMENTS;
 use crate::store::tuning::TABLE_BYTES;
 
-/// The largest single commit. RocksDB takes values of up to 4 GiB; a commit is held in memory about
-/// four times on its way (caller, group, memtable, log buffer), so the limit is far below that.
+/// The largest commit. RocksDB accepts values of up to 4 GiB, but a commit is held in memory about
+/// four times (caller, group, memtable, log buffer).
 pub const COMMIT_BYTES_MAX: usize = 256 << 20;
 
-/// How much a reader that is behind takes from the disk at once; two such chunks may be in memory
-/// for each queue that is behind, as long as `Options::chunks_bytes` allows. At 600 MB/s a chunk is
-/// 3 ms of reading, against which the cost of a new seek is nothing.
+/// How much a lagging reader reads from disk at once. Each lagging queue may hold two chunks,
+/// within `Options::chunks_bytes`. At 600 MB/s a chunk takes 3 ms, so the cost of a seek is
+/// negligible.
 pub const READ_CHUNK_BYTES: usize = 2 << 20;
 
-/// The smallest chunk that is read at once, however many readers are behind: a seek of a disk costs as
-/// much as reading about so much.
+/// The smallest chunk, however many readers lag. A disk seek costs about as much as reading this
+/// amount.
 pub const READ_CHUNK_BYTES_MIN: usize = 64 << 10;
 
-/// How long progress waits for a group to ride with, after some was written, before it is written by itself.
+/// How long after a progress write further progress waits for a group before it is written on its
+/// own.
 pub const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 
-/// The same for counts alone. Nothing is delivered twice for them, and each write goes to the disk.
+/// The delay when only counters have changed. Losing them causes no duplicates, and each write hits
+/// the disk.
 pub(crate) const COUNTS_DELAY: Duration = Duration::from_millis(100);
 
-/// The same for everything while the disk is full: each write takes a block of a segment, and the checkpoint that
-/// would free the next one may find no room.
+/// The delay while the disk is full. Each write consumes a segment block, and the checkpoint that
+/// would free the next segment may have no space.
 pub(crate) const FULL_DELAY: Duration = Duration::from_millis(500);
 
-/// What happens to new data when a budget is used up.
+/// What happens to new data when a budget is exhausted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// The commit is refused as a whole, and the client is told to come back.
+    /// The whole commit is refused, and the client is told to retry.
     #[default]
     Refuse,
-    /// The oldest records nobody has been handed yet are dropped and counted.
+    /// The oldest undispatched records are dropped and counted.
     DropOldest,
 }
 
-/// The budget of one queue. `None` is no limit.
+/// The limits of one queue. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueLimits {
     /// Bytes as stored.
@@ -49,75 +51,74 @@ pub struct QueueLimits {
     pub records: Option<u64>,
     /// Items.
     pub items: Option<u64>,
-    /// Age of the oldest record, by the time it was accepted.
+    /// The age of the oldest record since it was accepted.
     pub age: Option<Duration>,
     /// What to do at the limit.
     pub policy: Policy,
 }
 
-/// The settings of a [`crate::Log`].
+/// The settings of a [`crate::Wal`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The directory of the log; created when missing, used by one process at a time.
+    /// The WAL directory. It is created if missing and used by one process at a time.
     pub path: PathBuf,
-    /// Bytes that may be owed in the whole log before new data is refused or the oldest dropped.
-    /// `None` leaves only `disk_reserve_bytes`.
+    /// The limit on pending bytes in the whole WAL. With `None`, only `disk_reserve_bytes` applies.
     pub budget_bytes: Option<u64>,
     /// What to do at `budget_bytes`.
     pub policy: Policy,
-    /// Space to leave on the file system, the segments included. Below it commits are refused, so that there is room
-    /// to record progress and to give space back. 256 MiB holds the segments, RocksDB's log files,
-    /// one flush and one compaction.
+    /// Space to keep free on the file system, including the segments. Below it commits are refused,
+    /// so that progress can still be recorded and space reclaimed. 256 MiB holds the segments,
+    /// RocksDB's log files, one flush and one compaction.
     pub disk_reserve_bytes: u64,
-    /// Memory for the write buffer, which is also what the segments take on the disk; RocksDB's memtables
-    /// have half as much again. Both are allocated as they fill. Data that is settled before half of this
-    /// was written behind it is written only once.
+    /// Memory for the write buffer, which equals the size of the segments on disk. RocksDB's
+    /// memtables get half as much on top. Both are allocated on demand. Data that is acknowledged
+    /// before half of this amount has been written after it is written only once.
     pub memtable_bytes: usize,
-    /// Memory for one queue's records on their way to a reader that keeps up.
+    /// Memory for buffering one queue's records for a reader that keeps up.
     pub tail_bytes: usize,
-    /// Memory for all such records of all queues together.
+    /// The same for all queues together.
     pub tails_bytes: usize,
-    /// Memory for what readers that are behind have read from the disk, of all queues together. The
-    /// more of them there are, the smaller are the chunks they read; below `READ_CHUNK_BYTES_MIN`
-    /// they do not go, and a single record may be larger.
+    /// Memory for the chunks of all lagging readers. Chunks shrink as more readers lag, down to
+    /// `READ_CHUNK_BYTES_MIN`; a single record may be larger.
     pub chunks_bytes: usize,
-    /// Bytes of commits that may wait for the writer. Beyond that commits are refused at once: a disk
-    /// that is slow must show as refusals and not as memory. 128 MiB is a second of a slow disk.
+    /// Bytes of commits that may wait for the writer. Further commits are refused at once, so that
+    /// a slow disk causes backpressure instead of memory growth. 128 MiB is one second of a slow
+    /// disk.
     pub waiting_bytes_max: usize,
-    /// How long after a group the next may wait for its callers to come back, when there were
-    /// several. An idle log never waits. 1 ms is about one sync of a network disk.
+    /// How long a group may wait for the callers of the previous group, if there were several. An
+    /// idle WAL never waits. 1 ms is about one sync on a network disk.
     pub linger: Duration,
-    /// A group is closed at this size. At 8 MiB the syncs cost less than writing the group.
+    /// The size at which a group is closed. At 8 MiB the syncs cost less than writing the group.
     pub group_bytes_max: usize,
-    /// A stream's part of a checkpoint of this size or more is written as a file of its own. That takes
-    /// four syncs instead of one; below 4 MiB and on a slow disk they cost more than is saved by
-    /// leaving out RocksDB's log.
+    /// A stream's part of a checkpoint is written as a bulk file from this size on. That takes four
+    /// syncs instead of one, which on a slow disk and below 4 MiB costs more than bypassing
+    /// RocksDB's log saves.
     pub bulk_bytes_min: u64,
-    /// A stream that owes so much is behind: what it gets will be in RocksDB sooner or later, so a part of a
-    /// group that is large enough for a file goes there at once, and not through the segments.
+    /// A stream with this many pending bytes is lagging. Its data will end up in RocksDB anyway, so
+    /// a large enough part of a group is written there directly and bypasses the segments.
     pub behind_bytes: u64,
-    /// Requests whose repetition is recognised: at most so many are remembered. A million take about
-    /// 50 MB of memory and 17 MB of disk; without a commit with a key they take nothing.
+    /// The maximum number of deduplication keys. A million take about 50 MB of memory and 17 MB of
+    /// disk; nothing is allocated until a commit has a key.
     pub request_keys_max: usize,
-    /// How long a request with a key is remembered; zero is not at all. Clients give up repeating one
+    /// How long a deduplication key is kept; zero disables deduplication. Clients stop retrying
     /// within minutes: the official SDKs after one, the Collector's exporters after five.
     pub request_age: Duration,
 }
 
-/// The least memory for memtables: below it RocksDB does little but write small files.
+/// The minimum memtable memory. Below it RocksDB mostly writes small files.
 pub(crate) const MEMTABLE_BYTES_MIN: usize = 4 << 20;
 
-/// The least size at which a group is closed: a sync should carry more than one request of usual size.
+/// The minimum group size limit, so that a sync covers more than one typical request.
 const GROUP_BYTES_MIN: usize = 1 << 20;
 
-/// What a table with a million entries, its list of groups and both their spare room come to, for
-/// each request remembered.
+/// Memory per deduplication key, including the list of groups and spare capacity, at a million
+/// entries.
 const REQUEST_BYTES: usize = 56;
 
 impl Options {
-    /// The most memory that the log takes up with these settings, about. A memtable may grow by one
-    /// checkpoint beyond its size, and three of records wait for the disk before writing does; a reading
-    /// thread holds what it reads ahead.
+    /// The approximate maximum memory use with these settings. A memtable may exceed its size by
+    /// one checkpoint, three record memtables may await a flush before writes stall, and each
+    /// reading thread holds its read-ahead.
     pub fn memory_bytes_max(&self) -> u64 {
         let rocksdb = self.rocksdb_bytes() * 7 / 4 + self.segment_bytes() as usize;
         let memtables = self.memtable_bytes + rocksdb + self.group_bytes_max;
@@ -145,8 +146,7 @@ impl Options {
         self.memtable_bytes / 2
     }
 
-    /// The same settings for a process that has about so many bytes for its data: a part of it for
-    /// each purpose where the default would be more.
+    /// Scales the settings down for a process that has about `bytes` of memory for data.
     #[must_use]
     pub fn within(mut self, bytes: u64) -> Self {
         let part = |of: u64| usize::try_from(bytes / of).unwrap_or(usize::MAX);
@@ -160,7 +160,7 @@ impl Options {
         self
     }
 
-    /// The defaults, for a log in `path`.
+    /// The default settings for a WAL in `path`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_fit_into_the_memory_of_the_process() {
+    fn settings_scale_down_to_available_memory() {
         let usual = Options::new("x").within(256 << 20);
         assert_eq!(usual.memtable_bytes, Options::new("x").memtable_bytes);
         let small = Options::new("x").within(32 << 20);

@@ -1,12 +1,14 @@
-//! Opening a log, and the proof that nothing acknowledged is missing from it.
+//! Opens a WAL and verifies that no acknowledged data is missing.
 //!
-//! The segments are replayed, and after damage moved to RocksDB and begun anew. A torn end is cut off, which is right: nobody
-//! was answered for it. But damage may look the same, and RocksDB drops in silence what lies behind
-//! damage in its own log. So the recovered end is compared with the
-//! high-water mark, and every stream's last record with what the notes say it should be. Neither
-//! grows with the backlog. Before RocksDB touches its log files they are linked into a directory
-//! beside it; if the proof fails they stay there. Holes further inside are found, and counted
-//! exactly, when they are read.
+//! The segments are replayed; after a corruption they are moved to RocksDB and started afresh. A
+//! torn tail is truncated, which is safe because it was never acknowledged. But corruption can look
+//! the same, and RocksDB silently drops whatever follows a corruption in its own log. So the
+//! recovered end is compared with the high watermark, and each stream's last record with the
+//! metadata. Neither check grows with the backlog.
+//!
+//! Before RocksDB touches its log files they are hard-linked into a quarantine directory, where
+//! they stay if verification fails. Gaps further inside are found and counted exactly when they are
+//! read.
 
 pub(crate) mod corruption;
 pub(crate) mod load;
@@ -26,52 +28,53 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::OpenError;
-use crate::format::metadata::{FORMAT, Key};
-use crate::format::record::{Place, Stored};
+use crate::format::metadata::{FORMAT, MetadataKey};
+use crate::format::record::{RecordKey, Stored};
 use crate::format::version;
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::counts::Counts;
-use crate::index::dedup::Once;
+use crate::index::dedup::Deduplicator;
 use crate::options::Options;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::recovery::replay::Replayed;
 use crate::recovery::salvage::Salvage;
 use crate::store::appender::Appender;
 use crate::store::disk::sync_directory;
-use crate::store::high_watermark::Mark;
+use crate::store::high_watermark::HighWatermark;
 use crate::store::lock::{Lock, LockError};
-use crate::store::read_watermark::Handed;
-use crate::store::{Care, Changes, Store, StoreError};
+use crate::store::read_watermark::ReadWatermark;
+use crate::store::{Changes, RecoveryMode, Store, StoreError};
 
-/// What was found when the log was opened.
+/// What was found when the WAL was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether the log had been closed properly, or is new.
+    /// Whether the WAL was closed cleanly, or is new.
     pub clean: bool,
-    /// Acknowledged sequences that are gone from the end of the log.
+    /// Acknowledged sequences missing from the end of the WAL.
     pub missing: u64,
-    /// Sequences that are gone from the middle of the segments.
+    /// Sequences missing from the middle of the segments.
     pub lost: u64,
-    /// Streams whose last record is gone or damaged.
+    /// Streams whose last record is missing or corrupt.
     pub broken_streams: u64,
-    /// Whether there are data files that cannot be read; what they held is counted as it is missed.
+    /// Whether some data files are unreadable. Their records are counted as lost when a reader
+    /// reaches them.
     pub unreadable_files: bool,
     /// Whether RocksDB had to be repaired before it could be opened.
     pub repaired: bool,
-    /// Every damaged place, by name.
-    pub damage: Vec<Damage>,
-    /// Where damaged files were put aside.
+    /// All corruptions found.
+    pub damage: Vec<Corruption>,
+    /// Where corrupt files were quarantined.
     pub quarantined: Option<PathBuf>,
     /// Queues found.
     pub queues: usize,
-    /// What they owe, each record counted for each of its queues.
+    /// The pending data, counting each record once per queue.
     pub owed: Counts,
     /// How long opening took.
     pub took: Duration,
 }
 
 impl Recovery {
-    /// Whether anything is damaged.
+    /// Whether any corruption was found.
     pub fn is_damaged(&self) -> bool {
         self.missing > 0
             || self.broken_streams > 0
@@ -81,24 +84,24 @@ impl Recovery {
     }
 }
 
-/// An open log.
+/// An opened WAL.
 pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) appender: Appender,
-    pub(crate) book: Book,
-    pub(crate) mark: Mark,
-    pub(crate) once: Once,
-    pub(crate) handed: Handed,
+    pub(crate) index: Index,
+    pub(crate) mark: HighWatermark,
+    pub(crate) once: Deduplicator,
+    pub(crate) handed: ReadWatermark,
     pub(crate) recovery: Recovery,
     pub(crate) lock: Lock,
 }
 
-/// Where RocksDB lives.
+/// The RocksDB directory.
 pub(crate) fn store_path(path: &Path) -> PathBuf {
     path.join("store")
 }
 
-/// Where the high-water mark is.
+/// The high watermark file.
 pub(crate) fn mark_path(path: &Path) -> PathBuf {
     path.join("mark")
 }
@@ -118,7 +121,7 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         LockError::Failed(error) => failed("cannot lock the directory")(error),
     })?;
     version::check(path)?;
-    let mut mark = Mark::open(&mark_path(path)).map_err(failed("cannot open the mark"))?;
+    let mut mark = HighWatermark::open(&mark_path(path)).map_err(failed("cannot open the mark"))?;
     let aside = quarantine::put_aside(path).map_err(failed("cannot link the log files"))?;
     let mut recovery = Recovery::default();
     salvage::defuse(&store_path(path), &mut recovery.damage)
@@ -134,9 +137,9 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     }
     let has_gaps = recovery.repaired || replayed.has_gaps;
     let loaded = load_book(&store, path, &mark, has_gaps, &mut recovery.damage);
-    let (mut book, found_format) = loaded.map_err(refused)?;
+    let (mut index, found_format) = loaded.map_err(refused)?;
     if found_format != Some(FORMAT) {
-        let notes = vec![(Key::Format, FORMAT.to_le_bytes().to_vec())];
+        let notes = vec![(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())];
         let changes = Changes {
             notes,
             ..Changes::default()
@@ -147,25 +150,26 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     sync_directory(path).map_err(failed("cannot sync the directory"))?;
     let marked = mark.marked();
     recovery.clean = marked.closed || found_format.is_none();
-    check_end(&mark, &aside, &replayed, &mut book, &mut recovery);
+    check_end(&mark, &aside, &replayed, &mut index, &mut recovery);
     if recovery.missing > 0 {
         replayed.store(&store, options).map_err(refused)?;
-        // Or a start that takes nothing would leave the same to be found by the next.
-        let notes = vec![(Key::Clock, book.clock.encode())];
+        // Otherwise, if nothing is committed, the next start would report the same loss again.
+        let notes = vec![(MetadataKey::Clock, index.clock.encode())];
         let changes = Changes {
             notes,
             ..Changes::default()
         };
         store.write(&changes, true).map_err(refused)?;
     }
-    recovery.broken_streams = inspect(&store, &mut book, &mut recovery.damage).map_err(refused)?;
-    recovery.queues = book.queues.len();
-    for queue in book.queues.values() {
-        recovery.owed += book.owed(queue);
+    recovery.broken_streams = inspect(&store, &mut index, &mut recovery.damage).map_err(refused)?;
+    recovery.queues = index.queues.len();
+    for queue in index.queues.values() {
+        recovery.owed += index.pending(queue);
     }
-    // Data files that cannot be read stay where they are, and what they held is counted as it is missed.
+    // Unreadable data files stay in place. Their records are counted as lost when a reader reaches
+    // them.
     if replayed.is_stored {
-        let end = book.clock.sequence;
+        let end = index.clock.sequence;
         let last = (recovery.missing > 0).then(|| (end - recovery.missing, end - 1));
         quarantine::add_segments(path, &aside, &recovery.damage);
         recovery.quarantined = quarantine::keep(path, &aside, replayed.before.or(last));
@@ -173,21 +177,21 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         quarantine::forget(path, &aside);
     }
     let appender = Appender::begin(options, &store, &replayed).map_err(refused)?;
-    let handed = Handed::open(path).map_err(failed("cannot open what was handed out"))?;
-    for (id, queue) in &mut book.queues {
-        queue.was_handed(handed.of(*id).min(book.clock.sequence));
+    let handed = ReadWatermark::open(path).map_err(failed("cannot open what was handed out"))?;
+    for (id, queue) in &mut index.queues {
+        queue.was_handed(handed.of(*id).min(index.clock.sequence));
     }
-    // Not the clock, which may have passed an unfinished group in memory alone.
-    let heads = book.streams.values().map(|stream| stream.head.sequence);
+    // Not the clock, which may have skipped an unfinished group in memory only.
+    let heads = index.streams.values().map(|stream| stream.head.sequence);
     mark.reset(heads.fold(marked.sequence, u64::max))
         .map_err(failed("cannot sync the mark"))?;
-    let once = Once::of(&store, options);
+    let once = Deduplicator::of(&store, options);
     recovery.took = began.elapsed();
     report(&recovery, recovery.missing > 0 || replayed.before.is_some());
     Ok(Opened {
         store,
         appender,
-        book,
+        index,
         mark,
         once,
         handed,
@@ -196,55 +200,57 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
     })
 }
 
-/// Loads the notes, of which some may be gone; also the format, if the log was there before.
+/// Loads the metadata, which may be incomplete, and the format version of an existing WAL.
 fn load_book(
     store: &Store,
     path: &Path,
-    mark: &Mark,
+    mark: &HighWatermark,
     has_gaps: bool,
-    damage: &mut Vec<Damage>,
-) -> Result<(Book, Option<u32>), StoreError> {
+    damage: &mut Vec<Corruption>,
+) -> Result<(Index, Option<u32>), StoreError> {
     if has_gaps {
         let marked = mark.was_found().then(|| mark.marked().sequence);
         return Ok((rebuild::load(store, path, marked, damage)?, Some(FORMAT)));
     }
     let loaded = load::load(store, mark.marked().sequence)?;
     let format = loaded.format;
-    Ok((Book::load(loaded), format))
+    Ok((Index::load(loaded), format))
 }
 
-/// Compares the end of the log with what was acknowledged.
+/// Compares the end of the WAL with the high watermark.
 fn check_end(
-    mark: &Mark,
+    mark: &HighWatermark,
     aside: &Path,
     replayed: &Replayed,
-    book: &mut Book,
+    index: &mut Index,
     recovery: &mut Recovery,
 ) {
     if !mark.was_found() {
-        if book.clock.sequence > 1 {
+        if index.clock.sequence > 1 {
             let what = "the high-water mark is gone or damaged; whether acknowledged records are \
                         missing from the end of the WAL cannot be told";
-            recovery.damage.push(Damage::new(Some("mark".into()), what));
+            recovery
+                .damage
+                .push(Corruption::new(Some("mark".into()), what));
         }
         return;
     }
     let marked = mark.marked().sequence;
-    let next = book.clock.sequence;
+    let next = index.clock.sequence;
     recovery.missing = (marked + 1).saturating_sub(next);
-    book.clock.sequence = next.max(marked + 1);
-    book.visible = book.clock.sequence;
+    index.clock.sequence = next.max(marked + 1);
+    index.visible = index.clock.sequence;
     if recovery.missing == 0 {
         return;
     }
-    // Whole files only: what they hold is looked at when somebody asks for a repair.
+    // Only locate the corruption. The records are examined by a repair.
     let found = salvage::read(aside, |_| false).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %aside.display(), "cannot look into the log files");
         Salvage::default()
     });
     let first = found.damage.into_iter().chain(found.torn).next();
     let place = first.unwrap_or_else(|| replayed.cut());
-    recovery.damage.push(Damage {
+    recovery.damage.push(Corruption {
         sequences: Some((next, marked)),
         records: Some(recovery.missing),
         ..place
@@ -285,22 +291,26 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
     );
 }
 
-fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result<Store, OpenError> {
+fn open_store(
+    options: &Options,
+    mark: &HighWatermark,
+    recovery: &mut Recovery,
+) -> Result<Store, OpenError> {
     let path = store_path(&options.path);
     let refused = |error| refused(options, error);
-    // Without its CURRENT file RocksDB takes the directory for empty and deletes what is in it.
+    // Without its CURRENT file, RocksDB treats the directory as empty and deletes its contents.
     let headless = !path.join("CURRENT").exists() && has_data(&path, mark);
-    for care in [Care::Strict, Care::Tolerant] {
+    for care in [RecoveryMode::Strict, RecoveryMode::Tolerant] {
         if headless {
             break;
         }
         match Store::open(&path, options, care).and_then(Store::probe) {
             Ok(store) => {
-                recovery.unreadable_files = care == Care::Tolerant;
+                recovery.unreadable_files = care == RecoveryMode::Tolerant;
                 return Ok(store);
             }
             Err(error) if error.damage => {
-                let damage = Damage::of_store(&error.message);
+                let damage = Corruption::of_store(&error.message);
                 if !recovery.damage.contains(&damage) {
                     recovery.damage.push(damage);
                 }
@@ -311,7 +321,7 @@ fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result
     if headless {
         let what = "the file that names the manifest is gone";
         let file = Some("store/CURRENT".into());
-        recovery.damage.push(Damage::new(file, what));
+        recovery.damage.push(Corruption::new(file, what));
     }
     recovery.repaired = true;
     repair(&path, options).map_err(|error| OpenError::Failed {
@@ -320,8 +330,8 @@ fn open_store(options: &Options, mark: &Mark, recovery: &mut Recovery) -> Result
     })
 }
 
-/// Lets RocksDB save what it can. It would take bulk files for notes, since they do not say what
-/// family they are of; so all files are kept aside, and those that are bulk files handed over again.
+/// Runs RocksDB's repair. It would mistake bulk files for metadata, because they do not name their
+/// column family, so all files are linked elsewhere first and the bulk files are ingested again.
 fn repair(path: &Path, options: &Options) -> Result<Store, String> {
     let aside = path.with_extension("rescue");
     let link = || -> io::Result<()> {
@@ -345,7 +355,7 @@ fn repair(path: &Path, options: &Options) -> Result<Store, String> {
     let words = |error: io::Error| format!("cannot keep the data files aside: {error}");
     unlink().and_then(|()| link()).map_err(words)?;
     let repaired = Store::repair(path, options)
-        .and_then(|()| Store::open(path, options, Care::Tolerant))
+        .and_then(|()| Store::open(path, options, RecoveryMode::Tolerant))
         .map_err(|error| error.message)?;
     let mut files: Vec<PathBuf> = fs::read_dir(&aside)
         .map_err(words)?
@@ -369,15 +379,19 @@ fn refused(options: &Options, error: StoreError) -> OpenError {
     }
 }
 
-/// Compares the last record of each stream that owes something with what it should be, and learns
-/// how old the first one is; gives the number of streams that are not as they should be.
-fn inspect(store: &Store, book: &mut Book, damage: &mut Vec<Damage>) -> Result<u64, StoreError> {
+/// Verifies the last record of each stream with pending data and reads the age of the first.
+/// Returns the number of streams that fail verification.
+fn inspect(
+    store: &Store,
+    index: &mut Index,
+    damage: &mut Vec<Corruption>,
+) -> Result<u64, StoreError> {
     let mut broken = 0;
-    for (id, stream) in &book.streams {
+    for (id, stream) in &index.streams {
         let members: Vec<u32> = stream.members.clone();
         let owing = members
             .iter()
-            .filter_map(|member| book.queues.get(member))
+            .filter_map(|member| index.queues.get(member))
             .any(|queue| {
                 queue
                     .below
@@ -387,10 +401,10 @@ fn inspect(store: &Store, book: &mut Book, damage: &mut Vec<Damage>) -> Result<u
         if !owing {
             continue;
         }
-        let place = Place::new(*id, stream.head.sequence);
+        let place = RecordKey::new(*id, stream.head.sequence);
         let last = match store.get(place) {
             Err(error) if error.damage => {
-                damage.push(Damage::of_store(&error.message));
+                damage.push(Corruption::of_store(&error.message));
                 None
             }
             other => other?,
@@ -400,13 +414,13 @@ fn inspect(store: &Store, book: &mut Book, damage: &mut Vec<Damage>) -> Result<u
         if !whole {
             broken += 1;
             let what = format!("the last record of stream {id} is gone or cannot be read");
-            damage.push(Damage {
+            damage.push(Corruption {
                 sequences: Some((stream.head.sequence, stream.head.sequence)),
-                ..Damage::new(None, what)
+                ..Corruption::new(None, what)
             });
         }
         for member in members {
-            let Some(queue) = book.queues.get_mut(&member) else {
+            let Some(queue) = index.queues.get_mut(&member) else {
                 continue;
             };
             let first = match store.first(*id, queue.next) {
@@ -437,7 +451,8 @@ fn create_directory(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(path)?;
-    // The entry in the parent must survive a power cut too, or the log is gone with it.
+    // The entry in the parent directory must also survive a power failure, or the WAL is lost with
+    // it.
     match path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
@@ -447,8 +462,8 @@ fn create_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A manifest alone is also what a first start leaves that is killed, and that has made no mark.
-fn has_data(path: &Path, mark: &Mark) -> bool {
+/// A manifest without a high watermark is left by a first start that was killed, and holds no data.
+fn has_data(path: &Path, mark: &HighWatermark) -> bool {
     let Ok(entries) = fs::read_dir(path) else {
         return false;
     };

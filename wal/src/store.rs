@@ -1,12 +1,11 @@
-//! RocksDB: with `scan` and `tuning` the only files which name it. It has what checkpoints have brought; what is
-//! newer is in the write buffer, and is looked at first.
+//! The RocksDB store. Only this file, `scan` and `tuning` use RocksDB directly. It holds
+//! checkpointed data; newer data is in the write buffer, which is consulted first.
 //!
-//! Three column families. `default` holds the notes and `records` the records; they are flushed
-//! together (`atomic_flush`), so that no file of one is ever ahead of the other and damage in a log
-//! file can never make RocksDB refuse to open because the two disagree. `bulk` holds records too,
-//! but as whole files that were written in order beside RocksDB and handed to it: such a record is
-//! written once, where one in a batch is written to the log first and to a file later. A bulk file
-//! counts only when a batch with the notes about it follows.
+//! There are three column families. `default` holds the metadata and `records` the records. They
+//! are flushed together (`atomic_flush`), so a corrupt log file can never leave them inconsistent
+//! and make RocksDB refuse to open. `bulk` holds records in ingested, sorted files, which are
+//! written once instead of to the log and then to a file. A bulk file is valid only once a batch
+//! with its metadata follows.
 
 pub(crate) mod appender;
 pub(crate) mod buffer;
@@ -33,49 +32,48 @@ use rocksdb::{
 };
 use tokio::time::Instant;
 
-use crate::format::metadata::{KEYS, Key};
-use crate::format::record::{Place, Stored};
+use crate::format::metadata::{KEYS, MetadataKey};
+use crate::format::record::{RecordKey, Stored};
 use crate::options::Options;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::store::buffer::Buffer;
 use crate::store::scan::Scan;
 use crate::store::tuning::Memory;
 
-/// The column family of the records that came in small groups.
+/// The column family for records written in batches.
 const RECORDS: &str = "records";
 
-/// The column family of the records that came in large groups, each stream's part as a file.
+/// The column family for records from large groups, ingested as one file per stream.
 const BULK: &str = "bulk";
 
-/// How long a write may wait for memtables to be flushed: three of them, on a disk that writes 10 MB a
-/// second.
+/// How long a write may wait for memtable flushes: three memtables at 10 MB/s.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// How often it is tried meanwhile.
+/// The retry interval during a stall.
 const STALL_WAIT: Duration = Duration::from_millis(5);
 
-/// What to do about files that cannot be read.
+/// How to treat unreadable files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Care {
-    /// Refuse to open, so that somebody notices.
+pub(crate) enum RecoveryMode {
+    /// Refuse to open, so that the corruption is noticed.
     Strict,
-    /// Go on without them: reading them fails, and compacting them does not stop writing.
+    /// Continue without them: reading them fails, and a failed compaction does not stop writes.
     Tolerant,
 }
 
-/// Why the store refused.
+/// A store error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreError {
-    /// Whether a file is damaged, as opposed to unreadable or unwritable just now.
+    /// Whether a file is corrupt, as opposed to temporarily unreadable or unwritable.
     pub(crate) damage: bool,
     /// Whether another process holds the store.
     pub(crate) locked: bool,
-    /// RocksDB's words.
+    /// RocksDB's error message.
     pub(crate) message: String,
 }
 
 impl StoreError {
-    /// An error that RocksDB did not speak of.
+    /// An error that does not come from RocksDB.
     pub(crate) fn other(message: &str) -> Self {
         Self {
             damage: false,
@@ -100,24 +98,24 @@ impl From<rocksdb::Error> for StoreError {
     }
 }
 
-/// One batch: applied as a whole or not at all.
+/// A batch that is applied atomically.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) records: Vec<Stored>,
-    pub(crate) notes: Vec<(Key, Vec<u8>)>,
-    pub(crate) forgotten: Vec<Key>,
+    pub(crate) notes: Vec<(MetadataKey, Vec<u8>)>,
+    pub(crate) forgotten: Vec<MetadataKey>,
     /// Streams, and the sequences `from..to` to delete in each.
     pub(crate) trims: Vec<(u32, u64, u64)>,
-    /// The keys of requests in groups below this sequence are forgotten.
+    /// Deletes the deduplication keys of groups below this sequence.
     pub(crate) keys_below: Option<u64>,
 }
 
 /// An open RocksDB.
 pub(crate) struct Store {
     db: DB,
-    /// Where bulk files are written before they are handed over.
+    /// Where bulk files are written before ingestion.
     outbox: PathBuf,
-    /// Whether there is anything in bulk files.
+    /// Whether any bulk files exist.
     has_bulk: AtomicBool,
     memory: Memory,
     buffer: Mutex<Buffer>,
@@ -125,12 +123,16 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn open(path: &Path, options: &Options, care: Care) -> Result<Self, StoreError> {
+    pub(crate) fn open(
+        path: &Path,
+        options: &Options,
+        care: RecoveryMode,
+    ) -> Result<Self, StoreError> {
         let memory = Memory::new(options);
         let families = families(options, &memory.cache);
         let db = DB::open_cf_descriptors(&tuning::database(&memory, care), path, families)?;
         let outbox = path.with_extension("outbox");
-        // A bulk file that was not handed over was not acknowledged.
+        // A bulk file that was not ingested was not acknowledged.
         let emptied = match fs::remove_dir_all(&outbox) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => fs::create_dir_all(&outbox),
@@ -139,11 +141,11 @@ impl Store {
         Self::new(db, outbox, memory)
     }
 
-    /// Opens a store to look at it; nothing on the disk is changed.
+    /// Opens a store read-only.
     pub(crate) fn open_to_read(path: &Path, options: &Options) -> Result<Self, StoreError> {
         let memory = Memory::new(options);
         let families = families(options, &memory.cache);
-        let mut database = tuning::database(&memory, Care::Tolerant);
+        let mut database = tuning::database(&memory, RecoveryMode::Tolerant);
         database.create_if_missing(false);
         database.create_missing_column_families(false);
         let db = DB::open_cf_descriptors_read_only(&database, path, families, false)?;
@@ -164,28 +166,28 @@ impl Store {
         Ok(store)
     }
 
-    /// Saves what can be saved of a store that cannot be opened.
+    /// Runs RocksDB's repair on a store that cannot be opened.
     pub(crate) fn repair(path: &Path, options: &Options) -> Result<(), StoreError> {
         let memory = Memory::new(options);
         Ok(DB::repair(
-            &tuning::database(&memory, Care::Tolerant),
+            &tuning::database(&memory, RecoveryMode::Tolerant),
             path,
         )?)
     }
 
-    /// The write buffer; held for microseconds.
+    /// Locks the write buffer. The lock is held for microseconds.
     pub(crate) fn buffer(&self) -> MutexGuard<'_, Buffer> {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Held while a checkpoint is made.
+    /// The lock held during a checkpoint.
     pub(crate) fn checkpointing(&self) -> MutexGuard<'_, ()> {
         let guard = self.checkpointing.lock();
         guard.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a batch to RocksDB. A flush that is slow is waited for, and one that cannot go on is an error: on a
-    /// full disk RocksDB would wait for space for ever.
+    /// Writes a batch to RocksDB. Waits for a slow flush, but fails on a stuck one: on a full disk
+    /// RocksDB would wait forever.
     pub(crate) fn write(&self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
         let end = Instant::now() + STALL_MAX;
         loop {
@@ -217,12 +219,12 @@ impl Store {
             batch.delete(key.bytes());
         }
         for &(stream, from, to) in &changes.trims {
-            let from = Place::new(stream, from).key();
-            batch.delete_range_cf(records, from, Place::new(stream, to).key());
+            let from = RecordKey::new(stream, from).key();
+            batch.delete_range_cf(records, from, RecordKey::new(stream, to).key());
         }
         if let Some(below) = changes.keys_below {
-            let from = Key::Keys(0).bytes();
-            batch.delete_range_cf(self.notes_family(), from, Key::Keys(below).bytes());
+            let from = MetadataKey::Keys(0).bytes();
+            batch.delete_range_cf(self.notes_family(), from, MetadataKey::Keys(below).bytes());
         }
         let mut options = WriteOptions::default();
         options.set_sync(sync);
@@ -230,7 +232,7 @@ impl Store {
         self.db.write_opt(batch, &options)
     }
 
-    /// Writes the memtables to files, and returns when that is done.
+    /// Flushes the memtables and waits for completion.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
         let mut options = rocksdb::FlushOptions::default();
         options.set_wait(true);
@@ -242,28 +244,32 @@ impl Store {
         Ok(self.db.flush_cfs_opt(&all, &options)?)
     }
 
-    /// All notes but the keys of requests, with those this version does not know left out.
-    pub(crate) fn notes(&self) -> Result<Vec<(Key, Vec<u8>)>, StoreError> {
+    /// All metadata except deduplication keys and entries unknown to this version.
+    pub(crate) fn notes(&self) -> Result<Vec<(MetadataKey, Vec<u8>)>, StoreError> {
         let mut notes = self.notes_between(&[], &[KEYS])?;
         notes.extend(self.notes_between(&[KEYS + 1], &[])?);
         self.buffer()
-            .amend(&mut notes, |key| !matches!(key, Key::Keys(_)));
+            .amend(&mut notes, |key| !matches!(key, MetadataKey::Keys(_)));
         Ok(notes.into_iter().collect())
     }
 
-    /// The keys of requests, by group.
+    /// The deduplication keys, by group.
     pub(crate) fn request_keys(&self) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
         let mut notes = self.notes_between(&[KEYS], &[KEYS + 1])?;
         self.buffer().amend(&mut notes, |_| true);
         let keys = notes.into_iter().filter_map(|(key, note)| match key {
-            Key::Keys(sequence) => Some((sequence, note)),
+            MetadataKey::Keys(sequence) => Some((sequence, note)),
             _ => None,
         });
         Ok(keys.collect())
     }
 
-    /// The notes with `from <= key < to`; an empty `to` is no end.
-    fn notes_between(&self, from: &[u8], to: &[u8]) -> Result<BTreeMap<Key, Vec<u8>>, StoreError> {
+    /// The metadata with `from <= key < to`. An empty `to` means unbounded.
+    fn notes_between(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<BTreeMap<MetadataKey, Vec<u8>>, StoreError> {
         let mut options = ReadOptions::default();
         if !to.is_empty() {
             options.set_iterate_upper_bound(to);
@@ -272,13 +278,13 @@ impl Store {
         let mut notes = BTreeMap::new();
         for entry in self.db.iterator_opt(begin, options) {
             let (key, value) = entry?;
-            notes.extend(Key::parse(&key).map(|key| (key, value.into_vec())));
+            notes.extend(MetadataKey::parse(&key).map(|key| (key, value.into_vec())));
         }
         Ok(notes)
     }
 
-    /// Hands over the records of one stream, in order, as a file. They count only when a batch with
-    /// the notes about them has been written too.
+    /// Ingests the sorted records of one stream as a bulk file. They are valid only once their
+    /// metadata has been written too.
     pub(crate) fn ingest(&self, records: &[Stored]) -> Result<(), StoreError> {
         let Some(first) = records.first() else {
             return Ok(());
@@ -286,7 +292,7 @@ impl Store {
         let path = self
             .outbox
             .join(format!("{}-{}", first.place.stream, first.place.sequence));
-        // What is left of it would take the last room of a disk that is full.
+        // A partial file would use up the last space on a full disk.
         let remove = |_: &StoreError| drop(fs::remove_file(&path));
         self.ingest_as(&path, records).inspect_err(remove)
     }
@@ -307,12 +313,12 @@ impl Store {
             .ingest_external_file_cf_opts(self.bulk(), &options, vec![path])?)
     }
 
-    /// Takes over those of the files that are bulk files, after a repair has lost sight of them.
+    /// Ingests the bulk files among `files` again, after a repair has lost track of them.
     pub(crate) fn adopt(&self, files: &[PathBuf]) -> Result<(), StoreError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         for file in files {
-            // RocksDB refuses files that were not written to be handed over, and damaged ones.
+            // RocksDB rejects files that are corrupt or were not written for ingestion.
             match self
                 .db
                 .ingest_external_file_cf_opts(self.bulk(), &options, vec![file])
@@ -321,33 +327,34 @@ impl Store {
                 Err(error) => tracing::info!(file = %file.display(), %error, "not a bulk file"),
             }
         }
-        // The repair has put their records among the notes, whose keys begin with a letter.
+        // The repair put their records into the metadata family, whose own keys start with a
+        // letter.
         Ok(self.db.delete_range_cf(self.notes_family(), [0], [b'a'])?)
     }
 
-    /// Whether the files every read has to look into can be read, and the notes understood.
+    /// Checks that the files needed by every read are readable and that the metadata parses.
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
         crate::recovery::load::parse(self.notes()?)?;
         for family in [self.notes_family(), self.records()] {
-            let end = Place::new(u32::MAX, u64::MAX);
+            let end = RecordKey::new(u32::MAX, u64::MAX);
             Scan::new(&self.db, family, end, None, 0).place()?;
         }
         Ok(self)
     }
 
-    /// The first and the last place in each bulk file. They come from the list of files: nothing is
-    /// read, so a damaged file is no obstacle.
-    pub(crate) fn bulk_ranges(&self) -> Result<Vec<(Place, Place)>, StoreError> {
-        let place = |key: Option<Vec<u8>>| Place::from_key(&key?);
+    /// The first and last key of each bulk file. They come from the file list, so corrupt files do
+    /// not matter.
+    pub(crate) fn bulk_ranges(&self) -> Result<Vec<(RecordKey, RecordKey)>, StoreError> {
+        let place = |key: Option<Vec<u8>>| RecordKey::from_key(&key?);
         let files = self.db.live_files()?.into_iter();
         let bulk = files.filter(|file| file.column_family_name == BULK);
         let ranges = bulk.filter_map(|file| Some((place(file.start_key)?, place(file.end_key)?)));
         Ok(ranges.collect())
     }
 
-    /// The last place in the bulk files of each stream.
-    pub(crate) fn bulk_ends(&self) -> Result<Vec<Place>, StoreError> {
-        let mut ends: BTreeMap<u32, Place> = BTreeMap::new();
+    /// The last key in each stream's bulk files.
+    pub(crate) fn bulk_ends(&self) -> Result<Vec<RecordKey>, StoreError> {
+        let mut ends: BTreeMap<u32, RecordKey> = BTreeMap::new();
         for (_, end) in self.bulk_ranges()? {
             let last = ends.entry(end.stream).or_insert(end);
             *last = end.max(*last);
@@ -355,37 +362,36 @@ impl Store {
         Ok(ends.into_values().collect())
     }
 
-    /// Takes back the bulk records of a stream from `from` to its last one; they were handed over
-    /// and do not count.
-    pub(crate) fn disown(&self, from: u64, last: Place) -> Result<(), StoreError> {
+    /// Deletes a stream's invalid bulk records, from `from` to `last`.
+    pub(crate) fn disown(&self, from: u64, last: RecordKey) -> Result<(), StoreError> {
         let stream = last.stream;
-        let from = Place::new(stream, from).key();
-        // A range that went on would lie over the stream's later files and keep them from their
-        // place at the lowest level.
-        let to = Place::new(stream, last.sequence + 1).key();
+        let from = RecordKey::new(stream, from).key();
+        // A longer range would overlap the stream's later files and keep them out of the lowest
+        // level.
+        let to = RecordKey::new(stream, last.sequence + 1).key();
         self.db.delete_range_cf(self.bulk(), from, to)?;
         Ok(self.db.flush_wal(true)?)
     }
 
-    /// RocksDB's records of one stream with `from <= sequence < to`, in order; each of the iterators has
-    /// some of them. They are not merged in here so that damage in one does not hide the other.
+    /// Iterators over a stream's records with `from <= sequence < to`, one per column family. They
+    /// are not merged here, so that corruption in one does not hide the other.
     pub(crate) fn scan(&self, stream: u32, from: u64, to: u64, ahead: usize) -> Vec<Scan<'_>> {
-        let (from, to) = (Place::new(stream, from), Place::new(stream, to));
+        let (from, to) = (RecordKey::new(stream, from), RecordKey::new(stream, to));
         let families = self.families().into_iter();
         families
             .map(|family| Scan::new(&self.db, family, from, Some(to), ahead))
             .collect()
     }
 
-    /// The first record of a stream from `from` on, read by itself.
+    /// The first record of a stream at or after `from`.
     pub(crate) fn first(
         &self,
         stream: u32,
         from: u64,
-    ) -> Result<Option<(Place, Bytes)>, StoreError> {
-        let mut first = self.buffered(Place::new(stream, from));
+    ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
+        let mut first = self.buffered(RecordKey::new(stream, from));
         for family in self.families() {
-            let scan = Scan::new(&self.db, family, Place::new(stream, from), None, 0);
+            let scan = Scan::new(&self.db, family, RecordKey::new(stream, from), None, 0);
             let found = scan.current()?.filter(|(place, _)| place.stream == stream);
             first = first
                 .into_iter()
@@ -395,8 +401,8 @@ impl Store {
         Ok(first)
     }
 
-    /// The record at a place, read by itself. Damage in one family does not hide what the other has.
-    pub(crate) fn get(&self, place: Place) -> Result<Option<Bytes>, StoreError> {
+    /// Reads one record. Corruption in one column family does not hide a copy in the other.
+    pub(crate) fn get(&self, place: RecordKey) -> Result<Option<Bytes>, StoreError> {
         if let Some((_, value)) = self.buffered(place).filter(|(found, _)| *found == place) {
             return Ok(Some(value));
         }
@@ -411,22 +417,26 @@ impl Store {
         answer
     }
 
-    /// Whether a bulk file has the record at a place, and it can be read.
-    pub(crate) fn is_in_bulk(&self, place: Place) -> bool {
+    /// Whether a bulk file has a readable record with this key.
+    pub(crate) fn is_in_bulk(&self, place: RecordKey) -> bool {
         let found = self.db.get_pinned_cf(self.bulk(), place.key());
         found.is_ok_and(|found| found.is_some())
     }
 
-    /// The buffer's first record of a stream from a place on.
-    fn buffered(&self, from: Place) -> Option<(Place, Bytes)> {
+    /// The stream's first buffered record at or after a key.
+    fn buffered(&self, from: RecordKey) -> Option<(RecordKey, Bytes)> {
         let buffer = self.buffer();
         let first = buffer.records(from).next()?;
         Some((first.place, first.joined().into_owned().into()))
     }
 
-    /// RocksDB's last record of a stream up to `to`, if it has one.
-    pub(crate) fn last(&self, stream: u32, to: u64) -> Result<Option<(Place, Bytes)>, StoreError> {
-        let mut last: Option<(Place, Bytes)> = None;
+    /// The stream's last record in RocksDB at or before `to`.
+    pub(crate) fn last(
+        &self,
+        stream: u32,
+        to: u64,
+    ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
+        let mut last: Option<(RecordKey, Bytes)> = None;
         for family in self.families() {
             let found = Scan::last(&self.db, family, stream, to).current()?;
             last = last
@@ -437,12 +447,12 @@ impl Store {
         Ok(last)
     }
 
-    /// All streams of which RocksDB has a record. Where damage hides some the search goes on behind it.
-    pub(crate) fn streams(&self, damage: &mut Vec<Damage>) -> Result<Vec<u32>, StoreError> {
+    /// All streams with records in RocksDB. Corruption is reported and does not fail the search.
+    pub(crate) fn streams(&self, damage: &mut Vec<Corruption>) -> Result<Vec<u32>, StoreError> {
         let ends = self.bulk_ends()?.into_iter().map(|end| end.stream);
         let mut streams: BTreeSet<u32> = ends.collect();
         for family in self.families() {
-            let mut scan = Scan::new(&self.db, family, Place::new(0, 0), None, 0);
+            let mut scan = Scan::new(&self.db, family, RecordKey::new(0, 0), None, 0);
             loop {
                 match scan.place() {
                     Ok(None) => break,
@@ -451,10 +461,10 @@ impl Store {
                         let Some(next) = place.stream.checked_add(1) else {
                             break;
                         };
-                        scan.seek(Place::new(next, 0));
+                        scan.seek(RecordKey::new(next, 0));
                     }
                     Err(error) if error.damage => {
-                        damage.push(Damage::of_store(&error.message));
+                        damage.push(Corruption::of_store(&error.message));
                         break;
                     }
                     Err(error) => return Err(error),
@@ -464,8 +474,8 @@ impl Store {
         Ok(streams.into_iter().collect())
     }
 
-    /// The data file that a record is in, if it is in one, below the log's directory.
-    pub(crate) fn file_of(&self, place: Place) -> Option<PathBuf> {
+    /// The data file that covers a key, relative to the WAL directory.
+    pub(crate) fn file_of(&self, place: RecordKey) -> Option<PathBuf> {
         let key = place.key();
         let files = self.db.live_files().ok()?;
         let file = files.into_iter().find(|file| {
@@ -479,20 +489,20 @@ impl Store {
         Some(Path::new("store").join(file.name.trim_start_matches('/')))
     }
 
-    /// Gives back the files that hold nothing but sequences below `to`.
+    /// Deletes the files that hold only sequences below `to`.
     pub(crate) fn drop_files(&self, stream: u32, to: u64) -> Result<(), StoreError> {
-        let first = Place::new(stream, 0).key();
-        let last = Place::new(stream, to.saturating_sub(1)).key();
+        let first = RecordKey::new(stream, 0).key();
+        let last = RecordKey::new(stream, to.saturating_sub(1)).key();
         for family in self.families() {
             self.db.delete_file_in_range_cf(family, first, last)?;
         }
         Ok(())
     }
 
-    /// Rewrites the files that hold sequences below `to` without them.
+    /// Compacts away the deleted sequences below `to`.
     pub(crate) fn compact(&self, stream: u32, to: u64) {
-        let first = Place::new(stream, 0).key();
-        let last = Place::new(stream, to).key();
+        let first = RecordKey::new(stream, 0).key();
+        let last = RecordKey::new(stream, to).key();
         self.db
             .compact_range_cf(self.records(), Some(first), Some(last));
     }
@@ -508,7 +518,7 @@ impl Store {
         bytes.sum()
     }
 
-    /// Bytes in data files whose records came in batches.
+    /// Bytes in the data files of records written in batches.
     pub(crate) fn batch_file_bytes(&self) -> u64 {
         let bytes = self
             .db
@@ -516,20 +526,20 @@ impl Store {
         bytes.ok().flatten().unwrap_or(0)
     }
 
-    /// Bytes in memtables, of which some may wait for their flush.
+    /// Bytes in memtables, including those awaiting a flush.
     pub(crate) fn memtable_bytes(&self) -> u64 {
         self.memory.memtables.get_usage() as u64
     }
 
-    /// Bytes that indexes and cached blocks of data files take up in memory.
+    /// Memory used by the indexes and cached blocks of data files.
     pub(crate) fn table_bytes(&self) -> u64 {
-        // The memtables take up a share of the cache.
+        // The memtables are charged to the cache.
         let cached = self.memory.cache.get_usage() as u64;
         let blocks = cached.saturating_sub(self.memtable_bytes());
         self.sum("rocksdb.estimate-table-readers-mem") + blocks
     }
 
-    /// A figure of all column families together.
+    /// Sums a property over all column families.
     fn sum(&self, property: &str) -> u64 {
         let families = [self.notes_family(), self.records(), self.bulk()];
         let figures = families.map(|family| self.db.property_int_value_cf(family, property));
@@ -554,7 +564,7 @@ impl Store {
             .expect("the store is opened with this column family")
     }
 
-    /// Where records may be.
+    /// The column families that may hold records.
     fn families(&self) -> Vec<&ColumnFamily> {
         let bulk = self.has_bulk.load(Ordering::Acquire).then(|| self.bulk());
         [self.records()].into_iter().chain(bulk).collect()

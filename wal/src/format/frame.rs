@@ -13,8 +13,8 @@ use std::io::IoSlice;
 use std::ops::Range;
 
 use crate::format::fields::{Reader, Writer};
-use crate::format::metadata::Key;
-use crate::format::record::{LARGE, Place, Stored};
+use crate::format::metadata::MetadataKey;
+use crate::format::record::{LARGE, RecordKey, Stored};
 use crate::store::Changes;
 
 /// The alignment of direct I/O, which is a multiple of every common sector size.
@@ -56,7 +56,7 @@ pub(crate) struct Frame {
     pub(crate) length: u64,
     pub(crate) changes: Changes,
     /// The offset in the frame and the length of each record.
-    pub(crate) records: Vec<(Place, u64, usize)>,
+    pub(crate) records: Vec<(RecordKey, u64, usize)>,
     /// The [`digest`] of the records, if the frame has one.
     pub(crate) digest: Option<u32>,
 }
@@ -203,11 +203,13 @@ impl Frame {
         };
         let mut changes = Changes::default();
         for _ in 0..fields.u32()? {
-            let (key, note) = (Key::parse(fields.bytes()?), fields.bytes()?);
+            let (key, note) = (MetadataKey::parse(fields.bytes()?), fields.bytes()?);
             changes.notes.extend(key.map(|key| (key, note.to_vec())));
         }
         for _ in 0..fields.u32()? {
-            changes.forgotten.extend(Key::parse(fields.bytes()?));
+            changes
+                .forgotten
+                .extend(MetadataKey::parse(fields.bytes()?));
         }
         for _ in 0..fields.u32()? {
             let trim = (fields.u32()?, fields.u64()?, fields.u64()?);
@@ -216,7 +218,7 @@ impl Frame {
         changes.keys_below = Some(fields.u64()?).filter(|below| *below > 0);
         let mut records = Vec::new();
         for _ in 0..fields.u32()? {
-            let place = Place::new(fields.u32()?, fields.u64()?);
+            let place = RecordKey::new(fields.u32()?, fields.u64()?);
             records.push((place, fields.u64()?, fields.u32()? as usize));
         }
         Some(Self {
@@ -259,12 +261,15 @@ mod tests {
                 accepted_at: std::time::UNIX_EPOCH,
             };
             let draft = [Draft::sharing, Draft::new][sequence as usize % 2](&record);
-            draft.seal(Place::new(3, sequence), 0, Counts::default())
+            draft.seal(RecordKey::new(3, sequence), 0, Counts::default())
         };
         Changes {
             records: (20..).zip(records).map(stored).collect(),
-            notes: vec![(Key::Queue(1), b"name".to_vec()), (Key::Keys(9), vec![])],
-            forgotten: vec![Key::Head(2)],
+            notes: vec![
+                (MetadataKey::Queue(1), b"name".to_vec()),
+                (MetadataKey::Keys(9), vec![]),
+            ],
+            forgotten: vec![MetadataKey::Head(2)],
             trims: vec![(3, 4, u64::MAX)],
             keys_below: Some(8),
         }

@@ -1,28 +1,28 @@
-//! What the log remembers about itself beside the records: its format, its queues and streams, and
-//! how far each has come. Written in the same batch as the records they speak of.
+//! The WAL's metadata: its format, its queues and streams, and their positions. It is written in
+//! the same batch as the records that it describes.
 //!
-//! A note that cannot be read is an error in opening, never a guess.
+//! Unreadable metadata is an error when the WAL is opened; it is never guessed.
 
 use crate::format::fields::{Reader, Writer};
 use crate::index::counts::Counts;
 use crate::index::ledger::Ledger;
 use crate::index::window::AckedRange;
 
-/// The format of everything on disk. Raised when an older program could misread what a newer one
+/// The on-disk format version. Increment it when an older release could misread what a newer one
 /// wrote.
 pub(crate) const FORMAT: u32 = 2;
 
-/// The first byte of the notes with the keys of requests, of which there may be a great many.
+/// The key prefix of request key entries, which can be very numerous.
 pub(crate) const KEYS: u8 = b'k';
 
-/// The key of a note.
+/// The key of a metadata entry. Each variant documents its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Key {
+pub(crate) enum MetadataKey {
     /// `u32`: the format version.
     Format,
     /// [`Clock`].
     Clock,
-    /// `u64`: the first frame of the segments that RocksDB does not have.
+    /// `u64`: the first frame in the segments that RocksDB does not have.
     Checkpoint,
     /// The name of a queue.
     Queue(u32),
@@ -32,13 +32,13 @@ pub(crate) enum Key {
     Stream(u32),
     /// [`Head`] of a stream.
     Head(u32),
-    /// The count and the name of a tally.
+    /// The value and name of a persistent counter.
     Tally(u32),
-    /// The keys of the requests of a group, by its first sequence. See the `once` module.
+    /// The request keys of a group, by its first sequence. See the `dedup` module.
     Keys(u64),
 }
 
-impl Key {
+impl MetadataKey {
     pub(crate) fn bytes(self) -> Vec<u8> {
         let (kind, number) = match self {
             Self::Format => (b'f', 0),
@@ -80,7 +80,7 @@ impl Key {
     }
 }
 
-/// The next numbers to give out; none is ever given out twice.
+/// The next sequence number and IDs to assign. None is ever reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Clock {
     pub(crate) sequence: u64,
@@ -89,7 +89,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// The later of each.
+    /// The field-wise maximum.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {
             sequence: self.sequence.max(other.sequence),
@@ -112,22 +112,23 @@ impl Default for Clock {
 /// The end of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// The last sequence in the stream, 0 when it never had one.
+    /// The last sequence in the stream, or 0 if it never had a record.
     pub(crate) sequence: u64,
-    /// All records the stream ever had.
+    /// The totals of all records ever appended to the stream.
     pub(crate) total: Counts,
 }
 
-/// How far a queue has come.
+/// The persisted position of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Everything below is settled.
+    /// All records below this are acknowledged.
     pub(crate) cursor: u64,
-    /// Everything below had been handed out; from the cursor up to here a restart repeats.
+    /// All records below this were dispatched. Those from the cursor up to here are redelivered
+    /// after a restart.
     pub(crate) handed: u64,
-    /// Accepted in all; delivered and dropped below the cursor.
+    /// All accepted items, and the delivered and dropped items below the cursor.
     pub(crate) ledger: Ledger,
-    /// For each stream, what lies below the cursor.
+    /// The totals below the cursor, per stream.
     pub(crate) below: Vec<(u32, Counts)>,
     /// Records acknowledged above the cursor; written only at a clean shutdown. The field is last
     /// and optional, so versions that do not know it ignore it and redeliver those records.
@@ -257,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_come_back_as_they_were_written() {
+    fn metadata_round_trips() {
         let mut ledger = Ledger {
             accepted: 9,
             delivered: 4,
@@ -280,7 +281,11 @@ mod tests {
         let bytes = progress.encode();
         assert_eq!(Progress::decode(&bytes), Some(progress));
         for length in 0..bytes.len() {
-            assert_eq!(Progress::decode(&bytes[..length]), None, "cut at {length}");
+            assert_eq!(
+                Progress::decode(&bytes[..length]),
+                None,
+                "truncated at {length}"
+            );
         }
 
         let clock = Clock {
@@ -299,20 +304,20 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_back_and_unknown_ones_do_not() {
+    fn keys_round_trip_and_unknown_keys_are_rejected() {
         for key in [
-            Key::Format,
-            Key::Clock,
-            Key::Queue(1),
-            Key::Progress(2),
-            Key::Stream(3),
-            Key::Head(4),
-            Key::Tally(5),
-            Key::Keys(1 << 40),
+            MetadataKey::Format,
+            MetadataKey::Clock,
+            MetadataKey::Queue(1),
+            MetadataKey::Progress(2),
+            MetadataKey::Stream(3),
+            MetadataKey::Head(4),
+            MetadataKey::Tally(5),
+            MetadataKey::Keys(1 << 40),
         ] {
-            assert_eq!(Key::parse(&key.bytes()), Some(key));
+            assert_eq!(MetadataKey::parse(&key.bytes()), Some(key));
         }
-        assert_eq!(Key::parse(b"z\0\0\0\0"), None);
-        assert_eq!(Key::parse(b""), None);
+        assert_eq!(MetadataKey::parse(b"z\0\0\0\0"), None);
+        assert_eq!(MetadataKey::parse(b""), None);
     }
 }

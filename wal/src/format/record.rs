@@ -1,10 +1,9 @@
-//! A record, and its form on disk.
+//! Records and their on-disk encoding.
 //!
-//! The header carries two checksums. The one over the body is computed by the caller, on the
-//! caller's thread; the one over the header is computed by the writer, which alone knows the
-//! record's place. It covers the key too, so that a record found in somebody else's place is not
-//! taken for a good one. The totals of the stream, this record included, make the size of a queue
-//! a subtraction, and make records that vanished from the middle countable.
+//! The header has two checksums. The caller computes the body's on its own thread. The writer
+//! computes the header's, because only the writer knows the record's key. That checksum covers the
+//! key, so a record at the wrong position is detected. The header also holds the stream's totals up
+//! to this record, so a queue's size is a subtraction and missing records can be counted.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,30 +21,30 @@ const VERSION: u8 = 1;
 /// the stream's total records, items and bytes (24), all little endian.
 pub(crate) const HEADER: usize = 72;
 
-/// Bytes from which on a record is worth not being copied.
+/// The size from which a payload is shared instead of copied.
 pub(crate) const LARGE: usize = 64 << 10;
 
-/// What a caller hands to the log and gets back from it, byte for byte.
+/// The unit that a caller appends and reads back unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The bytes to deliver; opaque to the log.
+    /// The bytes to deliver. The WAL does not interpret them.
     pub payload: Bytes,
-    /// What the caller wants to know about the payload without looking into it; opaque to the log.
+    /// The caller's description of the payload. The WAL does not interpret it.
     pub attributes: Bytes,
-    /// How many items the payload holds; the unit of the ledger.
+    /// The number of items in the payload, which is the unit of the ledger.
     pub items: u64,
-    /// When the payload was accepted; kept with a precision of one millisecond.
+    /// When the payload was accepted, stored with millisecond precision.
     pub accepted_at: SystemTime,
 }
 
-/// Where a record is: the key, big endian so that the order of bytes is the order of sequences.
+/// A record's position. It is encoded big endian, so that byte order equals sequence order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct RecordKey {
     pub(crate) stream: u32,
     pub(crate) sequence: u64,
 }
 
-impl Place {
+impl RecordKey {
     pub(crate) fn new(stream: u32, sequence: u64) -> Self {
         Self { stream, sequence }
     }
@@ -66,7 +65,7 @@ impl Place {
     }
 }
 
-/// A record encoded by its caller, which has no place yet.
+/// An encoded record that has no position yet.
 #[derive(Debug)]
 pub(crate) struct Draft {
     value: Vec<u8>,
@@ -76,51 +75,51 @@ pub(crate) struct Draft {
     accepted_ms: u64,
 }
 
-/// A record that has its place: sealed by the writer or read from the disk.
+/// A record with a position, either sealed by the writer or read from disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
-    pub(crate) place: Place,
-    /// Header and attributes, and the payload unless it is shared.
+    pub(crate) place: RecordKey,
+    /// The header, the attributes, and the payload unless it is shared.
     value: Bytes,
-    /// The payload, if it is still its caller's memory; otherwise empty.
+    /// The payload if it is shared with the caller, and otherwise empty.
     shared: Bytes,
     pub(crate) attributes: usize,
     pub(crate) accepted_ms: u64,
-    /// This record alone.
+    /// The size of this record.
     pub(crate) counts: Counts,
-    /// The sequence of the stream's record before this one, 0 for its first.
+    /// The sequence of the stream's previous record, or 0 for its first.
     pub(crate) previous: u64,
-    /// The stream up to and including this record.
+    /// The stream's totals up to and including this record.
     pub(crate) total: Counts,
 }
 
-/// Why a stored value is not the record that was written.
+/// The reason a stored value is not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum DecodeError {
     Short,
     Version(u8),
     Header,
     Body,
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Short => f.write_str("a record has not the length it says"),
-            Self::Version(found) => write!(f, "a record is of version {found}, not {VERSION}"),
-            Self::Header => f.write_str("the checksum over a record's header does not match"),
-            Self::Body => f.write_str("the checksum over a record's body does not match"),
+            Self::Short => f.write_str("a record's length does not match its header"),
+            Self::Version(found) => write!(f, "a record has version {found}, expected {VERSION}"),
+            Self::Header => f.write_str("a record's header checksum does not match"),
+            Self::Body => f.write_str("a record's body checksum does not match"),
         }
     }
 }
 
 impl Draft {
-    /// A copy of a record.
+    /// Encodes a copy of a record.
     pub(crate) fn new(record: &Record) -> Self {
         Self::of(record, &record.payload, Bytes::new())
     }
 
-    /// The same, but a large payload stays where it is.
+    /// Like [`Draft::new`], but does not copy a large payload.
     pub(crate) fn sharing(record: &Record) -> Self {
         match record.payload.len() >= LARGE {
             true => Self::of(record, &[], record.payload.clone()),
@@ -159,8 +158,8 @@ impl Draft {
         }
     }
 
-    /// Gives the record its place after `previous`, in a stream that held `before` until now.
-    pub(crate) fn seal(mut self, place: Place, previous: u64, before: Counts) -> Stored {
+    /// Assigns the record's position after `previous`, in a stream whose totals were `before`.
+    pub(crate) fn seal(mut self, place: RecordKey, previous: u64, before: Counts) -> Stored {
         let counts = self.counts();
         let total = before + counts;
         for (at, number) in [
@@ -187,24 +186,24 @@ impl Draft {
 }
 
 impl Stored {
-    /// Checks a value found at `place`.
-    pub(crate) fn open(place: Place, value: Bytes) -> Result<Self, Flaw> {
+    /// Validates and decodes the value stored at `place`.
+    pub(crate) fn open(place: RecordKey, value: Bytes) -> Result<Self, DecodeError> {
         if value.len() < HEADER {
-            return Err(Flaw::Short);
+            return Err(DecodeError::Short);
         }
         if value[0] != VERSION {
-            return Err(Flaw::Version(value[0]));
+            return Err(DecodeError::Version(value[0]));
         }
         if number::<4>(&value, 4) != u64::from(header_checksum(place, &value)) {
-            return Err(Flaw::Header);
+            return Err(DecodeError::Header);
         }
         let attributes = number::<4>(&value, 12);
         let body = attributes.saturating_add(number::<8>(&value, 16));
         if body != (value.len() - HEADER) as u64 {
-            return Err(Flaw::Short);
+            return Err(DecodeError::Short);
         }
         if number::<4>(&value, 8) != u64::from(crc32c::crc32c(&value[HEADER..])) {
-            return Err(Flaw::Body);
+            return Err(DecodeError::Body);
         }
         let items = number::<8>(&value, 24);
         Ok(Self {
@@ -227,17 +226,17 @@ impl Stored {
         })
     }
 
-    /// That of its header, which covers its place and the one of its body.
+    /// The header checksum, which also covers the key and the body checksum.
     pub(crate) fn checksum(&self) -> u32 {
         number::<4>(&self.value, 4) as u32
     }
 
-    /// Its length on the disk.
+    /// The encoded length.
     pub(crate) fn bytes(&self) -> usize {
         self.value.len() + self.shared.len()
     }
 
-    /// Its form on the disk in two pieces, of which the first is small.
+    /// The encoding in two slices, of which the first is small.
     pub(crate) fn pieces(&self) -> (&[u8], &[u8]) {
         match self.shared.is_empty() {
             true => (&[], &self.value),
@@ -245,7 +244,7 @@ impl Stored {
         }
     }
 
-    /// The same in one.
+    /// The encoding as one slice.
     pub(crate) fn joined(&self) -> Cow<'_, [u8]> {
         match self.pieces() {
             ([], whole) => whole.into(),
@@ -253,7 +252,7 @@ impl Stored {
         }
     }
 
-    /// What the stream held before this record.
+    /// The stream's totals before this record.
     pub(crate) fn before(&self) -> Counts {
         self.total - self.counts
     }
@@ -283,13 +282,13 @@ pub(crate) fn from_millis(millis: u64) -> SystemTime {
         .unwrap_or(UNIX_EPOCH)
 }
 
-/// Covers the key and everything in the header but the checksum itself.
-fn header_checksum(place: Place, value: &[u8]) -> u32 {
+/// Covers the key and the whole header except this checksum.
+fn header_checksum(place: RecordKey, value: &[u8]) -> u32 {
     let sum = crc32c::crc32c_append(crc32c::crc32c(&place.key()), &value[..4]);
     crc32c::crc32c_append(sum, &value[8..HEADER])
 }
 
-/// The little-endian number of `N` bytes at `at`, which the caller knows to be inside `value`.
+/// Reads `N` little-endian bytes at `at`, which must be within `value`.
 fn number<const N: usize>(value: &[u8], at: usize) -> u64 {
     let mut wide = [0; 8];
     wide[..N].copy_from_slice(&value[at..at + N]);
@@ -300,7 +299,7 @@ fn number<const N: usize>(value: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place {
+    const PLACE: RecordKey = RecordKey {
         stream: 3,
         sequence: 9,
     };
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_was_written() {
+    fn record_round_trips() {
         let (record, sealed) = sealed();
         let opened = Stored::open(PLACE, sealed.value).unwrap();
         assert_eq!(opened.record(), record);
@@ -335,12 +334,12 @@ mod tests {
             }
         );
         assert_eq!(opened.counts.bytes, (HEADER + 13) as u64);
-        assert_eq!(Place::from_key(&PLACE.key()), Some(PLACE));
-        assert_eq!(Place::from_key(b"short"), None);
+        assert_eq!(RecordKey::from_key(&PLACE.key()), Some(PLACE));
+        assert_eq!(RecordKey::from_key(b"short"), None);
     }
 
     #[test]
-    fn a_large_payload_is_shared_and_the_same_on_the_disk() {
+    fn large_payload_is_shared_and_encodes_identically() {
         for (length, is_shared) in [(LARGE - 1, false), (LARGE, true)] {
             let record = Record {
                 payload: vec![7; length].into(),
@@ -356,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let (_, sealed) = sealed();
         for bit in 0..sealed.value.len() * 8 {
             let mut value = sealed.value.to_vec();
@@ -366,21 +365,21 @@ mod tests {
         for length in 0..sealed.value.len() {
             assert!(
                 Stored::open(PLACE, sealed.value.slice(..length)).is_err(),
-                "cut at {length}"
+                "truncated at {length}"
             );
         }
     }
 
     #[test]
-    fn a_record_in_the_wrong_place_is_noticed() {
+    fn record_under_the_wrong_key_is_detected() {
         let (_, sealed) = sealed();
-        let elsewhere = Place {
+        let elsewhere = RecordKey {
             stream: 3,
             sequence: 10,
         };
         assert_eq!(
             Stored::open(elsewhere, sealed.value).unwrap_err(),
-            Flaw::Header
+            DecodeError::Header
         );
     }
 }

@@ -1,9 +1,9 @@
-//! A segment: a file of frames, written past the page cache and used again and again.
+//! Segments: recycled files of frames, written with direct I/O.
 //!
-//! To write over blocks that a file has already takes neither pages of the cache nor a commit of the file system, which
-//! together cost more than everything else about a request. What a file held before stays behind its last frame, and
-//! some of it clients have chosen. So each use has a random salt, which stands in the file's name and begins each
-//! frame: no old bytes can pass for a frame.
+//! Overwriting allocated blocks needs neither the page cache nor a file system journal commit,
+//! which together cost more than the rest of a request. The file's previous content remains after
+//! the last frame, and clients control some of it. Each use therefore has a random salt, which is
+//! in the file name and starts every frame, so that old bytes cannot pass for a frame.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -15,12 +15,12 @@ use rustix::io::Errno;
 
 use crate::format::frame::{BLOCK, Frame, Header, Layout};
 
-/// The folder of the segments, in the directory of the log.
+/// The segment directory within the WAL directory.
 pub(crate) const FOLDER: &str = "segments";
 
 const EXTENSION: &str = ".segment";
 
-/// What a segment is called.
+/// A segment's number and salt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     number: u64,
@@ -29,7 +29,7 @@ pub(crate) struct Name {
 
 impl Name {
     pub(crate) fn draw(number: u64) -> Self {
-        // Never zero, which is what blocks hold that were not written.
+        // Never zero, because unwritten blocks contain zeros.
         let salt = RandomState::new().hash_one(number) | 1;
         Self { number, salt }
     }
@@ -47,14 +47,14 @@ impl Name {
         self.number
     }
 
-    /// Its file, below the directory of the log.
+    /// The path relative to the WAL directory.
     pub(crate) fn path(self) -> PathBuf {
         let Self { number, salt } = self;
         Path::new(FOLDER).join(format!("{number:08}-{salt:016x}{EXTENSION}"))
     }
 }
 
-/// The segments of a log, in the order in which they were begun.
+/// Lists a WAL's segments, oldest first.
 pub(crate) fn list(log: &Path) -> io::Result<Vec<Name>> {
     let entries = match fs::read_dir(log.join(FOLDER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -68,17 +68,17 @@ pub(crate) fn list(log: &Path) -> io::Result<Vec<Name>> {
     Ok(names)
 }
 
-/// A segment that is written to.
+/// A segment that is open for writing.
 pub(crate) struct Segment {
     file: File,
     name: Name,
-    /// Where the next frame begins.
+    /// The offset of the next frame.
     end: u64,
 }
 
 impl Segment {
-    /// Begins a segment of so many bytes, in the file of an old one if there is one. Nothing may be written to it before
-    /// the folder is synced.
+    /// Creates a segment of `bytes` bytes, recycling the file of `old` if given. The directory must
+    /// be fsynced before the first write.
     pub(crate) fn begin(log: &Path, name: Name, old: Option<Name>, bytes: u64) -> io::Result<Self> {
         let path = log.join(name.path());
         if let Some(old) = old {
@@ -90,7 +90,7 @@ impl Segment {
             .create(true)
             .truncate(false)
             .open(path)?;
-        // One large commit must not hold its space for ever.
+        // Shrink a file that one large commit has grown.
         if file.metadata()?.len() > bytes {
             file.set_len(bytes)?;
         }
@@ -99,7 +99,8 @@ impl Segment {
         Ok(Self { file, name, end: 0 })
     }
 
-    /// Goes on in a segment at `end`. The frames that begin at `torn` are wiped out, for new ones get their numbers.
+    /// Resumes writing at `end`. The frames at the offsets `torn` are erased, because new frames
+    /// reuse their numbers.
     pub(crate) fn resume(log: &Path, name: Name, end: u64, torn: &[u64]) -> io::Result<Self> {
         let file = File::options().write(true).open(log.join(name.path()))?;
         for at in torn {
@@ -114,7 +115,7 @@ impl Segment {
         self.name
     }
 
-    /// Bytes of its frames.
+    /// The total length of its frames.
     pub(crate) fn length(&self) -> u64 {
         self.end
     }
@@ -135,7 +136,7 @@ impl Segment {
                     IoSlice::advance_slices(&mut left, written);
                 }
                 Err(Errno::INTR) => {}
-                // Its blocks are larger than ours. Nothing was written.
+                // The device's blocks are larger than `BLOCK`. Nothing was written.
                 Err(Errno::INVAL) if set_direct(&self.file, false) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -148,8 +149,8 @@ impl Segment {
     }
 }
 
-/// Takes room for a file, so that progress can be written to it when somebody else has filled the disk. Where that is
-/// refused, a write will tell.
+/// Preallocates the file, so that progress can still be written after another process fills the
+/// disk. A failure surfaces on a later write.
 #[cfg(target_os = "linux")]
 fn reserve(file: &File, bytes: u64) {
     let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
@@ -158,7 +159,8 @@ fn reserve(file: &File, bytes: u64) {
 #[cfg(not(target_os = "linux"))]
 fn reserve(_: &File, _: u64) {}
 
-/// Turns direct I/O on or off; whether that has changed anything. Without it writing only costs more.
+/// Switches direct I/O on or off, and returns whether that changed anything. It is only an
+/// optimisation.
 #[cfg(target_os = "linux")]
 fn set_direct(file: &File, is_direct: bool) -> bool {
     use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -174,7 +176,7 @@ fn set_direct(_: &File, _: bool) -> bool {
     false
 }
 
-/// A segment that is read.
+/// A segment that is open for reading.
 pub(crate) struct Written {
     file: File,
     name: Name,
@@ -192,7 +194,8 @@ impl Written {
         self.name
     }
 
-    /// Its frames and where they begin; `None` for one whose index is damaged. Behind damage each block is looked at.
+    /// The frames and their offsets, with `None` for a frame whose index is corrupt. After
+    /// corruption, every block is checked for a frame.
     pub(crate) fn frames(&self) -> io::Result<Vec<(u64, Option<Frame>)>> {
         let (mut frames, mut at) = (Vec::new(), 0);
         while at < self.length {
@@ -212,7 +215,7 @@ impl Written {
         Ok(frames)
     }
 
-    /// So many bytes, or what the file has of them.
+    /// Reads up to `length` bytes.
     pub(crate) fn read(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.length.saturating_sub(at).min(length as u64) as usize];
         self.file.read_exact_at(&mut bytes, at).map_err(|error| {
@@ -226,12 +229,12 @@ impl Written {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::metadata::Key;
+    use crate::format::metadata::MetadataKey;
     use crate::store::Changes;
 
     fn append(segment: &mut Segment, number: u64) {
         let changes = Changes {
-            notes: vec![(Key::Queue(1), vec![7; 5000])],
+            notes: vec![(MetadataKey::Queue(1), vec![7; 5000])],
             ..Changes::default()
         };
         let header = Header {
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_used_again_shows_nothing_of_before() {
+    fn recycled_file_exposes_no_old_frames() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path();
         fs::create_dir(log.join(FOLDER)).unwrap();

@@ -1,10 +1,10 @@
-//! Counters that outlive the process: what a caller wants to know of itself beside the accounts of
-//! the queues, written in the same batches as these.
+//! Named counters that persist across restarts. They are written in the same batches as the queues'
+//! ledgers.
 //!
-//! A count that speaks of a commit goes with that commit, and is on the disk exactly when its
-//! records are, unless the commit was answered with a failure: then its records may be there without it,
-//! for its caller will count again. Any other is on the disk with the next group, or within a tenth of a second (half a
-//! second while the disk is full).
+//! An increment that is part of a commit is durable exactly when its records are. If the commit
+//! fails, its records may be on disk without the increment, because the caller will count them
+//! again. Any other increment is written with the next group or within 100 ms, or 500 ms while the
+//! disk is full.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,53 +13,53 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::log::shared::Shared;
 
-/// A count that no counter reaches: what stands on the disk is not known.
+/// Marks a counter whose on-disk value is unknown.
 const UNKNOWN: u64 = u64::MAX;
 
-/// A named counter of a log. Cheap to clone; all handles of a name are one counter.
+/// A named counter in a WAL. Cheap to clone; all handles with one name share the counter.
 #[derive(Clone)]
-pub struct Tally {
+pub struct PersistentCounter {
     pub(crate) cell: Arc<Cell>,
     pub(crate) shared: Arc<Shared>,
 }
 
-/// The counter itself.
+/// The shared value of a counter.
 #[derive(Debug)]
 pub(crate) struct Cell {
     name: Box<str>,
     count: AtomicU64,
 }
 
-/// All counters, by number; a number is the key of a note.
+/// All counters, each with the number that is its metadata key.
 #[derive(Debug, Default)]
-pub(crate) struct Tallies {
+pub(crate) struct PersistentCounters {
     cells: Vec<(u32, Arc<Cell>, u64)>,
     by_name: BTreeMap<Box<str>, usize>,
 }
 
-// === impl Tally ===
+// === impl PersistentCounter ===
 
-impl Tally {
-    /// The name it was opened under.
+impl PersistentCounter {
+    /// The counter's name.
     pub fn name(&self) -> &str {
         &self.cell.name
     }
 
-    /// What was counted, over all lives of the log.
+    /// The value, accumulated across restarts.
     pub fn get(&self) -> u64 {
         self.cell.get()
     }
 
-    /// Counts on.
+    /// Increments the counter.
     pub fn add(&self, count: u64) {
         self.cell.add(count);
         self.shared.nudge_counts();
     }
 }
 
-impl fmt::Debug for Tally {
+impl fmt::Debug for PersistentCounter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Tally({:?}, {})", self.name(), self.get())
+        write!(f, "PersistentCounter({:?}, {})", self.name(), self.get())
     }
 }
 
@@ -74,38 +74,37 @@ impl Cell {
         self.count.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Takes back what was counted with a group that was not written.
+    /// Reverts the increment of a group that was not written.
     pub(crate) fn take_back(&self, count: u64) {
         self.count.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
-// === impl Tallies ===
+// === impl PersistentCounters ===
 
-impl Tallies {
-    /// The counter of a name, which begins at 0 when it is new.
+impl PersistentCounters {
+    /// Returns the counter with this name, creating it at 0 if necessary.
     pub(crate) fn open(&mut self, name: &str) -> Arc<Cell> {
         let number = self.cells.last().map_or(0, |(number, ..)| number + 1);
         self.insert(number, name, 0)
     }
 
-    /// Puts a counter back that was read from the disk.
+    /// Restores a counter from disk.
     pub(crate) fn restore(&mut self, number: u32, name: &str, count: u64) {
         self.insert(number, name, count);
     }
 
-    /// All counters.
     pub(crate) fn cells(&self) -> impl Iterator<Item = &Arc<Cell>> {
         self.cells.iter().map(|(_, cell, _)| cell)
     }
 
-    /// All of them: number, name and count.
+    /// The number, name and value of every counter.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &str, u64)> {
         let cells = self.cells.iter();
         cells.map(|(number, cell, _)| (*number, &*cell.name, cell.get()))
     }
 
-    /// What has changed since it was last asked for: number, name and count.
+    /// The number, name and value of each counter that changed since the last call.
     pub(crate) fn changed(&mut self) -> Vec<(u32, &str, u64)> {
         let mut changed = Vec::new();
         for (number, cell, written) in &mut self.cells {
@@ -118,7 +117,7 @@ impl Tallies {
         changed
     }
 
-    /// Nothing is known to be on the disk any more.
+    /// Marks all on-disk values as unknown, so that they are written again.
     pub(crate) fn forget_written(&mut self) {
         for (_, _, written) in &mut self.cells {
             *written = UNKNOWN;

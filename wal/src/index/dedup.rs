@@ -1,11 +1,11 @@
-//! The requests of the last minutes, by which one that a client repeats is recognised.
+//! A window of recent request keys, which detects requests that a client retries.
 //!
-//! A client that did not hear the answer sends its request again. The key of a request is written
-//! in the same batch as its records, so that either both are on the disk or neither is, and the
-//! window stands after a crash where it stood before. All keys of a group are one note, named by
-//! the group's first sequence: notes are in the order of time, and the old end goes in one piece.
+//! A client that missed the response sends its request again. A request's key is written in the
+//! same batch as its records, so both or neither are durable, and the window survives a crash. The
+//! keys of a group are one metadata entry, keyed by the group's first sequence, so entries are in
+//! time order and old ones are deleted as one range.
 //!
-//! Whoever commits without keys pays nothing: no note, no look-up.
+//! Commits without a key need no entry and no lookup.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::SystemTime;
@@ -14,28 +14,28 @@ use crate::format::record::to_millis;
 use crate::options::Options;
 use crate::store::Store;
 
-/// Names a request: equal for a request and its repetition, different for any two others. A hash of
-/// 128 bits over what makes a request one, its tenant and its body, is as good as different: among
-/// a million keys the chance of two that are equal is below 10^-26.
+/// Identifies a request: equal for its retries, and different for any other request. A 128-bit hash
+/// of the tenant and body is sufficient, because the chance of a collision among a million keys is
+/// below 10^-26.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestKey(pub u128);
 
-/// What became of a commit with a key.
+/// The outcome of a commit with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// It was appended, and is on the disk.
+    /// The records were appended and are durable.
     Appended,
-    /// A commit with this key is on the disk already; nothing was appended.
+    /// A commit with this key is already durable, so nothing was appended.
     Duplicate,
 }
 
-/// Part of the window that may be out of date on the disk before it is deleted there.
+/// Expired keys are deleted from disk once they reach one part in this many of the window.
 const STALE_PART: usize = 8;
 
-/// Keys deleted at least at once: a deletion is looked at by whoever reads the notes.
+/// Minimum keys per deletion, because every range tombstone slows down reading the metadata.
 const STALE_KEYS_MIN: usize = 1024;
 
-/// The keys of one group, which were written together.
+/// The keys of one group.
 #[derive(Debug)]
 struct Written {
     /// The first sequence of the group.
@@ -44,20 +44,20 @@ struct Written {
     keys: Box<[u128]>,
 }
 
-/// The window. The writer alone has it.
+/// The window of request keys, owned by the writer.
 #[derive(Debug, Default)]
-pub(crate) struct Once {
+pub(crate) struct Deduplicator {
     keys: HashSet<u128>,
     written: VecDeque<Written>,
     keys_max: usize,
     age_ms: u64,
-    /// Keys that are forgotten here and still on the disk.
+    /// The number of expired keys that are still on disk.
     stale: usize,
-    /// The first group that is not forgotten.
+    /// The first group that has not expired.
     from: u64,
 }
 
-impl Once {
+impl Deduplicator {
     pub(crate) fn new(options: &Options) -> Self {
         Self {
             keys_max: options.request_keys_max,
@@ -66,27 +66,28 @@ impl Once {
         }
     }
 
-    /// The window that a store has. Without it a few repeated requests are taken for new ones, which is
-    /// no reason to do without the log.
+    /// Loads the window from a store. A failure only causes a few duplicates, so it does not
+    /// prevent opening the WAL.
     pub(crate) fn of(store: &Store, options: &Options) -> Self {
         let mut once = Self::new(options);
         match store.request_keys() {
             Ok(keys) => once.restore(&keys, to_millis(SystemTime::now())),
             Err(error) => tracing::warn!(
                 reason = error.message,
-                "requests that are repeated from before are not recognised"
+                "failed to load request keys; retries of requests from before the restart are \
+                 not deduplicated"
             ),
         }
         once
     }
 
-    /// The window as it was written: notes by their groups' first sequences, in order. The newest
-    /// come first here, so that a key which was forgotten and entered anew counts where it is new.
+    /// Restores the window from entries sorted by first sequence. They are read newest first, so
+    /// that a key that expired and was added again has its newer time.
     pub(crate) fn restore(&mut self, notes: &[(u64, Vec<u8>)], now_ms: u64) {
         for (sequence, note) in notes.iter().rev() {
             let Some((at_ms, mut keys)) = decode(note) else {
-                // It only costs the recognition of a few repeated requests.
-                tracing::warn!(sequence, "the keys of a group of requests cannot be read");
+                // This only causes a few duplicates.
+                tracing::warn!(sequence, "failed to decode the request keys of a group");
                 continue;
             };
             let old = now_ms.saturating_sub(at_ms) > self.age_ms;
@@ -103,24 +104,24 @@ impl Once {
         }
     }
 
-    /// Whether a request is in the window, or in the group that is being gathered.
+    /// Whether a key is in the window or in the group being built.
     pub(crate) fn knows(&self, key: RequestKey) -> bool {
         self.keys.contains(&key.0)
     }
 
-    /// Takes a key in, for the group that is being gathered.
+    /// Adds a key for the group being built.
     pub(crate) fn enter(&mut self, key: Option<RequestKey>) {
         self.keys.extend(key.map(|key| key.0));
     }
 
-    /// Takes keys out again, of a group that was not written.
+    /// Removes the keys of a group that was not written.
     pub(crate) fn take_back(&mut self, keys: &[u128]) {
         for key in keys {
             self.keys.remove(key);
         }
     }
 
-    /// A group is on the disk with these keys, which were entered.
+    /// Records that a group with these keys is durable.
     pub(crate) fn publish(&mut self, sequence: u64, at_ms: u64, keys: Vec<u128>) {
         if keys.is_empty() {
             return;
@@ -132,7 +133,7 @@ impl Once {
         });
     }
 
-    /// Forgets what is too old or too much.
+    /// Expires keys beyond the age and count limits.
     pub(crate) fn forget(&mut self, now_ms: u64) {
         while let Some(first) = self.written.front() {
             let old = now_ms.saturating_sub(first.at_ms) > self.age_ms;
@@ -148,7 +149,7 @@ impl Once {
         }
     }
 
-    /// The groups to delete from the disk now, if they are worth it: all below.
+    /// The sequence below which entries should be deleted from disk, once there are enough of them.
     pub(crate) fn due(&mut self) -> Option<u64> {
         let enough = (self.keys_max / STALE_PART).max(STALE_KEYS_MIN);
         if self.stale < enough && !(self.stale > 0 && self.written.is_empty()) {
@@ -162,13 +163,13 @@ impl Once {
         self.keys.len()
     }
 
-    /// Memory, about: a key is in the table and in its group's list.
+    /// Approximate memory use. Each key is in the set and in its group's list.
     pub(crate) fn memory(&self) -> usize {
         self.keys.capacity() * 17 + self.keys.len() * 16 + self.written.len() * 32
     }
 }
 
-/// The note of a group's keys: when, and the keys, little endian.
+/// Encodes a group's time and keys, little endian.
 pub(crate) fn encode(at_ms: u64, keys: &[u128]) -> Vec<u8> {
     let mut note = Vec::with_capacity(8 + keys.len() * 16);
     note.extend_from_slice(&at_ms.to_le_bytes());
@@ -190,15 +191,15 @@ fn decode(note: &[u8]) -> Option<(u64, Vec<u128>)> {
 mod tests {
     use super::*;
 
-    fn window(keys_max: usize, age_ms: u64) -> Once {
-        Once {
+    fn window(keys_max: usize, age_ms: u64) -> Deduplicator {
+        Deduplicator {
             keys_max,
             age_ms,
-            ..Once::default()
+            ..Deduplicator::default()
         }
     }
 
-    fn add(once: &mut Once, sequence: u64, at_ms: u64, keys: &[u128]) {
+    fn add(once: &mut Deduplicator, sequence: u64, at_ms: u64, keys: &[u128]) {
         for key in keys {
             assert!(!once.knows(RequestKey(*key)));
             once.enter(Some(RequestKey(*key)));
@@ -214,8 +215,8 @@ mod tests {
         add(&mut once, 5, 20, &[3, 4]);
         assert!(once.knows(RequestKey(1)));
         add(&mut once, 9, 30, &[5]);
-        assert_eq!(once.len(), 3, "the oldest group makes room");
-        assert!(!once.knows(RequestKey(1)), "it was forgotten");
+        assert_eq!(once.len(), 3, "the oldest group is evicted");
+        assert!(!once.knows(RequestKey(1)), "it has expired");
         once.enter(Some(RequestKey(1)));
         once.take_back(&[1]);
         assert!(!once.knows(RequestKey(1)));
@@ -225,13 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_leaves_the_disk_when_it_is_worth_it() {
+    fn expired_keys_are_deleted_in_batches() {
         let mut once = window(20_000, 100);
         add(&mut once, 1, 0, &(0..2000).collect::<Vec<_>>());
         add(&mut once, 7, 50, &(2000..4000).collect::<Vec<_>>());
         assert_eq!(once.due(), None);
         once.forget(101);
-        assert_eq!(once.due(), None, "2000 of 20000 keys are not worth it");
+        assert_eq!(once.due(), None, "2000 of 20000 keys are too few");
         once.forget(500);
         assert_eq!(once.due(), Some(8));
         assert_eq!(once.due(), None);
@@ -239,12 +240,12 @@ mod tests {
     }
 
     #[test]
-    fn a_note_comes_back_and_a_torn_one_does_not() {
+    fn entry_round_trips_and_truncation_is_detected() {
         let keys = vec![1, u128::MAX, 1 << 100];
         let note = encode(77, &keys);
         assert_eq!(decode(&note), Some((77, keys)));
         for length in (0..note.len()).filter(|length| length % 16 != 8) {
-            assert_eq!(decode(&note[..length]), None, "cut at {length}");
+            assert_eq!(decode(&note[..length]), None, "truncated at {length}");
         }
         let torn = (9, note[..20].to_vec());
         let mut once = window(10, 100);
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_came_again_is_as_new_as_it_was_then() {
+    fn readded_key_has_its_newer_time() {
         let mut once = window(3, 100);
         once.restore(&[(1, encode(0, &[7, 8])), (5, encode(90, &[7]))], 95);
         add(&mut once, 9, 150, &[1]);

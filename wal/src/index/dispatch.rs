@@ -5,16 +5,16 @@
 //! reads, the tail and eviction can overlap without returning a record twice.
 
 use crate::format::record::{Record, Stored};
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::index::ledger::Outcome;
 use crate::index::window::Known;
 use crate::options::READ_CHUNK_BYTES;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 
 /// A record that is dispatched to a reader.
 #[derive(Debug)]
-pub(crate) struct HandedOut {
+pub(crate) struct Dispatched {
     pub(crate) sequence: u64,
     pub(crate) record: Record,
     pub(crate) replayed: bool,
@@ -33,19 +33,19 @@ pub(crate) struct Reading {
 }
 
 /// Describes records that a queue could not read.
-fn missed(queue: &str, lost: Counts) -> Damage {
+fn missed(queue: &str, lost: Counts) -> Corruption {
     let what = format!("records of {queue:?} were written and cannot be read");
-    Damage {
+    Corruption {
         records: Some(lost.records),
         items: Some(lost.items),
-        ..Damage::new(None, what)
+        ..Corruption::new(None, what)
     }
 }
 
-impl Book {
+impl Index {
     /// Dispatches a record to a queue's reader. Returns `None` if it was already dispatched or
     /// acknowledged.
-    pub(crate) fn hand_out(&mut self, id: u32, stored: &Stored) -> Option<HandedOut> {
+    pub(crate) fn dispatch(&mut self, id: u32, stored: &Stored) -> Option<Dispatched> {
         let queue = self.queues.get_mut(&id)?;
         let sequence = stored.place.sequence;
         if sequence < queue.next {
@@ -59,7 +59,7 @@ impl Book {
             queue.replayed += stored.counts.items;
         }
         if lost.records > 0 {
-            self.missed.push(Damage {
+            self.missed.push(Corruption {
                 sequences: Some((stored.previous + 1, sequence - 1)),
                 ..missed(&queue.name, lost)
             });
@@ -78,12 +78,12 @@ impl Book {
         if let Some(range) = acked {
             let dropped = range.dropped.iter();
             let dropped: Vec<_> = dropped.map(|(reason, items)| (&**reason, *items)).collect();
-            self.settle(id, sequence, Outcome::Mixed { dropped: &dropped });
+            self.ack(id, sequence, Outcome::Mixed { dropped: &dropped });
             return None;
         }
         let first = sequence >= queue.handed;
         queue.handed = queue.handed.max(sequence + 1);
-        Some(HandedOut {
+        Some(Dispatched {
             sequence,
             record: stored.record(),
             replayed,
@@ -93,7 +93,7 @@ impl Book {
 
     /// Dispatches the first record of a queue's tail, unless older records must be read from disk
     /// first.
-    pub(crate) fn pop_tail(&mut self, id: u32) -> Option<HandedOut> {
+    pub(crate) fn pop_tail(&mut self, id: u32) -> Option<Dispatched> {
         loop {
             let queue = self.queues.get_mut(&id)?;
             if !queue.is_caught_up() {
@@ -101,7 +101,7 @@ impl Book {
             }
             let (stored, bytes) = queue.tail.pop()?;
             self.tails_bytes -= bytes;
-            if let Some(out) = self.hand_out(id, &stored) {
+            if let Some(out) = self.dispatch(id, &stored) {
                 return Some(out);
             }
         }
@@ -173,11 +173,11 @@ impl Book {
     }
 
     /// Acknowledges a dispatched record. Returns `false` if it was already acknowledged.
-    pub(crate) fn settle(&mut self, id: u32, sequence: u64, outcome: Outcome<'_>) -> bool {
+    pub(crate) fn ack(&mut self, id: u32, sequence: u64, outcome: Outcome<'_>) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else {
             return false;
         };
-        let Some(passed) = queue.settle(sequence, outcome) else {
+        let Some(passed) = queue.ack(sequence, outcome) else {
             return false;
         };
         self.passed_bytes += passed;

@@ -16,7 +16,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::index::state::QueueState;
 use crate::log::group::Group;
@@ -58,16 +58,16 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    fn measure(book: &Book, group: &Group) -> Self {
+    fn measure(index: &Index, group: &Group) -> Self {
         let mut usage = Self::default();
-        for (id, queue) in &book.queues {
+        for (id, queue) in &index.queues {
             let Some(pool) = &queue.pool else { continue };
             let added = group.added_to(*id);
-            let held_bytes = book.held_bytes(queue) + added.bytes;
+            let held_bytes = index.held_bytes(queue) + added.bytes;
             let of_pool = usage.pools.entry(pool.clone()).or_default();
             of_pool.queues += 1;
             of_pool.held_bytes += held_bytes;
-            of_pool.pending += book.owed(queue) + added;
+            of_pool.pending += index.pending(queue) + added;
             usage.busy_queues += u64::from(held_bytes > 0);
         }
         let destinations = usage.pools.keys().filter(|pool| **pool != Pool::Staging);
@@ -99,7 +99,7 @@ fn allowance(free: u64, held: u64, headroom: f64) -> u64 {
     free.saturating_sub(reserved as u64)
 }
 
-impl Book {
+impl Index {
     /// The usage of all pools, including the commits already admitted to `group`.
     pub(crate) fn usage<'g>(&self, group: &'g mut Group) -> &'g Usage {
         let usage = group.usage.take();
@@ -153,7 +153,7 @@ impl Book {
     pub(crate) fn largest_first(&self, pool: &Pool) -> Vec<u32> {
         let members = self.queues.iter();
         let members = members.filter(|(_, queue)| queue.pool.as_ref() == Some(pool));
-        let sizes = members.map(|(id, queue)| (self.owed(queue).bytes, *id));
+        let sizes = members.map(|(id, queue)| (self.pending(queue).bytes, *id));
         let mut sizes: Vec<_> = sizes.filter(|(bytes, _)| *bytes > 0).collect();
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         let ids = sizes.into_iter();

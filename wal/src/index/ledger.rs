@@ -1,19 +1,18 @@
-//! The account of a queue: what it took on, and what became of it.
+//! A queue's ledger: the items that it accepted and their outcomes.
 //!
-//! `accepted` grows when a group is committed, `delivered` and `dropped` when the queue's cursor
-//! passes a record, and the amount still queued is computed from the streams' totals, which none of
-//! them is derived from. So `accepted = delivered + dropped + queued` is a check and not a
-//! definition.
+//! `accepted` grows when a group is committed, and `delivered` and `dropped` when the cursor passes
+//! a record. The queued amount is computed independently, from the streams' totals.
+//! `accepted = delivered + dropped + queued` is therefore a real check.
 
 use std::collections::BTreeMap;
 
-use crate::index::window::{DAMAGED, Settled};
+use crate::index::window::{Acknowledged, DAMAGED};
 
-/// Reasons kept apart for a queue; later ones are counted together. A reason comes from a caller
-/// and each is written to disk with every group.
+/// Maximum distinct drop reasons per queue; further ones are counted together. Callers supply the
+/// reasons, and each is written with every group.
 pub const REASONS_MAX: usize = 32;
 
-/// The longest reason kept, in bytes.
+/// Maximum length of a reason in bytes.
 pub const REASON_BYTES_MAX: usize = 64;
 
 /// The reason under which further reasons are counted.
@@ -23,37 +22,38 @@ const OTHER: &str = "other";
 /// time, so [`crate::QueueStats`] subtracts them instead of reporting them as dropped.
 pub(crate) const REQUEUED: &str = "requeued";
 
-/// What became of one record.
+/// The outcome of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome<'a> {
-    /// The destination has all of it.
+    /// All items were delivered.
     Delivered,
-    /// The destination will never have any of it.
+    /// No item will ever be delivered.
     Dropped {
-        /// Why, as it is to appear in the ledger.
+        /// The reason to record in the ledger.
         reason: &'a str,
     },
-    /// The destination took some. Items in neither number count as dropped.
+    /// Some items were delivered. Items in neither count are considered dropped.
     Partial {
-        /// Items the destination has.
+        /// The number of delivered items.
         delivered: u64,
-        /// Items it refused for good.
+        /// The number of permanently rejected items.
         dropped: u64,
-        /// Why, as it is to appear in the ledger.
+        /// The reason to record in the ledger.
         reason: &'a str,
     },
-    /// Parts of it met with different ends. Items in none of these count as delivered.
+    /// Items were dropped for several reasons. The rest are considered delivered.
     Mixed {
-        /// Items that the destination will never have, with the reason of each part.
+        /// The number of dropped items per reason.
         dropped: &'a [(&'a str, u64)],
     },
 }
 
-/// Reasons, and how many items each explains.
+/// Numbers of dropped items by reason.
 pub(crate) type Dropped = Vec<(Box<str>, u64)>;
 
 impl Outcome<'_> {
-    /// Items delivered, and items dropped by reason; all together are always `items`.
+    /// Splits `items` into delivered items and dropped items by reason. They always add up to
+    /// `items`.
     pub(crate) fn split(self, items: u64) -> (u64, Dropped) {
         let part = |reason: &str, count| match count {
             0 => Vec::new(),
@@ -83,7 +83,7 @@ impl Outcome<'_> {
     }
 }
 
-/// Items by what became of them. Persisted with the queue's cursor.
+/// Item counts by outcome, persisted with the queue's cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     pub(crate) accepted: u64,
@@ -92,8 +92,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Counts what became of a record.
-    pub(crate) fn count(&mut self, settled: &Settled) {
+    /// Records the outcome of a record.
+    pub(crate) fn count(&mut self, settled: &Acknowledged) {
         self.delivered += settled.delivered;
         for (reason, items) in &settled.dropped {
             self.drop_items(reason, *items);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_are_bounded_and_nothing_is_uncounted() {
+    fn reasons_are_bounded_and_all_items_are_counted() {
         let mut ledger = Ledger::default();
         for number in 0..100 {
             ledger.drop_items(&format!("reason {number}"), 2);

@@ -1,4 +1,4 @@
-//! One queue as the log knows it in memory: its place, its account, its window and its tail.
+//! The in-memory state of one queue: its position, ledger, window and tail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::index::tail::Tail;
 use crate::index::window::{AckedRange, DAMAGED, Known, Slot, Window};
 use crate::options::QueueLimits;
 
-/// How much of a stream a queue has behind it.
+/// A queue's position in one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StreamPlace {
-    /// Below the cursor.
+    /// The totals below the cursor.
     pub(crate) below: Counts,
-    /// Handed out.
+    /// The totals of the dispatched records.
     pub(crate) read: Counts,
 }
 
@@ -33,39 +33,39 @@ pub(crate) struct QueueState {
     pub(crate) is_orphaned: bool,
     /// The queue with which it shares its budget.
     pub(crate) beside: Option<u32>,
-    /// Whether somebody asked for it since the log was opened.
+    /// Whether it was opened since the WAL was opened.
     pub(crate) opened: bool,
-    /// Whether its reader is out.
+    /// Whether it has a reader.
     pub(crate) reader: bool,
-    /// Rung when there is something new to read.
+    /// Notified when there are new records.
     pub(crate) wake: Arc<Notify>,
-    /// Its streams.
+    /// Its position in each of its streams.
     pub(crate) below: BTreeMap<u32, StreamPlace>,
-    /// Everything of its own below was handed out.
+    /// All of its records below this were dispatched.
     pub(crate) next: u64,
-    /// Everything below was handed out before the last restart.
+    /// All records below this were dispatched before the last restart.
     pub(crate) handed_before: u64,
-    /// Everything below was handed out, in this life or one before.
+    /// All records below this were dispatched, in this run or an earlier one.
     pub(crate) handed: u64,
-    /// No record from `next` on was accepted before.
+    /// A lower bound on the acceptance time of the records from `next` on.
     pub(crate) unread_ms: Option<u64>,
-    /// Items handed out again since the log was opened.
+    /// Items dispatched more than once since the WAL was opened.
     pub(crate) replayed: u64,
-    /// Bytes delivered since the log was opened, as stored.
+    /// Stored bytes delivered since the WAL was opened.
     pub(crate) delivered_bytes: u64,
     pub(crate) window: Window,
     /// Records that were acknowledged above the cursor before a clean restart, in order. They are
-    /// acknowledged again when the reader reaches them, without being handed out.
+    /// acknowledged again when the reader reaches them, without being dispatched.
     acked_before: Vec<AckedRange>,
     pub(crate) tail: Tail,
-    /// Below the cursor, as it is persisted.
+    /// The persisted ledger, which covers the records below the cursor.
     pub(crate) kept: Ledger,
-    /// The same, and what is settled above the cursor.
+    /// `kept` plus the acknowledgements above the cursor.
     pub(crate) live: Ledger,
 }
 
 impl QueueState {
-    /// A queue that begins at `sequence`, with its tail on.
+    /// Creates a queue that starts at `sequence`, with its tail enabled.
     pub(crate) fn new(name: &str, sequence: u64) -> Self {
         let mut tail = Tail::default();
         tail.turn_on(sequence);
@@ -93,7 +93,7 @@ impl QueueState {
         }
     }
 
-    /// Takes up where the queue was left; its tail is off until a reader has caught up.
+    /// Restores a persisted position. The tail is disabled until a reader catches up.
     pub(crate) fn restore(&mut self, progress: Progress) {
         // Sequences beyond the end of the WAL were lost to corruption and may be assigned again.
         let end = self.next;
@@ -111,7 +111,7 @@ impl QueueState {
         self.tail.turn_off();
     }
 
-    /// Everything below was handed out before the restart.
+    /// Records that everything below `sequence` was dispatched before the restart.
     pub(crate) fn was_handed(&mut self, sequence: u64) {
         self.handed_before = self.handed_before.max(sequence);
         self.handed = self.handed.max(sequence);
@@ -121,12 +121,12 @@ impl QueueState {
         self.below.entry(stream).or_default();
     }
 
-    /// Everything below is settled.
+    /// All records below this are acknowledged.
     pub(crate) fn cursor(&self) -> u64 {
         self.window.first().unwrap_or(self.next)
     }
 
-    /// Whether a reader is still to have the record with this sequence.
+    /// Whether the record with this sequence still has to be dispatched.
     pub(crate) fn is_wanted(&self, sequence: u64) -> bool {
         sequence >= self.next && self.window.known(sequence) != Known::Done
     }
@@ -136,7 +136,7 @@ impl QueueState {
         self.tail.from().is_some_and(|from| self.next >= from)
     }
 
-    /// Goes back to the cursor, for a new reader: what is open is handed out once more.
+    /// Rewinds to the cursor for a new reader, so that unacknowledged records are dispatched again.
     pub(crate) fn rewind(&mut self) -> usize {
         self.unread_ms = self.window.oldest_ms().or(self.unread_ms);
         self.next = self.cursor();
@@ -146,7 +146,7 @@ impl QueueState {
         self.tail.turn_off()
     }
 
-    /// Moves behind a record; returns what is missing of its stream before it.
+    /// Advances past a record, and returns what is missing from its stream before it.
     pub(crate) fn read(&mut self, stored: &Stored, known: Known) -> Counts {
         let place = self.below.entry(stored.place.stream).or_default();
         let slot = Slot::new(stored, place.read);
@@ -161,7 +161,7 @@ impl QueueState {
         lost
     }
 
-    /// Gives up the end of a stream that cannot be read; gives what is missing there, if anything is.
+    /// Drops the unreadable end of a stream, and returns what was lost, if anything.
     pub(crate) fn lose(&mut self, stream: u32, sequence: u64, total: Counts) -> Option<Counts> {
         let place = self.below.entry(stream).or_default();
         if place.read == total {
@@ -177,24 +177,24 @@ impl QueueState {
             queue = &*self.name,
             records = lost.records,
             items = lost.items,
-            "the last records of a stream were written and cannot be read; they are counted as \
-             dropped"
+            "the last records of a stream are unreadable and are counted as dropped"
         );
         self.live.drop_items(DAMAGED, lost.items);
-        self.window.settle(sequence, Outcome::Delivered);
+        self.window.ack(sequence, Outcome::Delivered);
         Some(lost)
     }
 
-    /// Settles a record; gives the bytes the cursor passed, `None` when it was settled before.
-    pub(crate) fn settle(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<u64> {
-        let settled = self.window.settle(sequence, outcome)?;
+    /// Acknowledges a record. Returns the bytes that the cursor passed, or `None` if it was already
+    /// acknowledged.
+    pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<u64> {
+        let settled = self.window.ack(sequence, outcome)?;
         self.live.count(&settled);
         self.delivered_bytes += settled.bytes;
         Some(self.pass())
     }
 
-    /// Moves the cursor behind what is settled; gives the bytes it passed. A reader that began anew at
-    /// the cursor goes on behind it, too: what was settled before it began is nobody's any more.
+    /// Advances the cursor past acknowledged records, and returns their bytes. A reader that was
+    /// rewound to the cursor advances too, so that it does not dispatch them again.
     pub(crate) fn pass(&mut self) -> u64 {
         let mut bytes = 0;
         while let Some((slot, settled)) = self.window.pass() {

@@ -1,14 +1,14 @@
-//! The newest records of one queue, kept in memory between the commit and a reader that keeps up.
+//! A queue's newest records, cached in memory for a reader that keeps up.
 //!
-//! While a tail is on, it holds every record of its queue from `from` on; that is what lets a
-//! reader change from the disk to the tail without gap or repeat. A tail that outgrows its limit is
-//! turned off and emptied: the reader goes back to the disk, and memory stays flat in an outage.
+//! An enabled tail holds every record of its queue from `from` on, so a reader can switch from disk
+//! to the tail without a gap or duplicate. A tail that exceeds its limit is disabled and emptied.
+//! The reader then returns to disk, and memory stays flat during an outage.
 
 use std::collections::VecDeque;
 
 use crate::format::record::Stored;
 
-/// Memory counted for a record beside its bytes.
+/// The memory charged per record in addition to its bytes.
 const OVERHEAD: usize = 160;
 
 #[derive(Debug, Default)]
@@ -19,17 +19,17 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// The sequence from which on the tail is complete; `None` while it is off.
+    /// The sequence from which the tail is complete, or `None` while it is disabled.
     pub(crate) fn from(&self) -> Option<u64> {
         self.from
     }
 
-    /// Collects what is committed at `sequence` or later.
+    /// Starts collecting records from `sequence` on.
     pub(crate) fn turn_on(&mut self, sequence: u64) {
         self.from = Some(sequence);
     }
 
-    /// Gives the memory back; returns how much that was.
+    /// Disables and empties the tail, and returns the memory freed.
     pub(crate) fn turn_off(&mut self) -> usize {
         self.from = None;
         self.records = VecDeque::new();
@@ -44,7 +44,7 @@ impl Tail {
         self.records.front()
     }
 
-    /// Adds a record; returns the memory it takes.
+    /// Appends a record, and returns the memory charged.
     pub(crate) fn push(&mut self, stored: Stored) -> usize {
         let bytes = stored.bytes() + OVERHEAD;
         self.bytes += bytes;
@@ -52,7 +52,7 @@ impl Tail {
         bytes
     }
 
-    /// Takes the first record out; also returns the memory it took.
+    /// Removes the first record, and returns it with the memory freed.
     pub(crate) fn pop(&mut self) -> Option<(Stored, usize)> {
         let stored = self.records.pop_front()?;
         let bytes = stored.bytes() + OVERHEAD;

@@ -1,24 +1,24 @@
-//! When to delete what every queue of a stream is done with.
+//! Schedules the deletion of records that every queue of a stream has acknowledged.
 //!
-//! When a trim arrives before the checkpoint, the records never reach RocksDB, and their memory is free;
-//! so trims must come soon. But each is synced, and looks at all streams; so they must be few. A trim for
-//! each 32nd part of the write buffer is both.
+//! Records trimmed before a checkpoint never reach RocksDB and free their memory, so trims should
+//! be prompt. Each trim is fsynced and visits all streams, so they should also be rare. One trim
+//! per 1/32 of the write buffer balances the two.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::index::Book;
+use crate::index::Index;
 
-/// Part of the write buffer that may be settled and not trimmed.
+/// A trim is due once one part in this many of the write buffer is acknowledged.
 const TRIM_PART: usize = 32;
 
-/// How long an amount smaller than that may wait.
+/// Maximum delay before a smaller amount is trimmed.
 const TRIM_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Trimmer {
     bytes: u64,
-    /// The book's passed bytes at the last trim.
+    /// The index's passed bytes at the last trim.
     passed: u64,
     last: Instant,
     hurry: bool,
@@ -35,34 +35,34 @@ impl Trimmer {
         }
     }
 
-    /// Trims at the next opportunity, however little there is.
+    /// Trims at the next opportunity, regardless of the amount.
     pub(crate) fn hurry(&mut self) {
         self.hurry = true;
     }
 
     /// The trims to write now.
-    pub(crate) fn due(&mut self, book: &Book) -> Vec<(u32, u64, u64)> {
-        let passed = book.passed_bytes.saturating_sub(self.passed);
+    pub(crate) fn due(&mut self, index: &Index) -> Vec<(u32, u64, u64)> {
+        let passed = index.passed_bytes.saturating_sub(self.passed);
         let late = passed > 0 && self.last.elapsed() >= TRIM_DELAY;
         if passed < self.bytes && !late && !self.hurry {
             return Vec::new();
         }
-        self.passed = book.passed_bytes;
+        self.passed = index.passed_bytes;
         self.last = Instant::now();
         self.hurry = false;
-        book.trims()
+        index.trims()
     }
 
-    /// When to trim if no group comes before.
-    pub(crate) fn due_at(&self, book: &Book) -> Option<Instant> {
-        (book.passed_bytes > self.passed).then(|| self.last + TRIM_DELAY)
+    /// When to trim if no group is written first.
+    pub(crate) fn due_at(&self, index: &Index) -> Option<Instant> {
+        (index.passed_bytes > self.passed).then(|| self.last + TRIM_DELAY)
     }
 
-    /// The trims are written.
-    pub(crate) fn done(&self, book: &mut Book, trims: &[(u32, u64, u64)]) {
-        book.trims_done += trims.len() as u64;
+    /// Records that the trims were written.
+    pub(crate) fn done(&self, index: &mut Index, trims: &[(u32, u64, u64)]) {
+        index.trims_done += trims.len() as u64;
         for (stream, _, to) in trims {
-            if let Some(stream) = book.streams.get_mut(stream) {
+            if let Some(stream) = index.streams.get_mut(stream) {
                 stream.trimmed = *to;
             }
         }

@@ -1,4 +1,4 @@
-//! The records of one queue that were handed out and are not yet below its cursor, in order.
+//! A queue's dispatched records that its cursor has not passed, in order.
 //!
 //! A destination may acknowledge them in any order, and the cursor stays before the first that is
 //! unacknowledged. Acknowledgements above the cursor are persisted at a clean shutdown, as
@@ -10,32 +10,32 @@ use crate::format::record::Stored;
 use crate::index::counts::Counts;
 use crate::index::ledger::{Dropped, Outcome};
 
-/// The reason under which items are dropped that were written and cannot be read.
+/// The drop reason for items that were written but cannot be read.
 pub(crate) const DAMAGED: &str = "damaged";
 
-/// One handed-out record, or a stretch of records that could not be read.
+/// One dispatched record, or a range of unreadable records.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) sequence: u64,
     pub(crate) stream: u32,
     pub(crate) accepted_ms: u64,
-    /// This record; nothing for a stretch that could not be read.
+    /// The size of this record; zero for an unreadable range.
     pub(crate) counts: Counts,
-    /// Records of the stream missing before this one.
+    /// The records missing from the stream before this one.
     pub(crate) lost: Counts,
-    /// The stream up to and including this record.
+    /// The stream's totals up to and including this record.
     pub(crate) total: Counts,
-    settled: Option<Settled>,
+    settled: Option<Acknowledged>,
 }
 
-/// What became of a slot, in items.
+/// The outcome of a slot, in items.
 #[derive(Clone, Debug)]
-pub(crate) struct Settled {
+pub(crate) struct Acknowledged {
     pub(crate) delivered: u64,
     pub(crate) dropped: Dropped,
-    /// Items that could not be read, which no outcome speaks of.
+    /// Unreadable items, which the outcome does not cover.
     pub(crate) lost: u64,
-    /// Bytes of what was delivered, as stored.
+    /// The stored size of the delivered items.
     pub(crate) bytes: u64,
 }
 
@@ -48,26 +48,26 @@ pub(crate) struct AckedRange {
     pub(crate) dropped: Dropped,
 }
 
-/// What is known about a sequence.
+/// The status of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// Never handed out.
+    /// Not dispatched yet.
     New,
-    /// Handed out and not settled.
+    /// Dispatched and not acknowledged.
     Open,
-    /// Settled, or passed by the cursor.
+    /// Acknowledged, or below the cursor.
     Done,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     slots: VecDeque<Slot>,
-    /// Settled above the cursor.
+    /// The totals acknowledged above the cursor.
     above: Counts,
 }
 
 impl Slot {
-    /// A record of a stream of which `read` was seen before it.
+    /// A slot for a record. `read` is the stream's totals up to the previous record that was read.
     pub(crate) fn new(stored: &Stored, read: Counts) -> Self {
         Self {
             sequence: stored.place.sequence,
@@ -80,7 +80,7 @@ impl Slot {
         }
     }
 
-    /// The end of a stream, of which nothing after `read` could be read.
+    /// A slot for the unreadable end of a stream, after `read`.
     pub(crate) fn missing(stream: u32, sequence: u64, read: Counts, total: Counts) -> Self {
         Self {
             sequence,
@@ -95,17 +95,17 @@ impl Slot {
 }
 
 impl Window {
-    /// The first sequence that is not settled, if anything is handed out.
+    /// The first unacknowledged sequence, if any is dispatched.
     pub(crate) fn first(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.sequence)
     }
 
-    /// The last sequence that was handed out and is not below the cursor.
+    /// The last dispatched sequence above the cursor.
     pub(crate) fn last(&self) -> Option<u64> {
         self.slots.back().map(|slot| slot.sequence)
     }
 
-    /// When the first one that is not settled was accepted.
+    /// The acceptance time of the first unacknowledged record.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.accepted_ms)
     }
@@ -114,7 +114,7 @@ impl Window {
         self.above
     }
 
-    /// Puts a slot into its place among the others; false when it is there already.
+    /// Inserts a slot in order. Returns false if it already exists.
     pub(crate) fn insert(&mut self, slot: Slot) -> bool {
         let place = self.find(slot.sequence);
         if let Err(index) = place {
@@ -123,7 +123,7 @@ impl Window {
         place.is_err()
     }
 
-    /// Slots go in in the order of their sequences.
+    /// Appends a slot, which must have the highest sequence.
     pub(crate) fn push(&mut self, slot: Slot) {
         self.slots.push_back(slot);
     }
@@ -137,14 +137,14 @@ impl Window {
         }
     }
 
-    /// The stream of a record that was handed out and is not settled.
+    /// The stream of a record that is dispatched and not acknowledged.
     pub(crate) fn open(&self, sequence: u64) -> Option<u32> {
         let slot = &self.slots[self.find(sequence).ok()?];
         slot.settled.is_none().then_some(slot.stream)
     }
 
-    /// Settles a slot; `None` when it is not there or was settled before.
-    pub(crate) fn settle(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<Settled> {
+    /// Acknowledges a slot. Returns `None` if it does not exist or was already acknowledged.
+    pub(crate) fn ack(&mut self, sequence: u64, outcome: Outcome<'_>) -> Option<Acknowledged> {
         let index = self.find(sequence).ok()?;
         let slot = &mut self.slots[index];
         if slot.settled.is_some() {
@@ -153,13 +153,13 @@ impl Window {
         let (delivered, dropped) = outcome.split(slot.counts.items);
         let bytes = match dropped.is_empty() {
             true => slot.counts.bytes,
-            // As if each item of a record had the same length.
+            // Assume that all items of a record have the same size.
             false => {
                 let part = delivered as f64 / slot.counts.items.max(1) as f64;
                 (slot.counts.bytes as f64 * part) as u64
             }
         };
-        let settled = Settled {
+        let settled = Acknowledged {
             delivered,
             dropped,
             lost: slot.lost.items,
@@ -170,8 +170,8 @@ impl Window {
         Some(settled)
     }
 
-    /// Takes out the next slot which the cursor may pass.
-    pub(crate) fn pass(&mut self) -> Option<(Slot, Settled)> {
+    /// Removes the first slot if it is acknowledged.
+    pub(crate) fn pass(&mut self) -> Option<(Slot, Acknowledged)> {
         let settled = self.slots.front_mut()?.settled.take()?;
         let slot = self.slots.pop_front()?;
         self.above -= slot.counts + slot.lost;
@@ -221,15 +221,15 @@ mod tests {
     }
 
     #[test]
-    fn the_cursor_waits_for_the_first_open_slot() {
+    fn cursor_waits_for_the_first_unacknowledged_slot() {
         let mut window = Window::default();
         for sequence in [3, 5, 9] {
             window.push(slot(sequence));
         }
-        assert_eq!(window.settle(5, Outcome::Delivered).unwrap().delivered, 10);
-        assert!(window.settle(5, Outcome::Delivered).is_none(), "only once");
+        assert_eq!(window.ack(5, Outcome::Delivered).unwrap().delivered, 10);
+        assert!(window.ack(5, Outcome::Delivered).is_none(), "only once");
         assert!(
-            window.settle(4, Outcome::Delivered).is_none(),
+            window.ack(4, Outcome::Delivered).is_none(),
             "not in this queue"
         );
         assert!(window.pass().is_none());
@@ -237,7 +237,7 @@ mod tests {
 
         assert_eq!(
             window
-                .settle(3, Outcome::Dropped { reason: "r" })
+                .ack(3, Outcome::Dropped { reason: "r" })
                 .unwrap()
                 .dropped,
             [("r".into(), 10)]
@@ -252,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_handed_out_is_known() {
+    fn status_of_dispatched_records() {
         let mut window = Window::default();
         window.push(slot(3));
         window.push(slot(7));
-        window.settle(7, Outcome::Delivered);
+        window.ack(7, Outcome::Delivered);
         for (sequence, expected) in [
             (2, Known::Done),
             (3, Known::Open),

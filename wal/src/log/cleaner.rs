@@ -15,7 +15,7 @@ use crate::log::writer::Job;
 use crate::options::Policy;
 use crate::recovery;
 use crate::store::disk;
-use crate::store::metadata_backup::{self, Spare};
+use crate::store::metadata_backup::{self, MetadataBackup};
 
 /// The interval between housekeeping rounds.
 const EVERY: Duration = Duration::from_millis(500);
@@ -34,12 +34,12 @@ const MEMTABLE_BYTES: u64 = 1 << 20;
 const FLUSH_EVERY: Duration = Duration::from_secs(20);
 
 /// The handle of the housekeeping thread. Dropping it stops the thread.
-pub(crate) struct Keeper {
+pub(crate) struct Cleaner {
     stop: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Keeper {
+impl Cleaner {
     pub(crate) fn start(shared: &Arc<Shared>) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let shared = Arc::downgrade(shared);
@@ -53,7 +53,7 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Cleaner {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
@@ -65,13 +65,13 @@ impl Drop for Keeper {
 
 fn run(shared: &Weak<Shared>, stopped: &mpsc::Receiver<()>) {
     let mut groups = 0;
-    let mut spare = Spare::new();
+    let mut spare = MetadataBackup::new();
     let mut flusher = Flusher::default();
     while stopped.recv_timeout(EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        let written = shared.meters.groups.load(Ordering::Relaxed);
+        let written = shared.metrics.groups.load(Ordering::Relaxed);
         if std::mem::replace(&mut groups, written) != written {
             sync_mark(&shared);
         }
@@ -101,9 +101,9 @@ struct Flusher {
 
 impl Flusher {
     fn look(&mut self, shared: &Shared) -> Result<(), Error> {
-        let book = shared.book();
+        let index = shared.index();
         // Acknowledged data that has not been trimmed would be written to a file.
-        let is_trimmed = std::mem::replace(&mut self.trims, book.trims_done) != book.trims_done;
+        let is_trimmed = std::mem::replace(&mut self.trims, index.trims_done) != index.trims_done;
         if !is_trimmed
             || self
                 .flushed
@@ -111,8 +111,8 @@ impl Flusher {
         {
             return Ok(());
         }
-        let live = book.live_bytes();
-        drop(book);
+        let live = index.live_bytes();
+        drop(index);
         let store = shared.store()?;
         let held = store.memtable_bytes();
         if held < MEMTABLE_BYTES || live > held / 4 || disk::room(&shared.options) == Some(0) {
@@ -135,9 +135,9 @@ fn sync_mark(shared: &Shared) {
 }
 
 /// Refreshes the metadata backup.
-fn copy_notes(shared: &Shared, spare: &mut Spare) {
-    let groups = shared.meters.groups.load(Ordering::Relaxed);
-    let Some(notes) = spare.due(&shared.book(), groups) else {
+fn copy_notes(shared: &Shared, spare: &mut MetadataBackup) {
+    let groups = shared.metrics.groups.load(Ordering::Relaxed);
+    let Some(notes) = spare.due(&shared.index(), groups) else {
         return;
     };
     if let Err(error) = metadata_backup::write(&shared.options.path, &notes) {
@@ -148,20 +148,20 @@ fn copy_notes(shared: &Shared, spare: &mut Spare) {
 /// Asks the writer to drop records that exceed their queue's age limit.
 fn expire(shared: &Shared) {
     let now_ms = to_millis(SystemTime::now());
-    let book = shared.book();
+    let index = shared.index();
     let mut old = Vec::new();
-    for (id, queue) in &book.queues {
+    for (id, queue) in &index.queues {
         let Some(age) = queue.limits.age else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
         let unread =
-            book.owed(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
+            index.pending(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
         if queue.limits.policy == Policy::DropOldest && unread {
             old.push(Job::Expire { id: *id, before_ms });
         }
     }
-    drop(book);
+    drop(index);
     for job in old {
         // The inbox is closed only when the WAL is.
         let _ = shared.inbox.send(job);
@@ -176,20 +176,20 @@ fn give_back(shared: &Shared) -> Result<(), Error> {
     if files < FILES_BYTES {
         return Ok(());
     }
-    let mut book = shared.book();
-    let done = book.trims_done;
-    let discarded = std::mem::take(&mut book.discarded);
+    let mut index = shared.index();
+    let done = index.trims_done;
+    let discarded = std::mem::take(&mut index.discarded);
     if discarded.is_empty() && shared.given_back.swap(done, Ordering::AcqRel) == done {
         return Ok(());
     }
     let mut dead: Vec<(u32, u64)> = discarded.into_iter().map(|id| (id, u64::MAX)).collect();
-    for (id, stream) in &mut book.streams {
+    for (id, stream) in &mut index.streams {
         if stream.trimmed > std::mem::replace(&mut stream.given_back, stream.trimmed) {
             dead.push((*id, stream.trimmed));
         }
     }
-    let live = book.live_bytes();
-    drop(book);
+    let live = index.live_bytes();
+    drop(index);
     let failed = |error: crate::store::StoreError| Error::Store(error.message);
     // Whole files can be deleted even if this fails.
     let trimmed = store.trim();

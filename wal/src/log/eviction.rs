@@ -1,8 +1,7 @@
-//! Making room: what the writer drops, where the operator says so, to admit a commit or because it
-//! has grown too old.
+//! Drops records to admit a commit or because they have expired, where the configuration allows it.
 //!
-//! Only records that nobody was handed are dropped. One that a sender holds may be delivered this
-//! very moment, and would be counted twice.
+//! Only records that have not been dispatched are dropped. A dispatched record may be in the middle
+//! of delivery and would be counted twice.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::error::CommitError;
 use crate::format::record::{Stored, to_millis};
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::index::fair_share::Pool;
 use crate::index::ledger::Outcome;
@@ -20,39 +19,39 @@ use crate::log::group::{Group, Refusal, Submission};
 use crate::log::writer::Writer;
 use crate::options::{Policy, QueueLimits};
 
-/// The least that is dropped at once, so that an overfull queue is not read back for every commit ...
+/// Minimum bytes dropped at once, so that a full queue is not read for every commit.
 const DROP_BYTES: u64 = 1 << 20;
 
-/// ... but no more than this part of a budget: a small one is not emptied for one record.
+/// At most one part in this many of a budget is dropped at once, so that one record does not empty
+/// a small queue.
 const DROP_PART: u64 = 8;
 
-/// The reasons under which the oldest records are dropped to make room in a queue, by the limit that
-/// it had reached.
+/// The drop reasons for a queue's limits.
 const BUDGET_BYTES: &str = "budget_bytes";
 const BUDGET_RECORDS: &str = "budget_records";
 const BUDGET_ITEMS: &str = "budget_items";
 
-/// The reason under which the oldest records are dropped to make room in the log.
+/// The drop reason for the WAL's budget.
 const BUDGET_LOG: &str = "budget_log";
 
-/// The reason under which records are dropped that are older than their queue allows.
+/// The drop reason for a queue's age limit.
 const BUDGET_AGE: &str = "budget_age";
 
-/// The reason under which records of an orphaned queue are dropped.
+/// The drop reason for an orphaned queue.
 const ORPHANED: &str = "orphaned";
 
 /// How often the eviction of orphaned queues is logged.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How much room is to be made, and why.
+/// The amount to drop and the reason.
 #[derive(Clone, Copy)]
-struct Room {
+struct Eviction {
     wanted: Counts,
     reason: &'static str,
 }
 
-impl Room {
-    /// A queue is over its limits by so much.
+impl Eviction {
+    /// For a queue that exceeds its limits by `over`.
     fn of_queue(over: Counts, limits: QueueLimits) -> Self {
         let at_once = |over: u64, limit: Option<u64>, most: u64| match over {
             0 => 0,
@@ -71,7 +70,7 @@ impl Room {
         Self { wanted, reason }
     }
 
-    /// The log is over its budget by so many bytes.
+    /// For a WAL that exceeds its budget by `over` bytes.
     fn of_log(over: u64) -> Self {
         let wanted = Counts {
             bytes: over.max(DROP_BYTES),
@@ -84,7 +83,7 @@ impl Room {
     }
 }
 
-impl Book {
+impl Index {
     /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
     fn victims(&self, id: u32) -> Vec<u32> {
         let queue = self.queues.get(&id);
@@ -100,7 +99,7 @@ impl Book {
 }
 
 impl Writer {
-    /// Admits a commit, after dropping what has to go to make room for it.
+    /// Admits a commit, dropping other records first if necessary and allowed.
     pub(crate) fn admit(
         &mut self,
         group: &mut Group,
@@ -111,7 +110,7 @@ impl Writer {
         loop {
             let refusal = match self
                 .shared
-                .book()
+                .index()
                 .admit(group, submission, &compensated, now_ms)
             {
                 Ok(()) => return Ok(()),
@@ -129,19 +128,22 @@ impl Writer {
                     compensated.push(id);
                 }
             }
-            group.measure(&self.shared.book());
+            group.measure(&self.shared.index());
         }
     }
 
     /// Makes space in a queue that is over its configured limits, if its policy allows that.
     fn evict_for_limits(&self, id: u32, over: Counts) -> Result<(), CommitError> {
-        let book = self.shared.book();
-        let Some(queue) = book.queues.get(&id) else {
+        let index = self.shared.index();
+        let Some(queue) = index.queues.get(&id) else {
             return Ok(());
         };
-        let (name, room) = (queue.name.to_string(), Room::of_queue(over, queue.limits));
-        let victims = book.victims(id);
-        drop(book);
+        let (name, room) = (
+            queue.name.to_string(),
+            Eviction::of_queue(over, queue.limits),
+        );
+        let victims = index.victims(id);
+        drop(index);
         if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
             Ok(())
         } else {
@@ -155,9 +157,9 @@ impl Writer {
             return Ok(());
         }
         let may_drop = self.shared.options.policy == Policy::DropOldest;
-        let slowest = may_drop.then(|| self.shared.book().slowest_queue());
+        let slowest = may_drop.then(|| self.shared.index().slowest_queue());
         match slowest.flatten() {
-            Some(id) if self.drop_oldest(id, Room::of_log(over)) => Ok(()),
+            Some(id) if self.drop_oldest(id, Eviction::of_log(over)) => Ok(()),
             _ => Err(CommitError::LogFull),
         }
     }
@@ -168,14 +170,14 @@ impl Writer {
         if self.evict_orphan(bytes) {
             return Ok(());
         }
-        let book = self.shared.book();
-        let held = book
+        let index = self.shared.index();
+        let held = index
             .queues
             .get(&id)
-            .map_or(0, |queue| book.owed(queue).bytes);
-        let victims = book.victims(id);
-        drop(book);
-        let mut room = Room::of_log(bytes);
+            .map_or(0, |queue| index.pending(queue).bytes);
+        let victims = index.victims(id);
+        drop(index);
+        let mut room = Eviction::of_log(bytes);
         room.wanted.bytes = bytes.max(DROP_BYTES.min(held / DROP_PART));
         if victims.into_iter().any(|id| self.drop_oldest(id, room)) {
             Ok(())
@@ -188,21 +190,21 @@ impl Writer {
     pub(crate) fn evict_orphan(&mut self, bytes: u64) -> bool {
         let mut freed = 0;
         while freed < bytes.max(1) {
-            let book = self.shared.book();
-            let Some(id) = book.evictable_orphan() else {
+            let index = self.shared.index();
+            let Some(id) = index.evictable_orphan() else {
                 return false;
             };
-            let (name, before) = (book.queues[&id].name.clone(), book.live_bytes());
-            drop(book);
-            let room = Room {
+            let (name, before) = (index.queues[&id].name.clone(), index.live_bytes());
+            drop(index);
+            let room = Eviction {
                 reason: ORPHANED,
-                ..Room::of_log(bytes)
+                ..Eviction::of_log(bytes)
             };
             if !self.drop_oldest(id, room) {
                 return false;
             }
             self.shared.nudge();
-            freed += before.saturating_sub(self.shared.book().live_bytes());
+            freed += before.saturating_sub(self.shared.index().live_bytes());
             if self
                 .eviction_logged
                 .is_none_or(|last| last.elapsed() >= WARN_INTERVAL)
@@ -223,15 +225,14 @@ impl Writer {
         true
     }
 
-    /// Drops what a queue has that is older than that and was not handed out.
+    /// Drops a queue's undispatched records that were accepted before `before_ms`.
     pub(crate) fn expire(&self, id: u32, before_ms: u64) {
         self.drop_while(id, BUDGET_AGE, |stored| stored.accepted_ms < before_ms);
         self.shared.nudge();
     }
 
-    /// Drops the oldest records of a queue that were not handed out, to make room; false when there
-    /// was none.
-    fn drop_oldest(&self, id: u32, room: Room) -> bool {
+    /// Drops a queue's oldest undispatched records. Returns false if there were none.
+    fn drop_oldest(&self, id: u32, room: Eviction) -> bool {
         let mut dropped = Counts::default();
         self.drop_while(id, room.reason, |stored| {
             let more = dropped.bytes < room.wanted.bytes
@@ -245,49 +246,50 @@ impl Writer {
         dropped.records > 0
     }
 
-    /// Drops the records of a queue that were not handed out, oldest first, as long as `more` says.
+    /// Drops a queue's undispatched records, oldest first, while `more` returns true.
     fn drop_while(&self, id: u32, reason: &str, mut more: impl FnMut(&Stored) -> bool) {
         let outcome = Outcome::Dropped { reason };
         loop {
-            let mut book = self.shared.book();
-            if book.queues.get(&id).is_none_or(QueueState::is_caught_up) {
-                while let Some(front) = book.tail_front(id) {
+            let mut index = self.shared.index();
+            if index.queues.get(&id).is_none_or(QueueState::is_caught_up) {
+                while let Some(front) = index.tail_front(id) {
                     if !more(front) {
                         break;
                     }
-                    if let Some(out) = book.pop_tail(id) {
-                        book.settle(id, out.sequence, outcome);
+                    if let Some(out) = index.pop_tail(id) {
+                        index.ack(id, out.sequence, outcome);
                     }
                 }
                 return;
             }
-            let Some(reading) = book.reading(id, 0, 0) else {
+            let Some(reading) = index.reading(id, 0, 0) else {
                 return;
             };
-            drop(book);
+            drop(index);
             let Ok(chunk) = fetch::read(&self.shared, &reading) else {
                 return;
             };
-            let mut book = self.shared.book();
-            // A reader that went away meanwhile has put back what lies before: that comes first.
+            let mut index = self.shared.index();
+            // A reader that was dropped meanwhile has rewound the queue, so start again from there.
             let is_behind = |queue: &QueueState| queue.next < reading.from;
-            if book.queues.get(&id).is_none_or(is_behind) {
+            if index.queues.get(&id).is_none_or(is_behind) {
                 continue;
             }
             for stored in &chunk.records {
-                let wanted = book
+                let wanted = index
                     .queues
                     .get(&id)
                     .is_some_and(|queue| queue.is_wanted(stored.place.sequence));
                 if wanted && !more(stored) {
                     return;
                 }
-                // One that is settled already is passed here, too, or it would be missed behind it.
-                if let Some(out) = book.hand_out(id, stored) {
-                    book.settle(id, out.sequence, outcome);
+                // Also advance past acknowledged records, or they would later be counted as
+                // missing.
+                if let Some(out) = index.dispatch(id, stored) {
+                    index.ack(id, out.sequence, outcome);
                 }
             }
-            book.scanned(id, chunk.end);
+            index.scanned(id, chunk.end);
         }
     }
 }

@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::format::record::{Place, Stored};
+use crate::format::record::{RecordKey, Stored};
 use crate::index::dispatch::Reading;
-use crate::log::metrics::Meters;
-use crate::log::reservation::Share;
+use crate::log::metrics::Metrics;
+use crate::log::reservation::MemoryReservation;
 use crate::log::shared::Shared;
 use crate::options::READ_CHUNK_BYTES_MIN;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::store::scan::Scan;
 use crate::store::{Store, StoreError};
 
@@ -43,11 +43,11 @@ pub(crate) struct Chunk {
     /// Everything below this sequence number has been read.
     pub(crate) end: u64,
     /// The memory reservation of the records.
-    share: Option<Share>,
+    share: Option<MemoryReservation>,
 }
 
-type Answer = oneshot::Sender<Result<Chunk, Error>>;
-type Request = (Reading, Answer);
+type ChunkSender = oneshot::Sender<Result<Chunk, Error>>;
+type Request = (Reading, ChunkSender);
 
 /// Submits reads to the read threads.
 #[derive(Default)]
@@ -116,27 +116,27 @@ fn start(shared: &Arc<Shared>) -> mpsc::Sender<Request> {
 /// Reads one chunk.
 pub(crate) fn read(shared: &Shared, reading: &Reading) -> Result<Chunk, Error> {
     let store = shared.store()?;
-    Meters::add(&shared.meters.disk_reads, 1);
+    Metrics::add(&shared.metrics.disk_reads, 1);
     let mut damage = Vec::new();
     let chunk = merge(&store, reading, &mut damage);
     for damage in damage {
-        shared.meters.found(damage);
+        shared.metrics.found(damage);
     }
     let mut chunk = chunk.map_err(|error| Error::Store(error.message))?;
     let bytes = chunk.records.iter().map(|stored| stored.bytes()).sum();
-    chunk.share = Some(Share::hold(&shared.chunks, bytes));
+    chunk.share = Some(MemoryReservation::hold(&shared.chunks, bytes));
     Ok(chunk)
 }
 
 /// Reads individual records. Corrupt ones are skipped and reported.
 pub(crate) fn read_places(
     shared: &Shared,
-    places: impl IntoIterator<Item = Place>,
+    places: impl IntoIterator<Item = RecordKey>,
 ) -> Result<Vec<Stored>, Error> {
     let store = shared.store()?;
     let mut records = Vec::new();
     for place in places {
-        Meters::add(&shared.meters.disk_reads, 1);
+        Metrics::add(&shared.metrics.disk_reads, 1);
         let damage = match store.get(place) {
             Ok(Some(value)) => match Stored::open(place, value) {
                 Ok(stored) => {
@@ -146,20 +146,20 @@ pub(crate) fn read_places(
                 Err(flaw) => one_gone(&store, place, flaw.to_string()),
             },
             Ok(None) => one_gone(&store, place, "a record is missing".to_owned()),
-            Err(error) if error.damage => Damage::of_store(&error.message),
+            Err(error) if error.damage => Corruption::of_store(&error.message),
             Err(error) => return Err(Error::Store(error.message)),
         };
-        shared.meters.found(damage);
+        shared.metrics.found(damage);
     }
     Ok(records)
 }
 
 /// Describes the loss of one record.
-fn one_gone(store: &Store, place: Place, what: String) -> Damage {
-    Damage {
+fn one_gone(store: &Store, place: RecordKey, what: String) -> Corruption {
+    Corruption {
         sequences: Some((place.sequence, place.sequence)),
         records: Some(1),
-        ..Damage::new(store.file_of(place), what)
+        ..Corruption::new(store.file_of(place), what)
     }
 }
 
@@ -167,7 +167,7 @@ fn one_gone(store: &Store, place: Place, what: String) -> Damage {
 pub(crate) fn merge(
     store: &Store,
     reading: &Reading,
-    damage: &mut Vec<Damage>,
+    damage: &mut Vec<Corruption>,
 ) -> Result<Chunk, StoreError> {
     let ahead = AHEAD_BYTES / (2 * reading.streams.len()).max(1);
     let ahead = ahead.clamp(
@@ -240,7 +240,7 @@ fn buffered(store: &Store, reading: &Reading) -> VecDeque<Stored> {
     let mut found = Vec::new();
     for stream in &reading.streams {
         let (buffer, mut bytes) = (store.buffer(), 0);
-        let records = buffer.records(Place::new(*stream, reading.from));
+        let records = buffer.records(RecordKey::new(*stream, reading.from));
         let records = records.take_while(|stored| stored.place.sequence < reading.to);
         for (before, stored) in records.enumerate() {
             found.push(stored.clone());
@@ -260,15 +260,15 @@ fn settle_on(
     stream: u32,
     from: u64,
     to: u64,
-    damage: &mut Vec<Damage>,
-) -> Result<Option<Place>, StoreError> {
+    damage: &mut Vec<Corruption>,
+) -> Result<Option<RecordKey>, StoreError> {
     match scan.place() {
         Err(error) if error.damage => {
             let next = skip(scan, stream, from, to)?;
             let last = next.map_or(to, |next| next.sequence) - 1;
-            damage.push(Damage {
+            damage.push(Corruption {
                 sequences: Some((from, last)),
-                ..Damage::of_store(&error.message)
+                ..Corruption::of_store(&error.message)
             });
             Ok(next)
         }
@@ -279,12 +279,17 @@ fn settle_on(
 /// Finds the readable records after a corrupt block. An iterator at such a block cannot advance,
 /// although the next record may be intact in another file, so records are looked up individually
 /// until an iterator works again.
-fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<Place>, StoreError> {
+fn skip(
+    scan: &mut Scan<'_>,
+    stream: u32,
+    from: u64,
+    to: u64,
+) -> Result<Option<RecordKey>, StoreError> {
     let good = first_readable(scan, stream, from, to)?;
     let end = good.min(from.saturating_add(ASKED_ONE_BY_ONE));
     let mut whole = Vec::new();
     for sequence in from..end {
-        let place = Place::new(stream, sequence);
+        let place = RecordKey::new(stream, sequence);
         match scan.get(place) {
             Err(error) if error.damage => {}
             found => whole.extend(found?.map(|value| (place, value))),
@@ -292,7 +297,7 @@ fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<P
     }
     match good == to && end == to {
         true => scan.end(),
-        false => scan.seek(Place::new(stream, end)),
+        false => scan.seek(RecordKey::new(stream, end)),
     }
     scan.put_before(whole);
     match scan.place() {
@@ -305,7 +310,7 @@ fn skip(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<Option<P
 /// followed by a binary search.
 fn first_readable(scan: &mut Scan<'_>, stream: u32, from: u64, to: u64) -> Result<u64, StoreError> {
     let mut readable = |sequence: u64| {
-        scan.seek(Place::new(stream, sequence));
+        scan.seek(RecordKey::new(stream, sequence));
         match scan.place() {
             Err(error) if error.damage => Ok(false),
             Err(error) => Err(error),

@@ -10,14 +10,14 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::error::CommitError;
 use crate::format::metadata::Head;
-use crate::format::record::{Draft, Place, Stored};
-use crate::index::Book;
-use crate::index::counters::Tally;
+use crate::format::record::{Draft, RecordKey, Stored};
+use crate::index::Index;
+use crate::index::counters::PersistentCounter;
 use crate::index::counts::Counts;
 use crate::index::dedup::{Committed, RequestKey};
 use crate::index::fair_share::{Pool, Usage};
 use crate::log::queue::{Admission, Queue, QueueSet};
-use crate::log::reservation::Share;
+use crate::log::reservation::MemoryReservation;
 use crate::options::{Options, Policy, QueueLimits};
 
 /// One caller's commit.
@@ -25,10 +25,10 @@ pub(crate) struct Submission {
     /// The records, each with its queues.
     pub(crate) appends: Vec<(QueueSet, Draft)>,
     /// The counter changes that are part of the commit.
-    pub(crate) tallies: Vec<(Tally, u64)>,
+    pub(crate) tallies: Vec<(PersistentCounter, u64)>,
     /// The deduplication key.
     pub(crate) key: Option<RequestKey>,
-    pub(crate) waiting: Share,
+    pub(crate) waiting: MemoryReservation,
     pub(crate) reply: Reply,
 }
 
@@ -57,10 +57,10 @@ pub(crate) struct Group {
     pub(crate) heads: BTreeMap<u32, Head>,
     pub(crate) added: BTreeMap<u32, Counts>,
     /// The counter changes, which are reverted if the write fails.
-    pub(crate) tallies: Vec<(Tally, u64)>,
+    pub(crate) tallies: Vec<(PersistentCounter, u64)>,
     pub(crate) commits: u64,
     /// The commits' memory reservations, held until the group is written.
-    waiting: Vec<Share>,
+    waiting: Vec<MemoryReservation>,
     /// The callers to notify after the write, with their results.
     pub(crate) replies: Vec<(Reply, Committed)>,
     /// The deduplication keys of the commits.
@@ -94,7 +94,7 @@ impl Group {
     /// Starts a group. `live_bytes_max` is the previous group's upper bound; it saves visiting every
     /// stream while there is no budget and the disk has plenty of space.
     pub(crate) fn new(
-        book: &Book,
+        index: &Index,
         options: &Options,
         disk_bytes: u64,
         live_bytes_max: Option<u64>,
@@ -102,7 +102,7 @@ impl Group {
         let is_enough = |bytes: &u64| options.budget_bytes.is_none() && *bytes < disk_bytes / 8;
         let known = live_bytes_max.filter(is_enough);
         Self {
-            live_bytes: known.unwrap_or_else(|| book.live_bytes()),
+            live_bytes: known.unwrap_or_else(|| index.live_bytes()),
             budget_bytes: options.budget_bytes,
             disk_bytes,
             ..Self::default()
@@ -110,8 +110,8 @@ impl Group {
     }
 
     /// Measures the WAL again after records were dropped.
-    pub(crate) fn measure(&mut self, book: &Book) {
-        self.live_bytes = book.live_bytes() + self.bytes;
+    pub(crate) fn measure(&mut self, index: &Index) {
+        self.live_bytes = index.live_bytes() + self.bytes;
         self.usage = None;
     }
 
@@ -134,7 +134,7 @@ impl Group {
     /// files, because there are many and their stream has a backlog.
     pub(crate) fn split(
         &self,
-        book: &Book,
+        index: &Index,
         options: &Options,
     ) -> (Vec<Stored>, BTreeMap<u32, Vec<Stored>>) {
         if self.bytes < options.bulk_bytes_min {
@@ -145,11 +145,11 @@ impl Group {
             *bytes.entry(stored.place.stream).or_default() += stored.counts.bytes;
         }
         bytes.retain(|id, bytes| {
-            let owed = book
+            let pending = index
                 .streams
                 .get(id)
-                .map_or(0, |stream| book.stream_bytes(*id, stream));
-            *bytes >= options.bulk_bytes_min && owed >= options.behind_bytes
+                .map_or(0, |stream| index.stream_bytes(*id, stream));
+            *bytes >= options.bulk_bytes_min && pending >= options.behind_bytes
         });
         let (mut small, mut large) = (Vec::new(), BTreeMap::<u32, Vec<Stored>>::new());
         for stored in &self.records {
@@ -164,7 +164,7 @@ impl Group {
     }
 }
 
-impl Book {
+impl Index {
     /// Checks whether a commit fits in addition to the group. The shares of the queues in
     /// `compensated` are not checked, because older records were dropped in exchange.
     pub(crate) fn admit(
@@ -232,7 +232,7 @@ impl Book {
                 self.usage(group).of(pool).pending
             }
             _ => {
-                let of = |(id, queue)| self.owed(queue) + group.added_to(id);
+                let of = |(id, queue)| self.pending(queue) + group.added_to(id);
                 of((id, queue)) + beside.map(of).unwrap_or_default()
             }
         };
@@ -287,7 +287,7 @@ impl Book {
                     .get(&stream)
                     .map_or_else(Head::default, |s| s.head)
             });
-            let stored = draft.seal(Place::new(stream, sequence), head.sequence, head.total);
+            let stored = draft.seal(RecordKey::new(stream, sequence), head.sequence, head.total);
             *head = Head {
                 sequence,
                 total: stored.total,
@@ -320,7 +320,7 @@ impl Book {
             let Some(queue) = self.queues.get(id) else {
                 continue;
             };
-            let idle = self.owed(queue).records == 0;
+            let idle = self.pending(queue).records == 0;
             let Some(queue) = self.queues.get_mut(id) else {
                 continue;
             };

@@ -1,8 +1,8 @@
-//! How long a group waits for more commits.
+//! Delays a group so that more commits can join it.
 //!
-//! A sync costs as much processor time as some tens of small requests, so it pays to wait for those callers of the
-//! last group who have just been answered. The writer sleeps meanwhile, and only the last of them wakes it: to be
-//! woken by each would cost more than their commits.
+//! An fsync costs as much CPU time as dozens of small requests, so it pays to wait for the callers
+//! of the previous group to commit again. The writer sleeps meanwhile and only the last caller
+//! wakes it, because a wakeup per caller would cost more than the commits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -10,37 +10,38 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Bytes of a group that does not wait: writing them costs more than the sync.
+/// A group of this size does not wait, because writing it costs more than the fsync.
 const ENOUGH_BYTES: usize = 1 << 20;
 
-/// Counts the commits that were submitted.
+/// Counts submitted commits.
 #[derive(Default)]
 pub(crate) struct Arrivals {
     count: AtomicU64,
-    /// The count at which the writer wants to be woken.
+    /// The count at which to wake the writer.
     awaited: AtomicU64,
     lock: Mutex<()>,
     reached: Condvar,
 }
 
-/// Whom the next group waits for, and until when.
+/// The commit count that the next group waits for, and its deadline.
 pub(crate) struct Linger {
     count: u64,
     until: Instant,
 }
 
 impl Arrivals {
-    /// A commit is in the writer's inbox.
+    /// Records a commit in the writer's inbox.
     pub(crate) fn add(&self) {
         let count = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         if count == self.awaited.load(Ordering::SeqCst) {
-            // The writer holds it from its look at the count until it sleeps.
+            // The writer holds the lock from checking the count until it sleeps.
             drop(self.lock.lock());
             self.reached.notify_one();
         }
     }
 
-    /// So many callers are about to be answered. One alone is not waited for: who comes next may be the only one.
+    /// Expects `callers` to commit again. A single caller is not awaited, because it may be the
+    /// only one.
     pub(crate) fn expect(&self, callers: usize, longest: Duration) -> Option<Linger> {
         (callers > 1).then(|| Linger {
             count: self.count.load(Ordering::SeqCst) + callers as u64,
@@ -48,7 +49,8 @@ impl Arrivals {
         })
     }
 
-    /// Sleeps until they are back or their time is over, unless a group of so many bytes is large enough.
+    /// Sleeps until the expected commits arrive or the deadline passes, unless the group's `bytes`
+    /// are enough.
     pub(crate) fn wait(&self, linger: &Linger, bytes: usize) {
         let rest = linger.until.saturating_duration_since(Instant::now());
         if rest.is_zero() || bytes >= ENOUGH_BYTES {
@@ -65,7 +67,7 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// So long that a test which waits for it never ends.
+    /// Long enough that a test which waits for it hangs.
     const FOR_EVER: Duration = Duration::from_secs(3600);
 
     #[test]
@@ -82,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_who_stay_away_are_given_up() {
+    fn wait_ends_at_the_deadline() {
         let arrivals = Arrivals::default();
         let linger = arrivals.expect(2, Duration::from_millis(5)).unwrap();
         arrivals.add();

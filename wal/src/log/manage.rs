@@ -1,36 +1,38 @@
-//! Making and removing queues. Both are synced before they are answered, and done by the writer, so
-//! that no group is under way meanwhile.
+//! Creates and removes queues. The writer does both, so no group is in progress, and both are
+//! fsynced before they complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
-use crate::format::metadata::{Key, encode_members};
+use crate::format::metadata::{MetadataKey, encode_members};
 use crate::log::stats::{self, QueueStats};
 use crate::log::writer::Writer;
 use crate::options::QueueLimits;
 use crate::store::Changes;
 
-/// The reason under which items are dropped that a removed queue still owed.
+/// The drop reason for the pending items of a removed queue.
 const REMOVED: &str = "removed";
 
 impl Writer {
     pub(crate) fn create(&mut self, name: &str, limits: QueueLimits) -> Result<u32, Error> {
         self.ready()
             .map_err(|error| Error::Store(error.to_string()))?;
-        let mut book = self.shared.book();
-        if let Some(id) = book.queue_id(name) {
+        let mut index = self.shared.index();
+        if let Some(id) = index.queue_id(name) {
             return Ok(id);
         }
-        let id = book.create_queue(name, limits);
+        let id = index.create_queue(name, limits);
         let mut changes = Changes::default();
         changes
             .notes
-            .push((Key::Queue(id), name.as_bytes().to_vec()));
-        book.progress_notes(&BTreeSet::from([id]), &BTreeMap::new(), &mut changes.notes);
-        changes.notes.push((Key::Clock, book.clock.encode()));
-        drop(book);
+            .push((MetadataKey::Queue(id), name.as_bytes().to_vec()));
+        index.progress_notes(&BTreeSet::from([id]), &BTreeMap::new(), &mut changes.notes);
+        changes
+            .notes
+            .push((MetadataKey::Clock, index.clock.encode()));
+        drop(index);
         self.put(&changes, true).map(|()| id).map_err(|error| {
-            self.shared.book().remove_queue(id);
+            self.shared.index().remove_queue(id);
             Error::Store(self.broken(&error).to_string())
         })
     }
@@ -38,13 +40,14 @@ impl Writer {
     pub(crate) fn remove(&mut self, id: u32, if_unused: bool) -> Result<Option<QueueStats>, Error> {
         self.alive()
             .map_err(|error| Error::Store(error.to_string()))?;
-        let mut book = self.shared.book();
-        let queue = book.queues.get(&id);
-        if if_unused && queue.is_some_and(|queue| queue.reader || book.owed(queue).records > 0) {
+        let mut index = self.shared.index();
+        let queue = index.queues.get(&id);
+        if if_unused && queue.is_some_and(|queue| queue.reader || index.pending(queue).records > 0)
+        {
             return Ok(None);
         }
-        let stats = queue.map(|queue| stats::of_queue(&book, queue));
-        let (Some(mut stats), Some((state, orphans))) = (stats, book.remove_queue(id)) else {
+        let stats = queue.map(|queue| stats::of_queue(&index, queue));
+        let (Some(mut stats), Some((state, orphans))) = (stats, index.remove_queue(id)) else {
             return Err(Error::NoQueue {
                 queue: format!("#{id}"),
             });
@@ -54,27 +57,27 @@ impl Writer {
         }
         (stats.records, stats.items, stats.bytes, stats.oldest) = (0, 0, 0, None);
         let mut changes = Changes {
-            forgotten: vec![Key::Queue(id), Key::Progress(id)],
+            forgotten: vec![MetadataKey::Queue(id), MetadataKey::Progress(id)],
             ..Changes::default()
         };
         for stream in state.below.keys() {
-            if let Some(entry) = book.streams.get(stream) {
+            if let Some(entry) = index.streams.get(stream) {
                 let members = encode_members(&entry.members);
-                changes.notes.push((Key::Stream(*stream), members));
+                changes.notes.push((MetadataKey::Stream(*stream), members));
             }
         }
         for &stream in &orphans {
             changes
                 .forgotten
-                .extend([Key::Stream(stream), Key::Head(stream)]);
+                .extend([MetadataKey::Stream(stream), MetadataKey::Head(stream)]);
             changes.trims.push((stream, 0, u64::MAX));
         }
-        drop(book);
+        drop(index);
         if let Err(error) = self.put(&changes, true) {
             return Err(Error::Store(self.broken(&error).to_string()));
         }
-        // Only now: until then the queue may come back, and its streams with it.
-        self.shared.book().discarded.extend(orphans);
+        // Only after the write, because a failure restores the queue and its streams.
+        self.shared.index().discarded.extend(orphans);
         Ok(Some(stats))
     }
 }

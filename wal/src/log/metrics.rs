@@ -1,27 +1,26 @@
-//! What the log counts about itself: groups, bytes, the latency of the sync, and its health.
+//! The WAL's metrics: groups, bytes, fsync latency and health.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::index::dedup::Once;
-use crate::recovery::corruption::Damage;
+use crate::index::dedup::Deduplicator;
+use crate::recovery::corruption::Corruption;
 
-/// Buckets of the latency histogram: powers of two from 1 µs, so the last one begins at 8 s.
+/// The number of latency buckets: powers of two from 1 µs, so the last starts at 8 s.
 const BUCKETS: usize = 24;
 
-/// Damaged places that are remembered by name. More of them say no more to whoever has to look at the
-/// disk, and all are counted.
+/// Maximum corruptions retained in detail. More would not help the operator, and all are counted.
 pub(crate) const DAMAGE_KEPT: usize = 32;
 
-/// A distribution of durations in powers of two of a microsecond.
+/// A latency histogram with buckets in powers of two of a microsecond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
-    /// How many durations were below 2^n µs and not below the bound before it.
+    /// The number of durations below 2^n µs and at or above the previous bound.
     pub buckets: [u64; BUCKETS],
-    /// How many there were.
+    /// The number of durations.
     pub count: u64,
-    /// All of them together.
+    /// Their sum.
     pub sum: Duration,
 }
 
@@ -31,8 +30,8 @@ impl Latency {
         Duration::from_micros(1 << index.min(BUCKETS - 1))
     }
 
-    /// The smallest bound that at least the share `quantile` (0 to 1) of durations lie below; zero
-    /// when there were none.
+    /// The smallest bound below which at least the fraction `quantile` of the durations lie, or
+    /// zero if there are none.
     pub fn quantile(&self, quantile: f64) -> Duration {
         let wanted = (self.count as f64 * quantile.clamp(0.0, 1.0)).ceil() as u64;
         let mut seen = 0;
@@ -47,7 +46,7 @@ impl Latency {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Meters {
+pub(crate) struct Metrics {
     pub(crate) groups: AtomicU64,
     pub(crate) commits: AtomicU64,
     pub(crate) records: AtomicU64,
@@ -59,12 +58,12 @@ pub(crate) struct Meters {
     pub(crate) duplicates: AtomicU64,
     pub(crate) request_keys: AtomicU64,
     pub(crate) request_bytes: AtomicU64,
-    damage: Mutex<Vec<Damage>>,
+    damage: Mutex<Vec<Corruption>>,
     sync: Mutex<Latency>,
     health: Mutex<Option<String>>,
 }
 
-impl Meters {
+impl Metrics {
     pub(crate) fn add(counter: &AtomicU64, amount: u64) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }
@@ -78,26 +77,26 @@ impl Meters {
         sync.sum += took;
     }
 
-    /// How large the window of requests is.
-    pub(crate) fn remember(&self, once: &Once) {
+    /// Records the size of the deduplication window.
+    pub(crate) fn remember(&self, once: &Deduplicator) {
         self.request_keys
             .store(once.len() as u64, Ordering::Relaxed);
         self.request_bytes
             .store(once.memory() as u64, Ordering::Relaxed);
     }
 
-    /// Takes note of damage, and says so in the log of the process unless it is known.
-    pub(crate) fn found(&self, damage: Damage) {
+    /// Records corruption, and logs it unless it is already known.
+    pub(crate) fn found(&self, damage: Corruption) {
         let words = damage.to_string();
         if self.note(damage) {
             tracing::error!(damage = words, "the WAL is damaged");
         }
     }
 
-    /// Counts and remembers damage; false when it is known, as a place is that is met again.
-    pub(crate) fn note(&self, damage: Damage) -> bool {
+    /// Counts and retains corruption. Returns false if this location is already known.
+    pub(crate) fn note(&self, damage: Corruption) -> bool {
         let mut kept = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
-        let same = |known: &Damage| {
+        let same = |known: &Corruption| {
             let place = (&known.file, known.offset) == (&damage.file, damage.offset);
             *known == damage || (damage.offset.is_some() && place)
         };
@@ -111,8 +110,8 @@ impl Meters {
         true
     }
 
-    /// The damage found so far, the first of it.
-    pub(crate) fn damage(&self) -> Vec<Damage> {
+    /// The first corruptions found.
+    pub(crate) fn damage(&self) -> Vec<Corruption> {
         self.damage
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -126,7 +125,7 @@ impl Meters {
             .clone()
     }
 
-    /// What is wrong, or nothing; a change is logged once.
+    /// Sets or clears the current problem, and logs a change.
     pub(crate) fn set_health(&self, health: Option<String>) {
         let mut slot = self.health.lock().unwrap_or_else(PoisonError::into_inner);
         if *slot == health {
@@ -152,12 +151,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_latency_lies_below_the_bound_of_its_bucket() {
-        let meters = Meters::default();
+    fn latency_is_below_its_bucket_bound() {
+        let metrics = Metrics::default();
         for micros in [0, 1, 3, 500, 500, 500, 500, 500, 500, 100_000] {
-            meters.synced(Duration::from_micros(micros));
+            metrics.synced(Duration::from_micros(micros));
         }
-        let latency = meters.latency();
+        let latency = metrics.latency();
         assert_eq!(latency.count, 10);
         assert_eq!(latency.quantile(0.0), Duration::from_micros(1));
         assert_eq!(latency.quantile(0.5), Duration::from_micros(512));

@@ -1,4 +1,4 @@
-//! Handles to queues. They are cheap to clone and do not keep the log open.
+//! Queue handles. They are cheap to clone and do not keep the WAL open.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use tokio::sync::Notify;
 
 use crate::error::Error;
-use crate::format::record::{Place, Record, Stored, from_millis};
+use crate::format::record::{Record, RecordKey, Stored, from_millis};
 use crate::index::dispatch::Reading;
 use crate::index::fair_share::Pool;
 use crate::index::ledger::Outcome;
@@ -18,24 +18,25 @@ use crate::log::shared::Shared;
 use crate::log::stats::{self, QueueStats};
 use crate::options::QueueLimits;
 
-/// Where a record is in its queue; later ones are greater. The default is before all of them.
+/// The position of a record in its queue. Later records compare greater, and the default precedes
+/// all records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub(crate) u64);
 
 impl Position {
-    /// The record's number, unique in the log and never used again: what a destination that
-    /// recognises repeated requests can be told.
+    /// The record's sequence number. It is unique in the WAL and never reused, so it can serve as
+    /// an idempotency key.
     pub fn sequence(self) -> u64 {
         self.0
     }
 
-    /// The position of the record with this number, for who has kept the number.
+    /// The position of the record with this sequence number.
     pub fn from_sequence(sequence: u64) -> Self {
         Self(sequence)
     }
 }
 
-/// A named, ordered consumer of the log with a cursor of its own.
+/// A named, ordered consumer of the WAL with its own cursor.
 #[derive(Clone)]
 pub struct Queue {
     pub(crate) shared: Arc<Shared>,
@@ -56,13 +57,13 @@ pub(crate) enum Admission {
 }
 
 impl Queue {
-    /// The name it was opened under.
+    /// The queue's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// A handle whose commits pass the queue's own limits, for a reader that puts back a part of what it has read before
-    /// it settles that: nobody else could make room for it.
+    /// Returns a handle whose commits bypass the queue's limits. A reader uses it to requeue part
+    /// of a record before acknowledging the record, since only that reader could free space.
     #[must_use]
     pub fn unlimited(&self) -> Self {
         Self {
@@ -88,8 +89,8 @@ impl Queue {
     /// the queue exceeds its limit by at most one commit. With [`crate::Policy::DropOldest`], the
     /// limits apply to all queues of a destination together, and the largest queue drops first.
     pub fn join_pool(&self, pool: Pool) -> Result<(), Error> {
-        let mut book = self.shared.book();
-        let queue = book.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
+        let mut index = self.shared.index();
+        let queue = index.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
         queue.pool = Some(pool);
         Ok(())
     }
@@ -98,21 +99,21 @@ impl Queue {
     /// records of orphaned queues are dropped, with the reason `orphaned`, before a commit is
     /// refused. Opening the queue removes the mark.
     pub fn set_orphaned(&self, is_orphaned: bool) {
-        if let Some(queue) = self.shared.book().queues.get_mut(&self.id) {
+        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
             queue.is_orphaned = is_orphaned;
         }
     }
 
     /// Whether the queue has been removed from the WAL.
     pub fn is_removed(&self) -> bool {
-        !self.shared.book().queues.contains_key(&self.id)
+        !self.shared.index().queues.contains_key(&self.id)
     }
 
-    /// Takes the queue's only reader, which begins with the oldest record that is not settled.
-    /// Records that an earlier reader handed out and nobody settled are handed out again.
+    /// Takes the queue's only reader, which starts at the oldest pending record. Records that an
+    /// earlier reader dispatched but did not acknowledge are dispatched again.
     pub fn reader(&self) -> Result<Reader, Error> {
-        let mut book = self.shared.book();
-        let queue = book.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
+        let mut index = self.shared.index();
+        let queue = index.queues.get_mut(&self.id).ok_or_else(|| self.gone())?;
         if std::mem::replace(&mut queue.reader, true) {
             return Err(Error::ReaderTaken {
                 queue: self.name.to_string(),
@@ -121,102 +122,105 @@ impl Queue {
         Ok(Reader::new(self.clone()))
     }
 
-    /// Reads records once more that were handed out and are not settled: for a consumer that learns
-    /// later what it needs of them, and need not keep them in memory until then. In the order asked
-    /// for; what was settled, or is damaged, is left out. Blocks.
+    /// Rereads dispatched, unacknowledged records, so that a consumer need not keep them in memory.
+    /// Returns them in the requested order and omits acknowledged or corrupt ones. Blocks.
     pub fn read_again(&self, positions: &[Position]) -> Result<Vec<(Position, Record)>, Error> {
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id).ok_or_else(|| self.gone())?;
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
         let place = |position: &Position| {
             let stream = queue.window.open(position.0)?;
-            Some(Place::new(stream, position.0))
+            Some(RecordKey::new(stream, position.0))
         };
-        let places: Vec<Place> = positions.iter().filter_map(place).collect();
-        drop(book);
+        let places: Vec<RecordKey> = positions.iter().filter_map(place).collect();
+        drop(index);
         let records = fetch::read_places(&self.shared, places)?.into_iter();
         Ok(records
             .map(|stored| (Position(stored.place.sequence), stored.record()))
             .collect())
     }
 
-    /// Reads what the queue owes and takes nothing of it, for people who look for something: from a position on, about
-    /// so many bytes. Gives the position after them too, or none at the end. Blocks.
+    /// Reads about `bytes` of pending records from `from` on, without dispatching them. Also
+    /// returns the next position, or `None` at the end. Blocks.
     pub fn peek(
         &self,
         from: Position,
         bytes: usize,
     ) -> Result<(Vec<Record>, Option<Position>), Error> {
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id).ok_or_else(|| self.gone())?;
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
         let reading = Reading {
             streams: queue.below.keys().copied().collect(),
             from: from.0.max(queue.cursor()),
-            to: book.visible,
+            to: index.visible,
             bytes,
         };
-        drop(book);
+        drop(index);
         if reading.from >= reading.to {
             return Ok((Vec::new(), None));
         }
         let chunk = fetch::read(&self.shared, &reading)?;
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id).ok_or_else(|| self.gone())?;
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
         let is_owed = |stored: &&Stored| queue.window.known(stored.place.sequence) != Known::Done;
         let records = chunk.records.iter().filter(is_owed).map(Stored::record);
         let next = (chunk.end < reading.to).then_some(Position(chunk.end));
         Ok((records.collect(), next))
     }
 
-    /// Says what became of a record; in any order. False when that was said before, or the record
-    /// was dropped to make room meanwhile: the first word counts.
-    pub fn settle(&self, position: Position, outcome: Outcome<'_>) -> bool {
-        let settled = self.shared.book().settle(self.id, position.0, outcome);
+    /// Records the outcome of a record. Records may be acknowledged in any order. Returns false if
+    /// the record was already acknowledged or evicted: the first outcome counts.
+    pub fn ack(&self, position: Position, outcome: Outcome<'_>) -> bool {
+        let settled = self.shared.index().ack(self.id, position.0, outcome);
         if settled {
             self.shared.nudge();
         }
         settled
     }
 
-    /// Changes the queue's budget. What it already holds is not touched by that.
+    /// Changes the queue's limits. Records that are already queued are not affected.
     pub fn set_limits(&self, limits: QueueLimits) -> Result<(), Error> {
-        let mut book = self.shared.book();
-        book.queues
+        let mut index = self.shared.index();
+        index
+            .queues
             .get_mut(&self.id)
             .ok_or_else(|| self.gone())?
             .limits = limits;
         Ok(())
     }
 
-    /// Lets the two queues share one budget from now on: what either of them owes counts for both,
-    /// and where the oldest is dropped, it is the older one's. Both must have the same limits.
+    /// Makes the two queues share one budget: pending data in either counts for both, and eviction
+    /// takes the oldest record of the two. Both must have the same limits.
     pub fn share_budget(&self, other: &Self) -> Result<(), Error> {
-        let mut book = self.shared.book();
+        let mut index = self.shared.index();
         for (queue, beside) in [(self, other), (other, self)] {
-            let state = book.queues.get_mut(&queue.id).ok_or_else(|| queue.gone())?;
+            let state = index
+                .queues
+                .get_mut(&queue.id)
+                .ok_or_else(|| queue.gone())?;
             state.beside = Some(beside.id);
         }
         Ok(())
     }
 
-    /// The queue's account at this moment.
+    /// A snapshot of the queue's statistics.
     pub fn stats(&self) -> Result<QueueStats, Error> {
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        Ok(stats::of_queue(&book, queue))
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
+        Ok(stats::of_queue(&index, queue))
     }
 
-    /// Records that the queue owes: what [`Queue::stats`] says, for those who ask again and again.
-    pub fn owed_records(&self) -> u64 {
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id);
-        queue.map_or(0, |queue| book.owed(queue).records)
+    /// The number of pending records. Cheaper than [`Queue::stats`].
+    pub fn pending_records(&self) -> u64 {
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id);
+        queue.map_or(0, |queue| index.pending(queue).records)
     }
 
-    /// Records before this position were handed out already, in this life of the log or one before: a
+    /// Records before this position have been dispatched, possibly before a restart, so the
     /// destination may have them.
     pub fn handed_out(&self) -> Position {
-        let book = self.shared.book();
-        let queue = book.queues.get(&self.id);
+        let index = self.shared.index();
+        let queue = index.queues.get(&self.id);
         queue.map_or(Position::default(), |queue| Position(queue.handed))
     }
 
@@ -225,8 +229,8 @@ impl Queue {
     /// across a restart. Does nothing while the queue has a reader.
     pub async fn retract_handed_out(&self, position: Position) {
         {
-            let mut book = self.shared.book();
-            let Some(queue) = book.queues.get_mut(&self.id) else {
+            let mut index = self.shared.index();
+            let Some(queue) = index.queues.get_mut(&self.id) else {
                 return;
             };
             if queue.reader || queue.handed <= position.0 {
@@ -234,7 +238,7 @@ impl Queue {
             }
             queue.handed = position.0;
             queue.handed_before = queue.handed_before.min(position.0);
-            book.dirty.insert(self.id);
+            index.dirty.insert(self.id);
         }
         self.shared.nudge();
         let (shared, id) = (self.shared.clone(), self.id);
@@ -242,10 +246,12 @@ impl Queue {
         let _ = tokio::task::spawn_blocking(move || shared.handed.note(id, position.0)).await;
     }
 
-    /// When the oldest record that the queue owes was accepted, or a little earlier.
+    /// A close lower bound of the time at which the oldest pending record was accepted.
     pub fn oldest(&self) -> Option<SystemTime> {
-        let book = self.shared.book();
-        book.oldest_ms(book.queues.get(&self.id)?).map(from_millis)
+        let index = self.shared.index();
+        index
+            .oldest_ms(index.queues.get(&self.id)?)
+            .map(from_millis)
     }
 
     fn gone(&self) -> Error {
@@ -261,13 +267,13 @@ impl fmt::Debug for Queue {
     }
 }
 
-/// The queues of an append, put in order once for any number of appends.
+/// The target queues of an append, sorted once and reusable for many appends.
 #[derive(Clone, Debug)]
 pub struct QueueSet(Members);
 
 #[derive(Clone, Debug)]
 enum Members {
-    /// The usual set, which takes no allocation.
+    /// The common case, which needs no allocation.
     One(Queue),
     Any {
         queues: Arc<[Queue]>,
@@ -276,7 +282,7 @@ enum Members {
 }
 
 impl QueueSet {
-    /// Adds a queue, unless it is there.
+    /// Adds a queue if it is not in the set.
     pub fn insert(&mut self, queue: &Queue) {
         *self = self.queues().iter().chain([queue]).cloned().collect();
     }

@@ -1,5 +1,5 @@
-//! The reader of a queue: hands out its records in order, from memory when it keeps up and from the
-//! disk when it does not.
+//! The queue reader. It dispatches records in order: from memory while it keeps up, and from disk
+//! otherwise.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -10,31 +10,32 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::error::Error;
 use crate::format::record::Record;
-use crate::index::dispatch::{HandedOut, Reading};
+use crate::index::dispatch::{Dispatched, Reading};
 use crate::log::fetch::Chunk;
 use crate::log::queue::{Position, Queue};
 use crate::options::{READ_CHUNK_BYTES, READ_CHUNK_BYTES_MIN};
 
-/// The part of the memory left for chunks that one of them may take up, so that many readers get by.
+/// A chunk may use at most this fraction (1/n) of the remaining chunk memory, so that many readers
+/// can progress.
 const CHUNK_PART: usize = 8;
 
-/// A record handed out by a reader. It stays owed until its position is settled.
+/// A dispatched record. It stays pending until its position is acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What to settle.
+    /// The position to acknowledge.
     pub position: Position,
-    /// What was appended.
+    /// The record as it was appended.
     pub record: Record,
-    /// Whether it had been handed out before the last restart, so that the destination may have it.
+    /// Whether it was also dispatched before the last restart, so the destination may have it.
     pub replayed: bool,
 }
 
-/// The only reader of a queue; dropping it lets another take over.
+/// The only reader of a queue. Dropping it allows a new reader.
 pub struct Reader {
     queue: Queue,
     chunk: Option<Chunk>,
     coming: Option<oneshot::Receiver<Result<Chunk, Error>>>,
-    /// Everything below this was handed out, and that is not noted yet.
+    /// A read watermark that has not been persisted yet.
     unnoted: Option<u64>,
     noting: Option<JoinHandle<()>>,
 }
@@ -55,8 +56,7 @@ impl Reader {
         &self.queue
     }
 
-    /// The next record; waits for one. Nothing is lost when the future is dropped. After an error
-    /// the reader can be asked again.
+    /// Waits for the next record. Cancel-safe, and can be called again after an error.
     pub async fn next(&mut self) -> Result<Entry, Error> {
         loop {
             if let Some(entry) = self.try_next()? {
@@ -66,16 +66,15 @@ impl Reader {
         }
     }
 
-    /// The next record, if it is at hand. When it has to come from the disk, the first call sets out
-    /// to fetch it.
+    /// Returns the next record if it is in memory. Otherwise starts fetching it from disk.
     pub fn try_next(&mut self) -> Result<Option<Entry>, Error> {
         loop {
             if let Some(out) = self.next_of_chunk() {
-                return Ok(Some(self.hand_out(out)));
+                return Ok(Some(self.dispatch(out)));
             }
-            let popped = self.queue.shared.book().pop_tail(self.queue.id);
+            let popped = self.queue.shared.index().pop_tail(self.queue.id);
             if let Some(out) = popped {
-                return Ok(Some(self.hand_out(out)));
+                return Ok(Some(self.dispatch(out)));
             }
             if !self.take_chunk()? {
                 return Ok(None);
@@ -83,14 +82,15 @@ impl Reader {
         }
     }
 
-    /// Notes outside of the process what was handed out so far, so that it is [`Entry::replayed`] after a kill. For who
-    /// is about to send it. Without this it is noted some milliseconds later. Nothing is lost when the future is dropped.
+    /// Persists the read watermark, so that the records dispatched so far are [`Entry::replayed`]
+    /// after a kill. Call it before sending; otherwise the watermark is persisted a few
+    /// milliseconds later. Cancel-safe.
     ///
-    /// It is written by another thread: while the disk stands still, so does whoever writes to it.
+    /// The write runs on a blocking thread, because a stalled disk blocks the writing thread.
     pub async fn note(&mut self) {
         loop {
             if let Some(noting) = &mut self.noting {
-                // It does not panic, and is cancelled only when the runtime ends.
+                // It does not panic, and is cancelled only when the runtime shuts down.
                 let _ = noting.await;
                 self.noting = None;
             }
@@ -102,7 +102,7 @@ impl Reader {
         }
     }
 
-    fn hand_out(&mut self, out: HandedOut) -> Entry {
+    fn dispatch(&mut self, out: Dispatched) -> Entry {
         if out.first {
             self.unnoted = Some(out.sequence + 1);
         }
@@ -113,37 +113,37 @@ impl Reader {
         }
     }
 
-    /// Takes the next record out of the chunk; puts an exhausted chunk away.
-    fn next_of_chunk(&mut self) -> Option<HandedOut> {
+    /// Takes the next record from the chunk, and releases the chunk when it is exhausted.
+    fn next_of_chunk(&mut self) -> Option<Dispatched> {
         let chunk = self.chunk.as_mut()?;
-        let mut book = self.queue.shared.book();
+        let mut index = self.queue.shared.index();
         while let Some(stored) = chunk.records.pop_front() {
-            if let Some(out) = book.hand_out(self.queue.id, &stored) {
+            if let Some(out) = index.dispatch(self.queue.id, &stored) {
                 return Some(out);
             }
         }
-        drop(book);
+        drop(index);
         self.finish_chunk();
         None
     }
 
-    /// Everything in the chunk was handed out or is not wanted.
+    /// Releases the chunk after all its records were dispatched or skipped.
     fn finish_chunk(&mut self) {
         if let Some(chunk) = self.chunk.take() {
             let shared = &self.queue.shared;
-            let mut book = shared.book();
-            book.scanned(self.queue.id, chunk.end);
-            let missed = std::mem::take(&mut book.missed);
-            drop(book);
+            let mut index = shared.index();
+            index.scanned(self.queue.id, chunk.end);
+            let missed = std::mem::take(&mut index.missed);
+            drop(index);
             for damage in missed {
-                shared.meters.note(damage);
+                shared.metrics.note(damage);
             }
             self.queue.shared.nudge();
         }
     }
 
-    /// Takes the next chunk if it has come, and sets out to fetch the one after it; false when there
-    /// is nothing at hand.
+    /// Takes the next chunk if it has arrived and prefetches the following one. Returns false if no
+    /// chunk is available.
     fn take_chunk(&mut self) -> Result<bool, Error> {
         if self.coming.is_none() {
             self.fetch(0);
@@ -165,7 +165,7 @@ impl Reader {
         let end = chunk.end;
         self.chunk = Some(chunk);
         let shared = &self.queue.shared;
-        // Without room for a second chunk the next one is fetched when this one is used up.
+        // Without memory for a second chunk, the next one is fetched when this one is exhausted.
         if shared.chunks.load(Ordering::Relaxed) <= shared.options.chunks_bytes / 2 {
             self.fetch(end);
         }
@@ -174,9 +174,9 @@ impl Reader {
 
     fn fetch(&mut self, after: u64) {
         let shared = &self.queue.shared;
-        let mut book = shared.book();
-        let reading = book.reading(self.queue.id, after, shared.options.tail_bytes);
-        drop(book);
+        let mut index = shared.index();
+        let reading = index.reading(self.queue.id, after, shared.options.tail_bytes);
+        drop(index);
         let held = shared.chunks.load(Ordering::Relaxed);
         let share = shared.options.chunks_bytes.saturating_sub(held) / CHUNK_PART;
         let bytes = share.clamp(READ_CHUNK_BYTES_MIN, READ_CHUNK_BYTES);
@@ -193,7 +193,13 @@ impl Reader {
             let answer = coming.await.unwrap_or(Err(Error::Closed));
             return self.receive(answer);
         }
-        if !self.queue.shared.book().queues.contains_key(&self.queue.id) {
+        if !self
+            .queue
+            .shared
+            .index()
+            .queues
+            .contains_key(&self.queue.id)
+        {
             return Err(Error::NoQueue {
                 queue: self.queue.name.to_string(),
             });
@@ -205,15 +211,15 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let mut book = self.queue.shared.book();
-        let Some(queue) = book.queues.get_mut(&self.queue.id) else {
+        let mut index = self.queue.shared.index();
+        let Some(queue) = index.queues.get_mut(&self.queue.id) else {
             return;
         };
         queue.reader = false;
         let freed = queue.rewind();
-        book.tails_bytes -= freed;
-        drop(book);
-        // The next reader may be waiting on what this one was woken for.
+        index.tails_bytes -= freed;
+        drop(index);
+        // Pass on a wakeup that the next reader may need.
         self.queue.wake.notify_one();
     }
 }

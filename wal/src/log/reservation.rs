@@ -1,17 +1,17 @@
-//! Shares of memory that is counted: what somebody holds of a whole that has a limit.
+//! Reservations against a shared memory limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A share; given back when it is dropped.
+/// Reserved bytes, released on drop.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct MemoryReservation {
     all: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Share {
-    /// Takes a share, whatever the limit.
+impl MemoryReservation {
+    /// Reserves bytes regardless of the limit.
     pub(crate) fn hold(all: &Arc<AtomicUsize>, bytes: usize) -> Self {
         all.fetch_add(bytes, Ordering::AcqRel);
         Self {
@@ -20,7 +20,7 @@ impl Share {
         }
     }
 
-    /// Takes a share, unless more than `limit` would be taken in all. One alone always fits.
+    /// Reserves bytes unless the total would exceed `limit`. The first reservation always succeeds.
     pub(crate) fn take(all: &Arc<AtomicUsize>, bytes: usize, limit: usize) -> Option<Self> {
         let before = all.fetch_add(bytes, Ordering::AcqRel);
         let share = Self {
@@ -35,7 +35,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.all.fetch_sub(self.bytes, Ordering::AcqRel);
     }
@@ -46,14 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_given_back() {
+    fn reservation_is_released_on_drop() {
         let all = Arc::default();
-        let first = Share::take(&all, 100, 10).unwrap();
-        assert!(Share::take(&all, 1, 10).is_none(), "only one alone");
-        let held = Share::hold(&all, 5);
+        let first = MemoryReservation::take(&all, 100, 10).unwrap();
+        assert!(
+            MemoryReservation::take(&all, 1, 10).is_none(),
+            "only the first reservation may exceed the limit"
+        );
+        let held = MemoryReservation::hold(&all, 5);
         assert_eq!((first.bytes(), all.load(Ordering::Relaxed)), (100, 105));
         drop((first, held));
-        let both = (Share::take(&all, 5, 10), Share::take(&all, 5, 10));
+        let both = (
+            MemoryReservation::take(&all, 5, 10),
+            MemoryReservation::take(&all, 5, 10),
+        );
         assert!(both.0.is_some() && both.1.is_some());
     }
 }

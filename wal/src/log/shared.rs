@@ -1,41 +1,41 @@
-//! What the writer, the readers and every handle share.
+//! State shared by the writer, the readers and all handles.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::index::Book;
+use crate::index::Index;
 use crate::log::fetch::Fetcher;
 use crate::log::linger::Arrivals;
-use crate::log::metrics::Meters;
+use crate::log::metrics::Metrics;
 use crate::log::writer::Job;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
 use crate::store::Store;
-use crate::store::read_watermark::Handed;
+use crate::store::read_watermark::ReadWatermark;
 
-/// How long to wait for a reader to finish its chunk before looking again.
+/// Polling interval while waiting for a reader to finish its chunk.
 const LET_GO: Duration = Duration::from_millis(1);
 
 pub(crate) struct Shared {
     pub(crate) options: Options,
-    book: Mutex<Book>,
-    /// `None` while the store is being opened again, and after the log was closed.
+    index: Mutex<Index>,
+    /// `None` while the store is being reopened, and after the WAL is closed.
     store: Mutex<Option<Arc<Store>>>,
     pub(crate) inbox: mpsc::Sender<Job>,
     pub(crate) arrivals: Arrivals,
     pub(crate) fetcher: Fetcher,
-    pub(crate) handed: Handed,
-    pub(crate) meters: Meters,
-    /// Bytes that readers have read from the disk and not handed out.
+    pub(crate) handed: ReadWatermark,
+    pub(crate) metrics: Metrics,
+    /// Bytes that readers have read from disk but not yet dispatched.
     pub(crate) chunks: Arc<AtomicUsize>,
-    /// Bytes of commits that wait for the writer.
+    /// Bytes of commits waiting for the writer.
     pub(crate) waiting: Arc<AtomicUsize>,
-    /// The trims that were done when files were last given back.
+    /// The number of completed trims when files were last reclaimed.
     pub(crate) given_back: AtomicU64,
-    /// Whether the writer knows that there is progress to write.
+    /// Whether the writer has been notified of unwritten progress.
     nudged: AtomicBool,
-    /// The same of counts.
+    /// Whether the writer has been notified of changed counters.
     counted: AtomicBool,
     closed: AtomicBool,
 }
@@ -43,20 +43,20 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(
         options: Options,
-        book: Book,
+        index: Index,
         store: Store,
-        handed: Handed,
+        handed: ReadWatermark,
         inbox: mpsc::Sender<Job>,
     ) -> Self {
         Self {
             options,
-            book: Mutex::new(book),
+            index: Mutex::new(index),
             store: Mutex::new(Some(Arc::new(store))),
             inbox,
             arrivals: Arrivals::default(),
             fetcher: Fetcher::default(),
             handed,
-            meters: Meters::default(),
+            metrics: Metrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),
             given_back: AtomicU64::new(0),
@@ -66,14 +66,14 @@ impl Shared {
         }
     }
 
-    /// The book. Nothing in it waits or touches the disk, so the lock is held for microseconds.
-    pub(crate) fn book(&self) -> MutexGuard<'_, Book> {
-        self.book
+    /// Locks the index. It never waits or does I/O, so the lock is held for microseconds.
+    pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
+        self.index
             .lock()
-            .expect("the book is only poisoned by a panic that has ended the log")
+            .expect("the index is only poisoned by a panic that has stopped the WAL")
     }
 
-    /// The store, unless it is being opened again.
+    /// The store, unless it is being reopened.
     pub(crate) fn store(&self) -> Result<Arc<Store>, Error> {
         let slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         match slot.as_ref() {
@@ -85,30 +85,30 @@ impl Shared {
         }
     }
 
-    /// Takes the store away from everybody or gives them a new one; returns the old one.
+    /// Replaces or removes the store, and returns the old one.
     pub(crate) fn swap_store(&self, store: Option<Store>) -> Option<Arc<Store>> {
         let mut slot = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *slot, store.map(Arc::new))
     }
 
-    /// Tells the writer, once, that there is progress to write.
+    /// Notifies the writer, once, of unwritten progress.
     pub(crate) fn nudge(&self) {
         self.tell_once(&self.nudged, PROGRESS_DELAY);
     }
 
-    /// The same of a tally.
+    /// Notifies the writer, once, of changed counters.
     pub(crate) fn nudge_counts(&self) {
         self.tell_once(&self.counted, COUNTS_DELAY);
     }
 
     fn tell_once(&self, told: &AtomicBool, delay: Duration) {
         if !told.swap(true, Ordering::AcqRel) {
-            // A closed inbox means a closed log, whose progress was written when it closed.
+            // A closed inbox means that the WAL is closed, and closing wrote all progress.
             let _ = self.inbox.send(Job::Progress { delay });
         }
     }
 
-    /// The writer is about to write all progress there is.
+    /// Clears the notifications before the writer writes all progress.
     pub(crate) fn take_nudge(&self) {
         self.nudged.store(false, Ordering::Release);
         self.counted.store(false, Ordering::Release);
@@ -118,19 +118,19 @@ impl Shared {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// Closes the store, once nobody reads from it any more, and wakes all who wait.
+    /// Closes the store once no reader uses it, and wakes all waiters.
     pub(crate) fn let_go(&self) {
         self.closed.store(true, Ordering::Release);
         self.fetcher.close();
         let mut store = self.swap_store(None);
         while let Some(held) = store.take() {
             if let Err(held) = Arc::try_unwrap(held) {
-                // A reader is in the middle of a chunk.
+                // A reader is still reading a chunk.
                 std::thread::sleep(LET_GO);
                 store = Some(held);
             }
         }
-        for queue in self.book().queues.values() {
+        for queue in self.index().queues.values() {
             queue.wake.notify_one();
         }
     }

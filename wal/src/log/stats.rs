@@ -1,33 +1,34 @@
-//! The log's figures, for metrics and for those who ask.
+//! WAL and queue statistics.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use crate::format::record::from_millis;
-use crate::index::Book;
+use crate::index::Index;
 use crate::index::ledger::REQUEUED;
 use crate::index::state::QueueState;
 use crate::log::metrics::Latency;
 use crate::options::QueueLimits;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 
-/// The account of one queue. `accepted = delivered + dropped + items` holds at every moment, also
-/// across restarts.
+/// The statistics of one queue. `accepted = delivered + dropped + items` always holds, also across
+/// restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueStats {
     /// The queue's name.
     pub name: String,
-    /// Whether it was opened since the log was; otherwise an earlier configuration left it.
+    /// Whether it has been opened since the WAL was opened. If not, it is left from an earlier
+    /// configuration.
     pub opened: bool,
-    /// The budget it was opened with.
+    /// The limits it was opened with.
     pub limits: QueueLimits,
-    /// Records it owes.
+    /// Pending records.
     pub records: u64,
-    /// Items it owes.
+    /// Pending items.
     pub items: u64,
-    /// Bytes it owes, as stored.
+    /// Pending bytes, as stored.
     pub bytes: u64,
-    /// When the oldest record it owes was accepted, or a little earlier.
+    /// A close lower bound of the time at which the oldest pending record was accepted.
     pub oldest: Option<SystemTime>,
     /// Items ever committed to it.
     pub accepted: u64,
@@ -35,14 +36,14 @@ pub struct QueueStats {
     pub delivered: u64,
     /// Items dropped, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Items handed out since the log was opened that had been handed out before.
+    /// Items dispatched since the WAL was opened that had also been dispatched before.
     pub replayed: u64,
-    /// Bytes delivered since the log was opened, as stored.
+    /// Bytes delivered since the WAL was opened, as stored.
     pub delivered_bytes: u64,
 }
 
 impl QueueStats {
-    /// Adds the account of another queue, where two are one to those who ask.
+    /// Adds the statistics of another queue, to report both as one.
     pub fn add(&mut self, other: &Self) {
         self.opened |= other.opened;
         self.records += other.records;
@@ -58,66 +59,64 @@ impl QueueStats {
         self.delivered_bytes += other.delivered_bytes;
     }
 
-    /// Whether the account adds up.
+    /// Whether the item counts add up.
     pub fn balances(&self) -> bool {
         let dropped: u64 = self.dropped.values().sum();
         self.accepted == self.delivered + dropped + self.items
     }
 }
 
-/// The figures of the whole log. Counters begin at 0 when it is opened.
+/// The statistics of the whole WAL. Counters start at 0 when it is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogStats {
-    /// Bytes the log takes on the disk.
+pub struct WalStats {
+    /// Disk usage in bytes.
     pub disk_bytes: u64,
-    /// Bytes that some queue owes, each counted once.
+    /// Pending bytes, counting each record once.
     pub owed_bytes: u64,
-    /// Bytes that it may owe before new data is refused, as far as its budget and the free space of
-    /// the disk say so.
+    /// The pending bytes at which new data is refused, given the budget and the free disk space.
     pub room_bytes: Option<u64>,
     /// Bytes in RocksDB's memtables.
     pub memtable_bytes: u64,
     /// Bytes of RocksDB's indexes and cached blocks.
     pub table_bytes: u64,
-    /// Bytes on their way to readers that keep up.
+    /// Bytes buffered for readers that keep up.
     pub tail_bytes: u64,
-    /// Bytes read from the disk for readers that are behind, and not handed out yet.
+    /// Bytes read from disk for lagging readers and not yet dispatched.
     pub chunk_bytes: u64,
-    /// Bytes of commits that wait for the writer.
+    /// Bytes of commits waiting for the writer.
     pub waiting_bytes: u64,
-    /// Bytes of the window in which repeated requests are recognised.
+    /// Bytes used by the deduplication window.
     pub request_bytes: u64,
-    /// Requests in that window.
+    /// Requests in the deduplication window.
     pub request_keys: u64,
-    /// Commits that were recognised as repetitions.
+    /// Commits recognised as duplicates.
     pub duplicates: u64,
     /// Groups written and synced.
     pub groups: u64,
-    /// Commits in them.
+    /// Commits in those groups.
     pub commits: u64,
-    /// Records in them.
+    /// Records in those groups.
     pub records: u64,
-    /// Bytes in them.
+    /// Bytes in those groups.
     pub bytes: u64,
-    /// Of these, bytes that were written as files of their own.
+    /// The part of `bytes` that was written as bulk files.
     pub bulk_bytes: u64,
-    /// How long writing and syncing a group took.
+    /// The time taken to write and sync a group.
     pub sync: Latency,
-    /// How often the store was opened again after a failure.
+    /// How often the store was reopened after a failure.
     pub reopened: u64,
-    /// Damaged places found since the log was opened, and when it was.
+    /// Corruptions found while and since the WAL was opened.
     pub damaged: u64,
-    /// Damage by name, what was found when the log was opened first; the first of it.
-    pub damage: Vec<Damage>,
-    /// Chunks read back from the disk for readers that were behind.
+    /// The first of those corruptions, starting with the ones found while opening.
+    pub damage: Vec<Corruption>,
+    /// Chunks read from disk for lagging readers.
     pub disk_reads: u64,
-    /// Why the log does not take new data at the moment.
+    /// Why the WAL currently refuses new data.
     pub health: Option<String>,
 }
 
-impl LogStats {
-    /// All memory the log takes up, as far as it is counted: [`crate::Options::memory_bytes_max`] is
-    /// what it may come to.
+impl WalStats {
+    /// The total accounted memory, bounded by [`crate::Options::memory_bytes_max`].
     pub fn memory_bytes(&self) -> u64 {
         self.memtable_bytes
             + self.table_bytes
@@ -128,8 +127,8 @@ impl LogStats {
     }
 }
 
-pub(crate) fn of_queue(book: &Book, queue: &QueueState) -> QueueStats {
-    let owed = book.owed(queue);
+pub(crate) fn of_queue(index: &Index, queue: &QueueState) -> QueueStats {
+    let pending = index.pending(queue);
     let requeued = queue.live.dropped.get(REQUEUED).copied().unwrap_or(0);
     let dropped = queue
         .live
@@ -140,10 +139,10 @@ pub(crate) fn of_queue(book: &Book, queue: &QueueState) -> QueueStats {
         name: queue.name.to_string(),
         opened: queue.opened,
         limits: queue.limits,
-        records: owed.records,
-        items: owed.items,
-        bytes: owed.bytes,
-        oldest: book.oldest_ms(queue).map(from_millis),
+        records: pending.records,
+        items: pending.items,
+        bytes: pending.bytes,
+        oldest: index.oldest_ms(queue).map(from_millis),
         accepted: queue.kept.accepted.saturating_sub(requeued),
         delivered: queue.live.delivered,
         dropped: dropped

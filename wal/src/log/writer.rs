@@ -1,10 +1,10 @@
-//! The one thread that writes: it gathers what callers submit, writes and syncs it as one group, and
-//! answers them all.
+//! The writer thread: it batches submissions, writes and syncs them as one group, and replies to
+//! all callers.
 //!
-//! An idle log commits at once; while a sync is under way the next group gathers by itself. Only
-//! when the last group had several callers does a group wait a moment for them to come back, since
-//! their answers have just been sent. A failed write is never tried again: what the kernel did with
-//! the pages is unknown, so the group fails and the store is opened anew.
+//! An idle WAL commits at once, and the next group accumulates during a sync. A group lingers only
+//! if the previous one had several callers, which are likely to submit again. A failed write is
+//! never retried, because the state of the kernel's pages is unknown: the group fails and the store
+//! is reopened.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
@@ -14,27 +14,27 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 use crate::error::{CommitError, Error};
-use crate::format::metadata::{Key, encode_tally};
+use crate::format::metadata::{MetadataKey, encode_tally};
 use crate::format::record::{Stored, to_millis};
-use crate::index::dedup::{self, Committed, Once};
+use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
 use crate::log::group::{Group, Submission};
 use crate::log::linger::Linger;
-use crate::log::metrics::Meters;
+use crate::log::metrics::Metrics;
 use crate::log::shared::Shared;
 use crate::log::stats::QueueStats;
 use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
-use crate::recovery::reopen::Revival;
+use crate::recovery::reopen::ReopenState;
 use crate::store::appender::Appender;
 use crate::store::disk::Space;
-use crate::store::high_watermark::Mark;
+use crate::store::high_watermark::HighWatermark;
 use crate::store::metadata_backup;
 use crate::store::{Changes, StoreError};
 
-/// What the writer is asked to do.
+/// A request to the writer.
 pub(crate) enum Job {
     Commit(Submission),
-    /// A queue that does not exist yet.
+    /// Create a queue.
     Create {
         name: String,
         limits: QueueLimits,
@@ -42,16 +42,16 @@ pub(crate) enum Job {
     },
     Remove {
         id: u32,
-        /// Whether a queue that owes something or has a reader stays, for which there is no account.
+        /// Keep the queue, and reply `None`, if it has pending records or a reader.
         if_unused: bool,
         reply: SyncSender<Result<Option<QueueStats>, Error>>,
     },
-    /// Drop what a queue has that is older than that and was not handed out.
+    /// Drop the queue's undispatched records that are older than `before_ms`.
     Expire {
         id: u32,
         before_ms: u64,
     },
-    /// There is progress to write when no group comes, so long after the last was.
+    /// Write progress `delay` after the last progress write, unless a group carries it first.
     Progress {
         delay: Duration,
     },
@@ -60,7 +60,7 @@ pub(crate) enum Job {
     Checkpoint {
         reply: SyncSender<()>,
     },
-    /// Write everything there is, and end.
+    /// Write everything and stop.
     Close {
         reply: SyncSender<()>,
     },
@@ -69,25 +69,25 @@ pub(crate) enum Job {
 pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     inbox: Receiver<Job>,
-    /// A job that ended the gathering of a group.
+    /// A job received while a group was being batched.
     held: Option<Job>,
-    /// When progress has to be written.
+    /// The deadline for writing progress.
     progress_due: Option<Instant>,
-    /// When that was done last.
+    /// When progress was last written.
     progress_written: Option<Instant>,
-    /// Whom the next group waits for.
+    /// The callers that the next group waits for.
     linger: Option<Linger>,
     /// An upper bound of the pending bytes after the last group.
     live_bytes_max: Option<u64>,
     /// When the eviction of an orphaned queue was last logged.
     pub(crate) eviction_logged: Option<Instant>,
     pub(crate) appender: Appender,
-    pub(crate) once: Once,
+    pub(crate) once: Deduplicator,
     pub(crate) space: Space,
     is_closing: bool,
-    pub(crate) mark: Mark,
+    pub(crate) mark: HighWatermark,
     pub(crate) trimmer: Trimmer,
-    pub(crate) revival: Option<Revival>,
+    pub(crate) revival: Option<ReopenState>,
 }
 
 impl Writer {
@@ -95,8 +95,8 @@ impl Writer {
         shared: Arc<Shared>,
         inbox: Receiver<Job>,
         appender: Appender,
-        mark: Mark,
-        once: Once,
+        mark: HighWatermark,
+        once: Deduplicator,
     ) -> Self {
         let space = Space::new(&shared.options);
         let trimmer = Trimmer::new(shared.options.memtable_bytes);
@@ -121,7 +121,7 @@ impl Writer {
 
     pub(crate) fn run(mut self) {
         loop {
-            // A storm of commits that are all refused must not keep progress from the disk.
+            // A flood of refused commits must not starve progress writes.
             if self.progress_due.is_some_and(|due| due <= Instant::now()) {
                 self.write_progress(false);
             }
@@ -166,13 +166,14 @@ impl Writer {
         if let Ok(job) = self.inbox.try_recv() {
             return Ok(job);
         }
-        // Before the first of them is back, who would wake the writer for nothing.
+        // Linger before receiving, so that the first returning caller does not wake the writer
+        // needlessly.
         if let Some(linger) = self.linger.take() {
             self.shared.arrivals.wait(&linger, 0);
         }
         let due = match &self.revival {
             Some(revival) => [Some(revival.due()), None],
-            None => [self.progress_due, self.trimmer.due_at(&self.shared.book())],
+            None => [self.progress_due, self.trimmer.due_at(&self.shared.index())],
         };
         match due.into_iter().flatten().min() {
             Some(due) => self
@@ -185,7 +186,8 @@ impl Writer {
         }
     }
 
-    /// What comes after a pause is written at once: after a kill less is delivered twice.
+    /// Schedules a progress write. After an idle period it is immediate, which reduces duplicates
+    /// after a kill.
     fn expect_progress(&mut self, delay: Duration) {
         let delay = if self.space.is_full() {
             FULL_DELAY
@@ -206,7 +208,7 @@ impl Writer {
         self.write_progress(false);
     }
 
-    /// Gathers a group behind `first` and commits it.
+    /// Batches a group starting with `first` and commits it.
     fn write_group(&mut self, first: Submission) {
         let limit = self.shared.options.group_bytes_max;
         let mut bytes = first.waiting.bytes();
@@ -224,7 +226,7 @@ impl Writer {
                     bytes += submission.waiting.bytes();
                     submissions.push(submission);
                 }
-                // The group takes the progress with it, if it is not refused.
+                // The group carries the progress unless it is refused.
                 Job::Progress { delay } => self.expect_progress(delay),
                 other => {
                     self.held = Some(other);
@@ -247,7 +249,7 @@ impl Writer {
         }
         let (options, disk_bytes) = (&self.shared.options, self.space.available());
         let mut group = Group::new(
-            &self.shared.book(),
+            &self.shared.index(),
             options,
             disk_bytes,
             self.live_bytes_max,
@@ -255,15 +257,15 @@ impl Writer {
         self.once.forget(to_millis(SystemTime::now()));
         for submission in submissions {
             if submission.key.is_some_and(|key| self.once.knows(key)) {
-                // The first one may be in this very group, so it hears with that.
-                Meters::add(&self.shared.meters.duplicates, 1);
+                // The original may be in this group, so reply together with the group.
+                Metrics::add(&self.shared.metrics.duplicates, 1);
                 group.replies.push((submission.reply, Committed::Duplicate));
                 continue;
             }
             match self.admit(&mut group, &submission) {
                 Ok(()) => {
                     self.once.enter(submission.key);
-                    self.shared.book().enter(&mut group, submission);
+                    self.shared.index().enter(&mut group, submission);
                 }
                 Err(error) => drop(submission.reply.send(Err(error))),
             }
@@ -280,12 +282,12 @@ impl Writer {
         let longest = self.shared.options.linger;
         self.linger = self.shared.arrivals.expect(replies.len(), longest);
         for (reply, committed) in replies {
-            // A caller that went away has its data in the log all the same.
+            // The data is committed even if the caller has gone.
             let _ = reply.send(result.clone().map(|()| committed));
         }
     }
 
-    /// Writes a group, with all progress there is, and shows it to the readers.
+    /// Writes a group together with all progress, and makes it visible to readers.
     fn write(&mut self, mut group: Group) -> Result<(), CommitError> {
         let mut changes = self.changes(Some(&group));
         let keys = std::mem::take(&mut group.keys);
@@ -296,12 +298,12 @@ impl Writer {
         let now_ms = to_millis(SystemTime::now());
         if !keys.is_empty() {
             let note = dedup::encode(now_ms, &keys);
-            changes.notes.push((Key::Keys(first), note));
+            changes.notes.push((MetadataKey::Keys(first), note));
         }
         let began = Instant::now();
-        let (small, large) = group.split(&self.shared.book(), &self.shared.options);
+        let (small, large) = group.split(&self.shared.index(), &self.shared.options);
         changes.records = small;
-        // The notes are what makes the files count, so they come last.
+        // Bulk files are valid only once the metadata refers to them, so write it last.
         let written = large.values().try_for_each(|records| self.ingest(records));
         let sequences = first..first + group.records.len() as u64;
         let append = |()| {
@@ -315,52 +317,54 @@ impl Writer {
             self.once.take_back(&keys);
             return Err(self.broken(&error));
         }
-        self.shared.meters.synced(began.elapsed());
+        self.shared.metrics.synced(began.elapsed());
         self.once.publish(first, now_ms, keys);
         self.once.forget(now_ms);
-        self.shared.meters.remember(&self.once);
-        let mut book = self.shared.book();
-        let wake = book.publish(&group, &self.shared.options);
-        let durable = book.clock.sequence - 1;
-        self.trimmer.done(&mut book, &changes.trims);
-        drop(book);
+        self.shared.metrics.remember(&self.once);
+        let mut index = self.shared.index();
+        let wake = index.publish(&group, &self.shared.options);
+        let durable = index.clock.sequence - 1;
+        self.trimmer.done(&mut index, &changes.trims);
+        drop(index);
         for reader in wake {
             reader.notify_one();
         }
-        let meters = &self.shared.meters;
-        Meters::add(&meters.groups, 1);
-        Meters::add(&meters.commits, group.commits);
-        Meters::add(&meters.records, group.records.len() as u64);
-        Meters::add(&meters.bytes, group.bytes);
+        let metrics = &self.shared.metrics;
+        Metrics::add(&metrics.groups, 1);
+        Metrics::add(&metrics.commits, group.commits);
+        Metrics::add(&metrics.records, group.records.len() as u64);
+        Metrics::add(&metrics.bytes, group.bytes);
         self.mark.set(durable, group.records.len() as u64);
         self.space.wrote(group.bytes);
         Ok(())
     }
 
-    /// The notes and trims to write now, with those of a group.
+    /// The metadata and trims to write now, including those of a group.
     fn changes(&mut self, group: Option<&Group>) -> Changes {
         self.progress_due = None;
         self.progress_written = Some(Instant::now());
         self.shared.take_nudge();
-        let mut book = self.shared.book();
-        let mut moved = std::mem::take(&mut book.dirty);
+        let mut index = self.shared.index();
+        let mut moved = std::mem::take(&mut index.dirty);
         let mut changes = Changes::default();
         if let Some(group) = group {
             moved.extend(group.added.keys());
             for (id, head) in &group.heads {
-                book.stream_notes(*id, *head, &mut changes.notes);
+                index.stream_notes(*id, *head, &mut changes.notes);
             }
-            changes.notes.push((Key::Clock, book.clock.encode()));
+            changes
+                .notes
+                .push((MetadataKey::Clock, index.clock.encode()));
         }
         let nothing = BTreeMap::new();
         let added = group.map_or(&nothing, |group| &group.added);
-        book.progress_notes(&moved, added, &mut changes.notes);
-        for (number, name, count) in book.tallies.changed() {
+        index.progress_notes(&moved, added, &mut changes.notes);
+        for (number, name, count) in index.tallies.changed() {
             changes
                 .notes
-                .push((Key::Tally(number), encode_tally(name, count)));
+                .push((MetadataKey::Tally(number), encode_tally(name, count)));
         }
-        changes.trims = self.trimmer.due(&book);
+        changes.trims = self.trimmer.due(&index);
         changes.keys_below = self.once.due();
         changes
     }
@@ -371,36 +375,37 @@ impl Writer {
             .store()
             .map_err(|error| StoreError::other(&error.to_string()))?;
         let bytes = records.iter().map(|stored| stored.counts.bytes).sum();
-        Meters::add(&self.shared.meters.bulk_bytes, bytes);
+        Metrics::add(&self.shared.metrics.bulk_bytes, bytes);
         store.ingest(records)
     }
 
-    /// Writes changes that are of no group.
+    /// Writes changes that belong to no group.
     pub(crate) fn put(&mut self, changes: &Changes, sync: bool) -> Result<(), StoreError> {
         self.appender.append(&self.shared, changes, 0..0, sync)
     }
 
-    /// Writes all progress there is.
+    /// Writes all progress.
     pub(crate) fn write_progress(&mut self, sync: bool) {
         if self.revival.is_some() {
-            // The book remembers; everything is written once the store is back.
+            // The index keeps the progress, which is written once the store is reopened.
             self.progress_due = None;
             self.shared.take_nudge();
             return;
         }
         let mut changes = self.changes(None);
         if self.is_closing {
-            self.shared.book().closing_notes(&mut changes.notes);
+            self.shared.index().closing_notes(&mut changes.notes);
         }
         let nothing = changes.notes.is_empty() && changes.trims.is_empty();
         if nothing && changes.keys_below.is_none() && !sync {
             return;
         }
-        // Cursors and the mark pass the sequences of a group that has failed, so the next life must not give them out.
-        let clock = self.shared.book().clock;
-        changes.notes.push((Key::Clock, clock.encode()));
+        // Cursors and the high watermark pass the sequences of a failed group, so these must not be
+        // reused after a restart.
+        let clock = self.shared.index().clock;
+        changes.notes.push((MetadataKey::Clock, clock.encode()));
         match self.put(&changes, sync) {
-            Ok(()) => self.trimmer.done(&mut self.shared.book(), &changes.trims),
+            Ok(()) => self.trimmer.done(&mut self.shared.index(), &changes.trims),
             Err(error) => drop(self.broken(&error)),
         }
     }
@@ -412,14 +417,14 @@ impl Writer {
         self.trimmer.hurry();
         self.is_closing = true;
         self.write_progress(true);
-        // One that has failed is made by the next life.
+        // A failed checkpoint is redone after the restart.
         let _ = self.appender.await_checkpoint();
         if self.revival.is_none() {
-            let book = self.shared.book();
-            let (durable, notes) = (book.visible - 1, book.all_notes());
-            drop(book);
+            let index = self.shared.index();
+            let (durable, notes) = (index.visible - 1, index.all_notes());
+            drop(index);
             if let Err(error) = metadata_backup::write(&self.shared.options.path, &notes) {
-                tracing::warn!(%error, "cannot copy the notes of the WAL");
+                tracing::warn!(%error, "failed to back up the WAL metadata");
             }
             self.mark.close(durable);
         }

@@ -1,9 +1,8 @@
-//! Taking over what another log owes, because its node does not come back.
+//! Adopts the pending data of another WAL, whose node is gone for good.
 //!
-//! Records go over in the order of their numbers, and with each group goes a count of how far that has
-//! come: it is on the disk exactly when the records are. So an adoption that was interrupted goes on where
-//! it ended, however often, and whatever either log has done in between. At the end the other log's queues
-//! are removed, so that nobody delivers the same once more.
+//! Records are copied in sequence order, and each group atomically updates a progress counter. An
+//! interrupted adoption therefore resumes where it stopped, even if either WAL was used in between.
+//! Finally the source's queues are removed, so that the data is not delivered twice.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -17,39 +16,38 @@ use crate::index::dispatch::Reading;
 use crate::index::ledger::{Outcome, REQUEUED};
 use crate::log::fetch;
 use crate::log::queue::Queue;
-use crate::log::{Append, Log};
+use crate::log::{Append, Wal};
 use crate::options::{Options, QueueLimits, READ_CHUNK_BYTES};
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 
-/// The counter whose value tells a log from all others. It is drawn when a log is first adopted.
+/// The counter that holds a WAL's random identity, generated when it is first adopted.
 const IDENTITY: &str = "identity";
 
-/// What [`adopt`] did.
+/// The result of [`adopt`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Adopted {
-    /// What was taken over, this time.
+    /// The amount adopted by this run.
     pub taken: Counts,
-    /// What had to be repaired before.
+    /// The repairs made to the source first.
     pub repaired: Repaired,
     /// What could not be read.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<Corruption>,
 }
 
-/// Appends what the log in `from` owes to the queues of the same names in the log in `path`, and empties it.
-/// Each record is taken over once, also if this is interrupted and done again. What can be repaired in
-/// `from` is repaired first.
+/// Moves the pending records of the WAL in `from` to the queues of the same names in the WAL in
+/// `path`. Each record is adopted exactly once, even if the operation is interrupted and repeated.
+/// The source is repaired first.
 ///
 /// # Errors
-/// There is no log in `from`, a process has one of the two open, one is of a newer version, or the disk
-/// refuses.
+/// `from` contains no WAL, either WAL is in use or has a newer format, or a disk operation fails.
 pub fn adopt(path: &Path, from: &Path) -> Result<Adopted, OfflineError> {
     adopt_telling(path, from, &|_, _| {})
 }
 
-/// The same, telling now and then how many steps of how many are done.
+/// Like [`adopt`], but periodically reports the completed and total steps.
 ///
 /// # Errors
-/// As [`adopt`].
+/// As for [`adopt`].
 pub fn adopt_telling(
     path: &Path,
     from: &Path,
@@ -79,10 +77,10 @@ pub fn adopt_in_order(
         ..Adopted::default()
     };
     let mut options = Options::new(from);
-    // It is only emptied.
+    // The source is only emptied, so it needs no reserve.
     options.disk_reserve_bytes = 0;
     let (source, identity) = identified(&options)?;
-    let log = Log::open(Options::new(path))?;
+    let log = Wal::open(Options::new(path))?;
     take_over(&log, &source, identity, is_ordered, &mut adopted, tell)?;
     for queue in source.queues() {
         source
@@ -94,20 +92,20 @@ pub fn adopt_in_order(
     Ok(adopted)
 }
 
-/// Opens a log with the number that tells it from others, which is on the disk then.
-fn identified(options: &Options) -> Result<(Log, u64), OfflineError> {
-    let tally = |log: &Log| {
+/// Opens a WAL and returns its identity, persisting a new one if necessary.
+fn identified(options: &Options) -> Result<(Wal, u64), OfflineError> {
+    let tally = |log: &Wal| {
         let tally = log.tally(IDENTITY);
         tally.map_err(|error| refused("tell the other log from others", &error))
     };
-    let log = Log::open(options.clone())?;
+    let log = Wal::open(options.clone())?;
     let identity = tally(&log)?;
     if identity.get() == 0 {
         identity.add(RandomState::new().hash_one(&options.path) >> 1 | 1);
         drop(identity);
-        // Closing it syncs everything.
+        // Closing syncs the identity.
         log.close();
-        let log = Log::open(options.clone())?;
+        let log = Wal::open(options.clone())?;
         let identity = tally(&log)?.get();
         return Ok((log, identity));
     }
@@ -116,8 +114,8 @@ fn identified(options: &Options) -> Result<(Log, u64), OfflineError> {
 }
 
 fn take_over(
-    log: &Log,
-    source: &Log,
+    log: &Wal,
+    source: &Wal,
     identity: u64,
     is_ordered: &dyn Fn(&str) -> bool,
     adopted: &mut Adopted,
@@ -189,11 +187,11 @@ fn take_over(
             reason: format!("cannot {doing}: {error}"),
         })?;
         adopted.taken += taken;
-        let mut book = log.shared().book();
+        let mut index = log.shared().index();
         for (queues, stored) in requeued {
             for &id in queues.ids() {
-                book.hand_out(id, &stored);
-                book.settle(
+                index.dispatch(id, &stored);
+                index.ack(
                     id,
                     stored.place.sequence,
                     Outcome::Dropped { reason: REQUEUED },
@@ -205,18 +203,18 @@ fn take_over(
 
 /// The pending records of one WAL, in the order of their sequence numbers.
 struct Pending<'a> {
-    wal: &'a Log,
+    wal: &'a Wal,
     reading: Reading,
     records: VecDeque<Stored>,
-    heirs: Heirs<'a>,
+    heirs: QueueMapping<'a>,
 }
 
 impl<'a> Pending<'a> {
     /// The records of the queues of `wal` that `is_wanted` accepts, to be appended to `target`.
-    fn of(wal: &'a Log, target: &'a Log, is_wanted: &dyn Fn(&str) -> bool) -> Self {
-        let mut heirs = Heirs::of(wal, target);
+    fn of(wal: &'a Wal, target: &'a Wal, is_wanted: &dyn Fn(&str) -> bool) -> Self {
+        let mut heirs = QueueMapping::of(wal, target);
         heirs.queues.retain(|_, (name, _)| is_wanted(name));
-        let mut reading = wal.owed_reading(READ_CHUNK_BYTES);
+        let mut reading = wal.pending_reading(READ_CHUNK_BYTES);
         let has_wanted =
             |members: &Vec<u32>| members.iter().any(|id| heirs.queues.contains_key(id));
         reading
@@ -231,7 +229,7 @@ impl<'a> Pending<'a> {
     }
 
     /// When the next record was accepted, or `None` at the end.
-    fn next_time(&mut self, damage: &mut Vec<Damage>) -> Result<Option<u64>, OfflineError> {
+    fn next_time(&mut self, damage: &mut Vec<Corruption>) -> Result<Option<u64>, OfflineError> {
         let reading = &mut self.reading;
         while self.records.is_empty() && reading.from < reading.to && !reading.streams.is_empty() {
             let store = self.wal.shared().store();
@@ -247,21 +245,21 @@ impl<'a> Pending<'a> {
     }
 }
 
-/// The queues of the other log, each with the one of the same name that takes over what it owes.
-struct Heirs<'a> {
-    log: &'a Log,
+/// Maps the source's queues to the target's queues of the same names.
+struct QueueMapping<'a> {
+    log: &'a Wal,
     /// The queues of each stream.
     streams: HashMap<u32, Vec<u32>>,
-    /// The name of each queue, and the first sequence that it owes.
+    /// Each queue's name and first pending sequence.
     queues: BTreeMap<u32, (String, u64)>,
     open: BTreeMap<u32, Queue>,
 }
 
-impl<'a> Heirs<'a> {
-    fn of(source: &Log, log: &'a Log) -> Self {
-        let book = source.shared().book();
-        let streams = book.streams.iter();
-        let queues = book.queues.iter();
+impl<'a> QueueMapping<'a> {
+    fn of(source: &Wal, log: &'a Wal) -> Self {
+        let index = source.shared().index();
+        let streams = index.streams.iter();
+        let queues = index.queues.iter();
         Self {
             log,
             streams: streams
@@ -274,7 +272,7 @@ impl<'a> Heirs<'a> {
         }
     }
 
-    /// The record for those who are still owed it; none if nobody is.
+    /// Builds an append for the queues in which the record is pending, if there are any.
     fn append(&mut self, stored: &Stored) -> Result<Option<Append>, OfflineError> {
         let members = self.streams.get(&stored.place.stream);
         let mut queues = Vec::new();

@@ -1,4 +1,4 @@
-//! Making a log openable, and putting back what is whole behind damage.
+//! Makes a WAL openable and restores intact records that follow a corruption.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,45 +9,44 @@ use crate::format::record::Stored;
 use crate::index::counts::Counts;
 use crate::index::dedup::RequestKey;
 use crate::log::queue::{Queue, QueueSet};
-use crate::log::{Append, Log};
+use crate::log::{Append, Wal};
 use crate::options::{Options, QueueLimits};
 use crate::recovery::Recovery;
 use crate::recovery::quarantine;
 use crate::recovery::rebuild;
 use crate::recovery::salvage::{self, Salvage};
 
-/// How long it is remembered what was put back: a repair that was interrupted may be done again much
-/// later.
+/// How long restored records are deduplicated. An interrupted repair may be repeated much later.
 const REMEMBERED: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What [`repair`] did.
+/// The result of [`repair`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// What was found when the log was opened.
+    /// What was found when the WAL was opened.
     pub recovery: Recovery,
-    /// What was put back from damaged log files, at the end of its queues.
+    /// The amount restored from corrupt log files to the end of the queues.
     pub salvaged: Counts,
-    /// Records found there that had been delivered or dropped already.
+    /// Records in those files that had already been delivered or dropped.
     pub settled: u64,
-    /// Acknowledged sequences that are lost for good, as far as can be told: a sequence that was given
-    /// to a refused commit counts as well.
+    /// An upper bound of the acknowledged sequences that are permanently lost. It includes the
+    /// sequences of refused commits.
     pub lost: u64,
-    /// Where damaged files are kept. Nothing was deleted.
+    /// Where the corrupt files are kept. Nothing is deleted.
     pub quarantined: Vec<PathBuf>,
 }
 
-/// Opens a log as the gateway would, which puts damaged files aside, and then puts back what can be
-/// got out of them: each record at the end of its queues, with the time at which it was accepted.
+/// Opens a WAL as the gateway would, which quarantines corrupt files, and then salvages their
+/// records. Each is appended to its queues with its original acceptance time.
 ///
 /// # Errors
-/// There is no log, a process has it open, it is of a newer version, or the disk refuses.
+/// The WAL does not exist, is in use or has a newer format, or a disk operation fails.
 pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
     drop(claim(path)?);
     let mut options = Options::new(path);
-    // Whoever repairs a log on a full disk wants it repaired.
+    // A repair must also work on a full disk.
     options.disk_reserve_bytes = 0;
     options.request_age = REMEMBERED;
-    let log = Log::open(options)?;
+    let log = Wal::open(options)?;
     let mut repaired = Repaired {
         recovery: log.recovery().clone(),
         lost: log.recovery().lost,
@@ -68,9 +67,9 @@ pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
     Ok(repaired)
 }
 
-/// Appends what was found between two sequences to the queues it was for.
+/// Appends the salvaged records between two sequences to their queues.
 fn put_back(
-    log: &Log,
+    log: &Wal,
     salvage: Salvage,
     (first, last): (u64, u64),
     repaired: &mut Repaired,
@@ -101,7 +100,7 @@ fn put_back(
             queues: QueueSet::from(set),
             record: stored.record(),
         };
-        // A repair that was interrupted and is done again puts nothing back twice.
+        // The key makes a repeated repair idempotent.
         let done = wait(log.submit(Some(key(*sequence)), vec![append], Vec::new()));
         done.map_err(|error| OfflineError::Failed {
             reason: format!("cannot put a record back: {error}"),
@@ -112,9 +111,9 @@ fn put_back(
     Ok(())
 }
 
-/// The queues that a record is still owed to, as far as the damaged files tell. A stream or a queue
-/// of which they do not speak is in the store.
-fn owing(log: &Log, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String> {
+/// The queues in which a record is still pending, according to the corrupt files. Streams and
+/// queues that these do not mention are looked up in the store.
+fn owing(log: &Wal, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String> {
     let members = salvage
         .streams
         .get(&stored.place.stream)
@@ -127,7 +126,7 @@ fn owing(log: &Log, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String>
     for member in members {
         let name = salvage.queues.get(&member).cloned();
         let Some(name) = name.or_else(|| log.queue_name(member)) else {
-            // It was removed.
+            // The queue was removed.
             continue;
         };
         let cursor = salvage.cursors.get(&member).copied().unwrap_or(0);
@@ -138,7 +137,7 @@ fn owing(log: &Log, salvage: &Salvage, stored: &Stored) -> BTreeMap<u32, String>
     owing
 }
 
-/// A key that no other record and no client's request has.
+/// A key that differs from those of all other records and client requests.
 fn key(sequence: u64) -> RequestKey {
     let mark = u128::from_le_bytes(*b"put back\0\0\0\0\0\0\0\0");
     RequestKey(mark | u128::from(sequence) << 64)

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// One corrupt region, and the data lost with it as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The file, relative to the WAL directory.
     pub file: Option<PathBuf>,
     /// The byte offset in the file.
@@ -20,7 +20,7 @@ pub struct Damage {
     pub items: Option<u64>,
 }
 
-impl Damage {
+impl Corruption {
     /// Corruption without a known offset or extent.
     pub(crate) fn new(file: Option<PathBuf>, what: impl Into<String>) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Damage {
     }
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(file) = &self.file {
             write!(f, "{}", file.display())?;
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn corruption_is_displayed_with_location_and_loss() {
-        let damage = Damage {
+        let damage = Corruption {
             file: Some("store/000012.log".into()),
             offset: Some(4711),
             what: "a checksum does not match".to_owned(),
@@ -95,9 +95,9 @@ mod tests {
             "store/000012.log at byte 4711: a checksum does not match; sequences 17 to 40 are \
              lost; records lost: 24; items lost: 96"
         );
-        let one = Damage {
+        let one = Corruption {
             sequences: Some((3, 3)),
-            ..Damage::new(None, "gone")
+            ..Corruption::new(None, "gone")
         };
         assert_eq!(one.to_string(), "gone; sequence 3 is lost");
     }
@@ -106,10 +106,10 @@ mod tests {
     fn file_and_offset_are_parsed_from_rocksdb_errors() {
         let words = "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4  in \
                      /var/lib/corten/store/000017.sst offset 40000 size 32768";
-        let damage = Damage::of_store(words);
+        let damage = Corruption::of_store(words);
         assert_eq!(damage.file, Some("store/000017.sst".into()));
         assert_eq!(damage.offset, Some(40000));
-        let damage = Damage::of_store("IO error: No such file or directory");
+        let damage = Corruption::of_store("IO error: No such file or directory");
         assert_eq!((damage.file, damage.offset), (None, None));
     }
 }

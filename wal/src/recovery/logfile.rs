@@ -1,69 +1,68 @@
-//! Reading RocksDB's log files without RocksDB: to say where one is damaged, and to get out what
-//! lies behind the damage, which RocksDB leaves out.
+//! A parser for RocksDB's log files, used to locate corruption and to salvage the data after it,
+//! which RocksDB discards.
 //!
-//! A log file is blocks of 32 KiB. A block holds fragments: a checksum over what follows it, a
-//! length, a type, in a file that is used again the file's number, and the bytes. A batch is one
-//! whole fragment or a first, any number of middle ones and a last. A fragment never crosses a
-//! block, so behind damage reading can go on at the next block.
+//! A log file consists of 32 KiB blocks of fragments. A fragment has a checksum, a length, a type,
+//! the file number (in recycled files only) and a body. A batch is either one whole fragment, or a
+//! first, any number of middle and a last fragment. Fragments never cross blocks, so reading can
+//! resume at the block after a corruption.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Bytes of a block.
+/// The block size.
 const BLOCK: usize = 32 << 10;
 
-/// Bytes before a fragment: checksum (4), length (2), type (1).
+/// The fragment header: checksum (4), length (2), type (1).
 const HEADER: usize = 7;
 
-/// The same, and the file's number (4).
+/// The header in a recycled file, which adds the file number (4).
 const HEADER_WITH_NUMBER: usize = 11;
 
-/// A type that no fragment has, and that RocksDB does not pass over.
+/// An unused fragment type that RocksDB treats as corruption.
 const NO_TYPE: u8 = 127;
 
-/// A batch is refused beyond this, so that damage cannot make the reader fill the memory: twice the
-/// largest commit.
+/// Twice the largest commit. Larger batches are rejected, so that corruption cannot exhaust memory.
 const BATCH_BYTES_MAX: usize = 2 * crate::options::COMMIT_BYTES_MAX;
 
-/// A part of a log file that cannot be read.
+/// An unreadable part of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Flaw {
+pub(crate) struct LogFileError {
     pub(crate) offset: u64,
     pub(crate) what: &'static str,
-    /// Whether whole batches lie behind it.
+    /// Whether intact batches follow it.
     pub(crate) inside: bool,
 }
 
-/// What a log file turned out to be.
+/// The result of reading a log file.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub(crate) flaws: Vec<Flaw>,
-    /// Whole batches.
+pub(crate) struct LogFileContents {
+    pub(crate) flaws: Vec<LogFileError>,
+    /// The number of intact batches.
     pub(crate) batches: u64,
 }
 
-/// Puts fragments together.
+/// Reassembles batches from fragments.
 #[derive(Default)]
 struct Assembler {
-    /// The batch that is under way, and where it begins.
+    /// The offset and bytes of the incomplete batch.
     partial: Option<(u64, Vec<u8>)>,
-    found: Found,
+    found: LogFileContents,
 }
 
-/// What a fragment's type says of its place in a batch.
+/// The position of a fragment in its batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Whole,
     First,
     Middle,
     Last,
-    /// Not a part of any batch.
+    /// Not part of a batch.
     Other,
 }
 
-/// What stands at a place in a block.
+/// The result of parsing at an offset in a block.
 enum Fragment<'a> {
     Good {
         part: Part,
@@ -72,13 +71,13 @@ enum Fragment<'a> {
     },
     /// The rest of the block is empty.
     Empty,
-    /// What the file held when it was used before.
+    /// Stale content from the file's previous use.
     Old,
     Bad(&'static str),
 }
 
-/// Reads a log file from its beginning to its end; `visit` gets each whole batch with its place.
-pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result<Found> {
+/// Reads a whole log file and calls `visit` with the offset and bytes of each intact batch.
+pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result<LogFileContents> {
     let number = path
         .file_stem()
         .and_then(|stem| stem.to_str()?.parse::<u64>().ok());
@@ -113,14 +112,13 @@ pub(crate) fn read(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result
     }
 }
 
-/// The types of fragments of a file that is used again.
+/// Whether a fragment type belongs to recycled files.
 fn is_of_a_file_used_again(kind: u8) -> bool {
     matches!(kind, 5..=8 | 11 | 131)
 }
 
-/// Where RocksDB would read for ever: behind the first whole fragment of a file, one whose type says that
-/// the file is used again when that of the first did not. One flipped bit makes a type such a one, and
-/// RocksDB 11.8 then looks at the same fragment again and again.
+/// Finds the fragments on which RocksDB 11.8 loops forever: those with a recycled type in a file
+/// whose first intact fragment has none. A single flipped bit can cause this.
 pub(crate) fn mines(path: &Path) -> io::Result<Vec<u64>> {
     let mut file = File::open(path)?;
     let mut block = Vec::with_capacity(BLOCK);
@@ -150,7 +148,7 @@ pub(crate) fn mines(path: &Path) -> io::Result<Vec<u64>> {
     }
 }
 
-/// Gives these fragments a type that none has, so that they are taken for what they are: damaged.
+/// Gives these fragments an invalid type, so that RocksDB reports them as corrupt.
 pub(crate) fn defuse(path: &Path, mines: &[u64]) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     for mine in mines {
@@ -161,7 +159,7 @@ pub(crate) fn defuse(path: &Path, mines: &[u64]) -> io::Result<()> {
 
 fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
     if bytes.len() < HEADER {
-        // The end of a block too short for a header is filled with zeros.
+        // A block remainder that is too short for a header is zero-filled.
         return match bytes.iter().all(|byte| *byte == 0) {
             true => Fragment::Empty,
             false => Fragment::Bad("a fragment is cut off"),
@@ -213,7 +211,7 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
     }
 }
 
-/// RocksDB stores checksums turned and moved, so that bytes that hold checksums have good ones.
+/// RocksDB masks stored checksums, so that data containing checksums still checksums well.
 fn masked(sum: u32) -> u32 {
     sum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
@@ -230,7 +228,7 @@ impl Assembler {
             Part::First => self.partial = Some((at, body.to_vec())),
             Part::Middle | Part::Last => {
                 let Some((begun, mut batch)) = self.partial.take() else {
-                    // Its beginning was in what could not be read.
+                    // The batch started in an unreadable part.
                     return;
                 };
                 batch.extend_from_slice(body);
@@ -255,10 +253,10 @@ impl Assembler {
 
     fn flaw(&mut self, offset: u64, what: &'static str) {
         self.partial = None;
-        // A stretch of damage is one flaw, however many blocks it takes.
+        // Report a contiguous corruption once, however many blocks it spans.
         let goes_on = self.found.flaws.last().is_some_and(|last| !last.inside);
         if !goes_on {
-            self.found.flaws.push(Flaw {
+            self.found.flaws.push(LogFileError {
                 offset,
                 what,
                 inside: false,
@@ -266,7 +264,7 @@ impl Assembler {
         }
     }
 
-    fn finish(mut self) -> Found {
+    fn finish(mut self) -> LogFileContents {
         if let Some((begun, _)) = self.partial.take() {
             self.flaw(begun, "a batch has no end");
         }
@@ -274,18 +272,18 @@ impl Assembler {
     }
 }
 
-/// One change in a batch that puts a value.
+/// A put operation in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Put<'a> {
-    /// The number of the column family; 0 is the one with the notes.
+    /// The column family ID; 0 holds the metadata.
     pub(crate) family: u32,
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
 }
 
-/// The values that a batch puts, in order; `None` when it is not a batch.
+/// The put operations of a batch in order, or `None` if it is malformed.
 pub(crate) fn puts(batch: &[u8]) -> Option<Vec<Put<'_>>> {
-    // RocksDB's own sequence (8) and the number of changes (4).
+    // Skip RocksDB's sequence number (8) and the operation count (4).
     let mut rest = batch.get(12..)?;
     let mut puts = Vec::new();
     while let Some((kind, after)) = rest.split_first() {
@@ -335,7 +333,7 @@ fn slice<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 mod tests {
     use super::*;
 
-    /// A fragment as RocksDB writes it.
+    /// Encodes a fragment as RocksDB does.
     fn written(kind: u8, number: Option<u32>, body: &[u8]) -> Vec<u8> {
         let mut covered = vec![kind];
         covered.extend(number.into_iter().flat_map(u32::to_le_bytes));
@@ -346,7 +344,7 @@ mod tests {
         fragment
     }
 
-    fn found(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<Flaw>) {
+    fn found(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<LogFileError>) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("000007.log");
         std::fs::write(&path, bytes).unwrap();
@@ -357,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_put_together_from_their_fragments() {
+    fn reassembles_batches_from_fragments() {
         let mut bytes = written(1, None, b"whole");
         let first = bytes.len() as u64;
         let long = vec![5; BLOCK - bytes.len() - HEADER];
@@ -376,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_goes_on_behind_damage() {
+    fn reading_resumes_after_corruption() {
         let mut bytes = Vec::new();
         for number in 0..4u8 {
             bytes.extend(written(1, None, &vec![number; BLOCK - HEADER]));
@@ -385,7 +383,7 @@ mod tests {
         let (batches, flaws) = found(&bytes);
         let places: Vec<u64> = batches.iter().map(|(at, _)| at / BLOCK as u64).collect();
         assert_eq!(places, [0, 2, 3]);
-        let flaw = Flaw {
+        let flaw = LogFileError {
             offset: BLOCK as u64,
             what: "a checksum does not match",
             inside: true,
@@ -397,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_used_before_ends_where_the_old_content_begins() {
+    fn recycled_file_ends_at_stale_content() {
         let mut bytes = written(5, Some(7), b"new");
         bytes.extend(written(5, Some(3), b"old"));
         bytes.extend(written(5, Some(7), b"not reached"));
@@ -407,14 +405,14 @@ mod tests {
     }
 
     #[test]
-    fn what_rocksdb_would_read_for_ever_is_found_and_changed() {
+    fn fragments_that_hang_rocksdb_are_found_and_invalidated() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("000007.log");
         let mut bytes = written(1, None, b"first");
         let second = bytes.len() as u64;
         bytes.extend(written(1, None, b"second"));
         std::fs::write(&path, &bytes).unwrap();
-        assert_eq!(mines(&path).unwrap(), [], "nothing is wrong with it");
+        assert_eq!(mines(&path).unwrap(), [], "the file is intact");
         for kind in [5, 6, 7, 8, 11, 131] {
             bytes[second as usize + 6] = kind;
             std::fs::write(&path, &bytes).unwrap();
@@ -428,12 +426,12 @@ mod tests {
         assert_eq!(
             mines(&path).unwrap(),
             [],
-            "all of it is of a file used again"
+            "all fragments have a recycled type"
         );
     }
 
     #[test]
-    fn any_bytes_are_read_without_a_panic() {
+    fn arbitrary_bytes_do_not_panic() {
         let mut seed = 7u64;
         for length in (0..3 * BLOCK).step_by(977) {
             let mut bytes = Vec::with_capacity(length);
@@ -447,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn the_values_of_a_batch_are_found() {
+    fn parses_puts_of_a_batch() {
         let mut batch = vec![0; 12];
         batch.extend([0x1, 1, b'k', 2, b'v', b'w']);
         batch.extend([0x5, 1, 1, b'r', 0]);

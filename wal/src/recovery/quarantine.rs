@@ -1,28 +1,28 @@
-//! Keeping damaged files. RocksDB deletes its log files once it has recovered from them, also when
-//! it could not read them to the end; a link to each is kept until the log is known to be whole.
+//! Preserves corrupt files. RocksDB deletes its log files after recovery even if it could not read
+//! them to the end, so a hard link to each is kept until the WAL is verified.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::format::segment;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::recovery::store_path;
 
-/// Says in a folder of damaged log files which sequences they hold that are not in the store.
+/// The file in a quarantine directory that lists the sequences missing from the store.
 const LOST: &str = "lost";
 
-/// Where damaged files are kept.
+/// The quarantine directory.
 pub(crate) fn folder(path: &Path) -> PathBuf {
     path.join("quarantine")
 }
 
-/// Where files are put aside until it is known whether they are kept.
+/// Where files are linked until verification decides whether to keep them.
 pub(crate) fn pending(path: &Path) -> PathBuf {
     folder(path).join("pending")
 }
 
-/// Links RocksDB's log files into a directory of their own.
+/// Hard-links RocksDB's log files into the pending directory.
 pub(crate) fn put_aside(path: &Path) -> io::Result<PathBuf> {
     let aside = pending(path);
     let Ok(entries) = fs::read_dir(store_path(path)) else {
@@ -46,8 +46,8 @@ pub(crate) fn put_aside(path: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Puts the segments aside too in which there is damage.
-pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Damage]) {
+/// Adds the corrupt segments to the pending directory.
+pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Corruption]) {
     let files = damage.iter().filter_map(|damage| damage.file.as_deref());
     for name in files.filter_map(|file| file.strip_prefix(segment::FOLDER).ok()) {
         let file = path.join(segment::FOLDER).join(name);
@@ -60,7 +60,7 @@ pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Damage]) {
     }
 }
 
-/// Forgets the files put aside: the log is whole.
+/// Removes the pending links after successful verification.
 pub(crate) fn forget(path: &Path, aside: &Path) {
     if !aside.exists() {
         return;
@@ -68,12 +68,12 @@ pub(crate) fn forget(path: &Path, aside: &Path) {
     if let Err(error) = fs::remove_dir_all(aside) {
         tracing::warn!(%error, "cannot remove the links to the log files");
     }
-    // Fails, as it should, while older damage is kept in there.
+    // Fails, as intended, if the quarantine holds older files.
     let _ = fs::remove_dir(folder(path));
 }
 
-/// Keeps the files put aside, and what the repair of a store has set aside in it. `lost` are the
-/// first and the last sequence that are missing from the store.
+/// Quarantines the pending files and those that RocksDB's repair set aside. `lost` is the first and
+/// last sequence missing from the store.
 pub(crate) fn keep(path: &Path, aside: &Path, lost: Option<(u64, u64)>) -> Option<PathBuf> {
     let left_out = store_path(path).join("lost");
     if !aside.exists() && !left_out.exists() {
@@ -107,14 +107,14 @@ pub(crate) fn keep(path: &Path, aside: &Path, lost: Option<(u64, u64)>) -> Optio
     }
 }
 
-/// The sequences that a folder in quarantine holds and the store does not, the first and the last.
+/// The first and last sequence that a quarantine directory holds and the store does not.
 pub(crate) fn lost(kept: &Path) -> Option<(u64, u64)> {
     let text = fs::read_to_string(kept.join(LOST)).ok()?;
     let (first, last) = text.trim_end().split_once(' ')?;
     Some((first.parse().ok()?, last.parse().ok()?))
 }
 
-/// The folders in quarantine, in order.
+/// The quarantine directories, sorted.
 pub(crate) fn kept(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder(path)) else {
         return Vec::new();
@@ -125,7 +125,7 @@ pub(crate) fn kept(path: &Path) -> Vec<PathBuf> {
     kept
 }
 
-/// Notes that what could be got out of a folder was.
+/// Marks a quarantine directory as salvaged.
 pub(crate) fn settle(kept: &Path) -> io::Result<()> {
     fs::rename(kept.join(LOST), kept.join("salvaged"))
 }

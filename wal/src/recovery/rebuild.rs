@@ -1,43 +1,43 @@
-//! Making sense of a store that had to be repaired, or of segments with gaps: notes may be gone, or of different ages, and
-//! there may be records of which no note knows.
+//! Rebuilds the metadata after a RocksDB repair or a gap in the segments, when entries may be
+//! missing or stale and records may have no metadata.
 //!
-//! What is gone comes from the copy beside the store. What neither knows is given to a queue of its
-//! own, so that it shows up in the accounts, can be exported, and goes when somebody says so.
+//! Missing entries come from the metadata backup. Records that neither source covers go to a
+//! separate queue, so that they are counted and can be exported or removed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::format::metadata::{Clock, Head, Progress};
 use crate::format::record::Stored;
-use crate::index::{Book, Stream};
-use crate::recovery::corruption::Damage;
-use crate::recovery::load::{self, Loaded, Note};
+use crate::index::{Index, Stream};
+use crate::recovery::corruption::Corruption;
+use crate::recovery::load::{self, Loaded, MetadataEntry};
 use crate::store::metadata_backup;
 use crate::store::{Changes, Store, StoreError};
 
-/// The queue of records whose queues are not known any more.
+/// The queue for records whose queues are unknown.
 pub(crate) const RECOVERED: &str = "recovered";
 
-/// Loads what a repair has left, and writes it back so that it is whole. Without a mark everything
-/// that is found counts.
+/// Loads the surviving metadata and writes back a consistent version. Without a high watermark, all
+/// records found are valid.
 pub(crate) fn load(
     store: &Store,
     path: &Path,
     marked: Option<u64>,
-    damage: &mut Vec<Damage>,
-) -> Result<Book, StoreError> {
+    damage: &mut Vec<Corruption>,
+) -> Result<Index, StoreError> {
     let found = match store.notes() {
         Err(error) if error.damage => {
-            damage.push(Damage::of_store(&error.message));
+            damage.push(Corruption::of_store(&error.message));
             Vec::new()
         }
         found => found?,
     };
-    let mut notes: Vec<Note> = Vec::new();
+    let mut notes: Vec<MetadataEntry> = Vec::new();
     for note in found {
         match load::parse(vec![note.clone()]) {
             Ok(_) => notes.push(note),
-            Err(error) => damage.push(Damage::new(None, error.message)),
+            Err(error) => damage.push(Corruption::new(None, error.message)),
         }
     }
     let lent = lend(&mut notes, metadata_backup::read(path).unwrap_or_default());
@@ -46,7 +46,7 @@ pub(crate) fn load(
             "{lent} notes about queues and streams were gone; they were taken from their copy, and \
              what was acknowledged since then is handed out once more"
         );
-        damage.push(Damage::new(None, what));
+        damage.push(Corruption::new(None, what));
     }
     let mut loaded = load::parse(notes)?;
     let unfinished = load::compare(store, marked.unwrap_or(u64::MAX), &mut loaded)?;
@@ -55,18 +55,18 @@ pub(crate) fn load(
     }
     loaded.discarded.clear();
     grow(store, &mut loaded, damage)?;
-    let mut book = Book::load(loaded);
-    book.balance();
+    let mut index = Index::load(loaded);
+    index.balance();
     let changes = Changes {
-        notes: book.all_notes(),
+        notes: index.all_notes(),
         ..Changes::default()
     };
     store.write(&changes, true)?;
-    Ok(book)
+    Ok(index)
 }
 
-/// Puts in what is only in the copy; gives how many notes that were.
-fn lend(notes: &mut Vec<Note>, copy: Vec<Note>) -> usize {
+/// Adds the entries that exist only in the backup, and returns their number.
+fn lend(notes: &mut Vec<MetadataEntry>, copy: Vec<MetadataEntry>) -> usize {
     let known: BTreeSet<Vec<u8>> = notes.iter().map(|(key, _)| key.bytes()).collect();
     let before = notes.len();
     let gone = copy.into_iter().filter(|(key, note)| {
@@ -76,8 +76,13 @@ fn lend(notes: &mut Vec<Note>, copy: Vec<Note>) -> usize {
     notes.len() - before
 }
 
-/// Goes by the records where the notes are older, and finds a queue for streams without notes.
-fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<(), StoreError> {
+/// Advances stale stream heads to their last records, and assigns streams without metadata to a
+/// queue.
+fn grow(
+    store: &Store,
+    loaded: &mut Loaded,
+    damage: &mut Vec<Corruption>,
+) -> Result<(), StoreError> {
     for id in store.streams(damage)? {
         let last = edge(store.last(id, u64::MAX))?;
         let Some(last) = last else { continue };
@@ -110,9 +115,9 @@ fn grow(store: &Store, loaded: &mut Loaded, damage: &mut Vec<Damage>) -> Result<
     Ok(())
 }
 
-/// The record at one end of a stream, if it can be read.
+/// The record at one end of a stream, if it is readable.
 fn edge(
-    found: Result<Option<(crate::format::record::Place, bytes::Bytes)>, StoreError>,
+    found: Result<Option<(crate::format::record::RecordKey, bytes::Bytes)>, StoreError>,
 ) -> Result<Option<Stored>, StoreError> {
     match found {
         Err(error) if error.damage => Ok(None),
@@ -120,8 +125,8 @@ fn edge(
     }
 }
 
-/// Gives a stream that nobody knows to the queue for such.
-fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Damage>) {
+/// Assigns an unknown stream to the recovery queue.
+fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Corruption>) {
     let existing = loaded
         .queues
         .iter()
@@ -156,22 +161,22 @@ fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Da
         "{records} records belong to queues that are not known any more; they are kept in the \
          queue {RECOVERED:?}"
     );
-    damage.push(Damage::new(None, what));
+    damage.push(Corruption::new(None, what));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::metadata::Key;
+    use crate::format::metadata::MetadataKey;
 
     #[test]
-    fn only_what_is_gone_is_taken_from_the_copy() {
-        let name = |id: u32, name: &str| (Key::Queue(id), name.as_bytes().to_vec());
+    fn only_missing_entries_are_restored_from_the_backup() {
+        let name = |id: u32, name: &str| (MetadataKey::Queue(id), name.as_bytes().to_vec());
         let mut notes = vec![name(1, "a"), name(2, "new")];
         let copy = vec![
             name(1, "old"),
             name(3, "c"),
-            (Key::Head(1), b"nonsense".to_vec()),
+            (MetadataKey::Head(1), b"nonsense".to_vec()),
         ];
         assert_eq!(lend(&mut notes, copy), 1);
         assert_eq!(notes, [name(1, "a"), name(2, "new"), name(3, "c")]);

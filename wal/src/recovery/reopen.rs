@@ -1,8 +1,8 @@
-//! What the writer does when it cannot write: on a full disk it refuses until there is room, and a
-//! store that failed it opens again.
+//! The writer's failure handling: it refuses commits while the disk is full, and reopens a failed
+//! store.
 //!
-//! A failed write or sync is not tried again, since the kernel may have thrown the pages away and
-//! will report success the second time. What the disk really has is read back from it.
+//! A failed write or sync is not retried, because the kernel may have discarded the pages and would
+//! report success the second time. The actual state is read back from disk instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,46 +10,46 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::CommitError;
-use crate::index::dedup::Once;
+use crate::index::dedup::Deduplicator;
 use crate::log::writer::Writer;
 use crate::recovery;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::recovery::load;
 use crate::recovery::load::Loaded;
 use crate::recovery::quarantine;
 use crate::recovery::rebuild;
 use crate::recovery::replay;
 use crate::store::appender::Appender;
-use crate::store::{Care, Changes, Store, StoreError};
+use crate::store::{Changes, RecoveryMode, Store, StoreError};
 
-/// How long a failed store rests before it is opened again.
+/// The delay before a failed store is reopened.
 const REST: Duration = Duration::from_millis(250);
 
-/// The file without which there is no RocksDB in a folder.
+/// The file that marks a directory as a RocksDB database.
 const CURRENT: &str = "CURRENT";
 
-/// Free space without which opening the store again is not tried.
+/// The free space required for an attempt to reopen the store.
 const REOPEN_BYTES: u64 = 4 << 20;
 
-/// A store that failed and is to be opened again.
-pub(crate) struct Revival {
+/// A failed store that awaits reopening.
+pub(crate) struct ReopenState {
     reason: String,
-    /// How to open the store: what failed because of damage would fail again.
-    care: Care,
+    /// Tolerant after corruption, since a strict open would fail again.
+    care: RecoveryMode,
     next: Instant,
-    /// The failed store, until its last reader has let go of it.
+    /// The failed store, until its last reader releases it.
     old: Option<Arc<Store>>,
 }
 
-impl Revival {
-    /// When to try next.
+impl ReopenState {
+    /// The time of the next attempt.
     pub(crate) fn due(&self) -> Instant {
         self.next
     }
 }
 
 impl Writer {
-    /// Whether the store can be written to.
+    /// Checks that the store is writable.
     pub(crate) fn alive(&mut self) -> Result<(), CommitError> {
         if self
             .revival
@@ -64,35 +64,35 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether new data can be written.
+    /// Checks that new data can be written.
     pub(crate) fn ready(&mut self) -> Result<(), CommitError> {
         self.alive()?;
         if self.space.is_full() {
-            // Whatever can be given back is wanted now.
+            // Reclaim as much space as possible now.
             self.trimmer.hurry();
             self.shared
-                .meters
+                .metrics
                 .set_health(Some(CommitError::DiskFull.to_string()));
             return Err(CommitError::DiskFull);
         }
-        self.shared.meters.set_health(None);
+        self.shared.metrics.set_health(None);
         Ok(())
     }
 
-    /// Takes note of a failed write. The store stays open to readers until it is opened anew.
+    /// Records a failed write. The store stays readable until it is reopened.
     pub(crate) fn broken(&mut self, error: &StoreError) -> CommitError {
         let reason = error.message.clone();
-        self.shared.meters.set_health(Some(reason.clone()));
-        // What the group took is not given out again: the disk may or may not have it.
-        let mut book = self.shared.book();
-        book.dirty = book.queues.keys().copied().collect();
-        book.tallies.forget_written();
-        drop(book);
-        self.revival = Some(Revival {
+        self.shared.metrics.set_health(Some(reason.clone()));
+        // The group's sequences are not reused, because the disk may have them.
+        let mut index = self.shared.index();
+        index.dirty = index.queues.keys().copied().collect();
+        index.tallies.forget_written();
+        drop(index);
+        self.revival = Some(ReopenState {
             care: if error.damage {
-                Care::Tolerant
+                RecoveryMode::Tolerant
             } else {
-                Care::Strict
+                RecoveryMode::Strict
             },
             reason: reason.clone(),
             next: Instant::now() + REST,
@@ -101,26 +101,26 @@ impl Writer {
         CommitError::Unavailable(reason)
     }
 
-    /// Tries to open a failed store again.
+    /// Tries to reopen a failed store.
     pub(crate) fn revive(&mut self) {
         let Some(mut revival) = self.revival.take() else {
             return;
         };
         revival.next = Instant::now() + REST;
         if self.space.is_full() || self.space.free() < REOPEN_BYTES {
-            // Opening needs room too. Until there is some the old store can at least be read.
+            // Opening needs space too. Until then, keep the old store readable.
             revival.reason = CommitError::DiskFull.to_string();
             self.revival = Some(revival);
             return;
         }
-        // Whatever has become of it, the replay does it again.
+        // The replay redoes the checkpoint, whatever its result.
         let _ = self.appender.await_checkpoint();
         if let Some(old) = self.shared.swap_store(None) {
             revival.old = Some(old);
         }
         match revival.old.take().map(Arc::try_unwrap) {
             Some(Err(held)) => {
-                // A reader is in the middle of a chunk.
+                // A reader is still reading a chunk.
                 revival.old = Some(held);
                 revival.next = Instant::now() + Duration::from_millis(10);
                 self.revival = Some(revival);
@@ -131,24 +131,26 @@ impl Writer {
         }
         match self.reopen(revival.care) {
             Ok(()) => {
-                self.shared.meters.set_health(None);
-                crate::log::metrics::Meters::add(&self.shared.meters.reopened, 1);
+                self.shared.metrics.set_health(None);
+                crate::log::metrics::Metrics::add(&self.shared.metrics.reopened, 1);
             }
             Err(error) => {
                 tracing::warn!(reason = error.message, "cannot open the WAL again yet");
                 if error.damage {
-                    revival.care = Care::Tolerant;
-                    self.shared.meters.found(Damage::of_store(&error.message));
+                    revival.care = RecoveryMode::Tolerant;
+                    self.shared
+                        .metrics
+                        .found(Corruption::of_store(&error.message));
                 }
-                self.shared.meters.set_health(Some(error.message.clone()));
+                self.shared.metrics.set_health(Some(error.message.clone()));
                 revival.reason = error.message;
                 self.revival = Some(revival);
             }
         }
     }
 
-    /// While a disk goes away it may say once more that it has something. More than that one group is never missing
-    /// from the same disk.
+    /// Checks that this is the same disk. A disappearing disk may falsely confirm one last group,
+    /// but never more.
     fn check_disk(&self, found: &Loaded) -> Result<(), StoreError> {
         if found.clock.sequence > self.mark.before() {
             return Ok(());
@@ -160,10 +162,10 @@ impl Writer {
         )))
     }
 
-    fn reopen(&mut self, care: Care) -> Result<(), StoreError> {
+    fn reopen(&mut self, care: RecoveryMode) -> Result<(), StoreError> {
         let path = recovery::store_path(&self.shared.options.path);
-        // An empty folder is what a disk leaves that was taken away. A new log in it would forget all
-        // that is owed.
+        // An unmounted disk leaves an empty directory. Creating a new WAL there would lose all
+        // pending data.
         if !path.join(CURRENT).exists() {
             return Err(StoreError::other(&format!(
                 "the WAL is not in {} any more; is its disk mounted?",
@@ -174,12 +176,12 @@ impl Writer {
         let marked = self.mark.marked();
         let mut replayed = replay::recover(&self.shared.options.path, &store, marked.sequence)?;
         if !replayed.has_gaps {
-            // Before anything is written to another disk, which each attempt would do again.
+            // Check before writing, or every attempt would write to the wrong disk.
             let mut found = load::parse(store.notes()?)?;
             load::compare(&store, marked.sequence, &mut found)?;
             self.check_disk(&found)?;
         }
-        // After a failed sync the kernel may show pages of a segment that the disk does not have.
+        // After a failed sync, the page cache may hold segment data that the disk does not.
         replayed.store(&store, &self.shared.options)?;
         if replayed.has_gaps {
             let (path, marked) = (&self.shared.options.path, Some(marked.sequence));
@@ -188,10 +190,10 @@ impl Writer {
         let loaded = load::load(&store, marked.sequence)?;
         self.check_disk(&loaded)?;
         if loaded.clock.sequence <= marked.sequence {
-            self.shared.meters.found(Damage {
+            self.shared.metrics.found(Corruption {
                 sequences: Some((loaded.clock.sequence, marked.sequence)),
                 records: Some(marked.sequence + 1 - loaded.clock.sequence),
-                ..Damage::new(
+                ..Corruption::new(
                     None,
                     "the disk had said that it has the last records, and went away without them",
                 )
@@ -211,22 +213,23 @@ impl Writer {
         }
         self.appender = Appender::begin(&self.shared.options, &store, &replayed)?;
         for damage in replayed.damage {
-            self.shared.meters.found(damage);
+            self.shared.metrics.found(damage);
         }
-        self.once = Once::of(&store, &self.shared.options);
-        let mut book = self.shared.book();
-        book.reconcile(loaded);
-        // What the disk has lost without a word need not be a group: it may be the note that a queue exists.
+        self.once = Deduplicator::of(&store, &self.shared.options);
+        let mut index = self.shared.index();
+        index.reconcile(loaded);
+        // Rewrite all metadata: the disk may also have silently lost an entry such as a queue's
+        // definition.
         let changes = Changes {
-            notes: book.all_notes(),
+            notes: index.all_notes(),
             ..Changes::default()
         };
-        let wake: Vec<_> = book
+        let wake: Vec<_> = index
             .queues
             .values()
             .map(|queue| queue.wake.clone())
             .collect();
-        drop(book);
+        drop(index);
         store.write(&changes, true)?;
         self.shared.swap_store(Some(store));
         for reader in wake {

@@ -1,8 +1,9 @@
-//! Reading the segments back into the write buffer, and telling a torn end from damage.
+//! Replays the segments into the write buffer, and distinguishes a torn tail from corruption.
 //!
-//! A frame is known to have been synced if a later one says so, or if the high-water mark has its group. What is wrong
-//! up to there is damage: it is named, costs the record or the frame that it hit, and the replay goes on behind it. What
-//! is wrong further on is what a crash leaves, and ends the replay: nobody was answered for it.
+//! A frame is known to be synced if a later frame says so or the high watermark covers its group.
+//! An error up to that point is corruption: it is reported, loses the affected record or frame, and
+//! the replay continues. An error after that point is a torn write that was never acknowledged, and
+//! ends the replay.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,88 +11,90 @@ use std::io;
 use std::path::Path;
 
 use crate::format::frame::{self, Frame};
-use crate::format::metadata::{Clock, Key};
-use crate::format::record::{Place, Stored};
+use crate::format::metadata::{Clock, MetadataKey};
+use crate::format::record::{RecordKey, Stored};
 use crate::format::segment::{self, Name, Written};
 use crate::options::Options;
-use crate::recovery::corruption::Damage;
+use crate::recovery::corruption::Corruption;
 use crate::store::{Store, StoreError};
 
-/// What a replay has found.
+/// The result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
-    /// The number of the frame to go on with.
+    /// The next frame number.
     pub(crate) next: u64,
-    /// The segments with frames that count, in order.
+    /// The segments with valid frames, in order.
     pub(crate) kept: Vec<Kept>,
-    /// Whether RocksDB has all of them by now.
+    /// Whether all of them have been moved to RocksDB.
     pub(crate) is_stored: bool,
-    /// A number that no frame has had.
+    /// A frame number that has never been used.
     unused: u64,
-    /// Sequences that damage between whole frames has cost.
+    /// The number of sequences lost to corruption between intact frames.
     pub(crate) lost: u64,
-    pub(crate) damage: Vec<Damage>,
-    /// Where the last frame is not whole.
-    pub(crate) torn: Option<Damage>,
-    /// Whether whole frames are gone, and their notes with them.
+    pub(crate) damage: Vec<Corruption>,
+    /// The location of a torn last frame.
+    pub(crate) torn: Option<Corruption>,
+    /// Whether whole frames, and so their metadata, are missing.
     pub(crate) has_gaps: bool,
-    /// The first and the last sequence that are neither in the store nor in the segments, which begin behind them.
+    /// The first and last sequence missing between the store and the start of the segments.
     pub(crate) before: Option<(u64, u64)>,
 }
 
-/// A segment with frames that count.
+/// A segment with valid frames.
 #[derive(Debug)]
 pub(crate) struct Kept {
     pub(crate) name: Name,
-    /// Where the last of them ends, and the number behind its own.
+    /// The end offset of the last valid frame, and the next frame number.
     pub(crate) end: u64,
     pub(crate) next: u64,
-    /// Where frames begin behind that.
+    /// The offsets of frames after that.
     pub(crate) torn: Vec<u64>,
 }
 
 impl Replayed {
-    /// Hands everything to RocksDB, so that notes can be mended there, and damage is not found again. The segments
-    /// count until an `Appender` begins.
+    /// Moves everything to RocksDB, so that the metadata can be repaired there and the corruption
+    /// is not reported again. The segments stay valid until an `Appender` starts.
     pub(crate) fn store(&mut self, store: &Store, options: &Options) -> Result<(), StoreError> {
         store.buffer().seal();
         for _ in std::mem::take(&mut self.kept) {
             store.checkpoint(options, None)?;
         }
-        // It has nothing, if there was no segment.
+        // It is empty if there was no segment.
         store.buffer().forget_oldest();
         (self.is_stored, self.next) = (true, self.unused);
         Ok(())
     }
 
-    /// Where the segments end, for a log that should have gone on.
-    pub(crate) fn cut(&self) -> Damage {
+    /// Reports the end of the segments as the location of a truncation.
+    pub(crate) fn cut(&self) -> Corruption {
         let last = self.kept.last().map(|last| (last.name.path(), last.end));
         let (file, offset) = last.unzip();
-        self.torn.clone().unwrap_or_else(|| Damage {
+        self.torn.clone().unwrap_or_else(|| Corruption {
             offset,
-            ..Damage::new(file, "the end of the WAL is gone")
+            ..Corruption::new(file, "the end of the WAL is gone")
         })
     }
 }
 
-/// A frame, and where it is.
-struct Found<'a> {
+/// A frame and its location.
+struct ReplayProgress<'a> {
     segment: &'a Written,
     at: u64,
     frame: Frame,
 }
 
-/// Puts what the segments have beyond the last checkpoint into the store's buffer. Changes nothing on the disk.
-/// `acknowledged` is what the mark says.
+/// Loads the frames after the last checkpoint into the store's buffer, without changing the disk.
+/// `acknowledged` is the high watermark.
 pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Replayed, StoreError> {
     let notes = match store.notes() {
         Err(error) if error.damage => Vec::new(),
         notes => notes?,
     };
     let note = |wanted| Some(&notes.iter().find(|(key, _)| *key == wanted)?.1[..]);
-    let first = note(Key::Checkpoint).and_then(|note| note.try_into().ok());
-    let clock = note(Key::Clock).and_then(Clock::decode).unwrap_or_default();
+    let first = note(MetadataKey::Checkpoint).and_then(|note| note.try_into().ok());
+    let clock = note(MetadataKey::Clock)
+        .and_then(Clock::decode)
+        .unwrap_or_default();
     let mut replay = Replay {
         store,
         filed: store.bulk_ranges()?.into_iter().collect(),
@@ -107,7 +110,8 @@ pub(crate) fn replay(log: &Path, store: &Store, acknowledged: u64) -> Result<Rep
     Ok(replay.replayed)
 }
 
-/// The same for a log that is to go on: what a killed process had not synced will be built on.
+/// Like [`replay`], but also syncs the segments, because new writes will depend on data that a
+/// killed process may not have synced.
 pub(crate) fn recover(
     log: &Path,
     store: &Store,
@@ -125,11 +129,12 @@ pub(crate) fn recover(
 
 struct Replay<'a> {
     store: &'a Store,
-    /// The first and the last place in each bulk file.
-    filed: BTreeMap<Place, Place>,
-    /// The sequence with which the next group should begin.
+    /// The first and last key of each bulk file.
+    filed: BTreeMap<RecordKey, RecordKey>,
+    /// The expected first sequence of the next group.
     sequence: u64,
-    /// Damage of which the next group will show what it cost, and whether it lies before all frames.
+    /// The index of a corruption whose extent the next group will reveal, and whether it precedes
+    /// all frames.
     gap: Option<(usize, bool)>,
     replayed: Replayed,
 }
@@ -148,7 +153,7 @@ impl Replay<'_> {
                     Some(frame) if frame.header.number < first => {}
                     Some(frame) => {
                         self.replayed.torn = None;
-                        frames.insert(frame.header.number, Found { segment, at, frame });
+                        frames.insert(frame.header.number, ReplayProgress { segment, at, frame });
                     }
                     None => self.replayed.torn = Some(located(segment, at, TORN)),
                 }
@@ -176,10 +181,10 @@ impl Replay<'_> {
 
     fn those_that_count<'s>(
         &mut self,
-        frames: BTreeMap<u64, Found<'s>>,
+        frames: BTreeMap<u64, ReplayProgress<'s>>,
         mut expected: u64,
         synced: u64,
-    ) -> io::Result<Vec<Found<'s>>> {
+    ) -> io::Result<Vec<ReplayProgress<'s>>> {
         let mut counting = Vec::new();
         for (number, found) in frames {
             if number > expected && expected <= synced {
@@ -208,13 +213,13 @@ impl Replay<'_> {
         Ok(counting)
     }
 
-    /// Frames are gone before this one.
-    fn note_gap(&mut self, behind: &Found<'_>) {
+    /// Records that frames are missing before this one.
+    fn note_gap(&mut self, behind: &ReplayProgress<'_>) {
         let file = behind.segment.name().path();
         let damage = match self.replayed.kept.last() {
             Some(last) if last.name.path() == file => located(behind.segment, last.end, GONE),
             _ if behind.at > 0 => located(behind.segment, 0, GONE),
-            _ => Damage::new(Some(file), "what was written before this file is gone"),
+            _ => Corruption::new(Some(file), "what was written before this file is gone"),
         };
         let is_first = self.replayed.kept.is_empty();
         self.gap
@@ -223,7 +228,8 @@ impl Replay<'_> {
         self.replayed.has_gaps = true;
     }
 
-    /// The next group begins with this sequence. Gives how many are gone that RocksDB's log cannot have either.
+    /// Closes a gap at the next group's first sequence. Returns the number of lost sequences that
+    /// RocksDB's log cannot hold either.
     fn close_gap(&mut self, sequence: u64) -> u64 {
         let Some((index, is_first)) = self.gap.take().filter(|_| sequence > self.sequence) else {
             return 0;
@@ -237,15 +243,15 @@ impl Replay<'_> {
         sequence - self.sequence
     }
 
-    /// Whether a checkpoint that was cut short has put a record into a file. The bounds of files alone do not tell: one
-    /// with a deletion names a record behind it.
-    fn is_filed(&self, place: Place) -> bool {
+    /// Whether an interrupted checkpoint has already written the record to a bulk file. File bounds
+    /// are not enough, because a range deletion extends them.
+    fn is_filed(&self, place: RecordKey) -> bool {
         let file = self.filed.range(..=place).next_back();
         file.is_some_and(|(_, last)| place <= *last) && self.store.is_in_bulk(place)
     }
 
-    /// What is trimmed further on is not read.
-    fn apply(&mut self, frames: Vec<Found<'_>>) -> io::Result<()> {
+    /// Applies the frames, skipping records that a later frame trims.
+    fn apply(&mut self, frames: Vec<ReplayProgress<'_>>) -> io::Result<()> {
         let mut trimmed: BTreeMap<u32, u64> = BTreeMap::new();
         for (stream, _, to) in frames.iter().flat_map(|found| &found.frame.changes.trims) {
             let below = trimmed.entry(*stream).or_default();
@@ -267,7 +273,7 @@ impl Replay<'_> {
                     Ok(stored) => found.frame.changes.records.push(stored),
                     Err(flaw) => {
                         self.replayed.lost += 1;
-                        self.replayed.damage.push(Damage {
+                        self.replayed.damage.push(Corruption {
                             sequences: Some((place.sequence, place.sequence)),
                             ..located(found.segment, at, &flaw.to_string())
                         });
@@ -280,7 +286,7 @@ impl Replay<'_> {
     }
 }
 
-impl Found<'_> {
+impl ReplayProgress<'_> {
     fn is_whole(&self) -> io::Result<bool> {
         let mut records = Vec::with_capacity(self.frame.records.len());
         for &(place, offset, length) in &self.frame.records {
@@ -298,9 +304,9 @@ impl Found<'_> {
 const TORN: &str = "a frame is not whole";
 const GONE: &str = "a frame cannot be read";
 
-fn located(segment: &Written, at: u64, what: &str) -> Damage {
-    Damage {
+fn located(segment: &Written, at: u64, what: &str) -> Corruption {
+    Corruption {
         offset: Some(at),
-        ..Damage::new(Some(segment.name().path()), what)
+        ..Corruption::new(Some(segment.name().path()), what)
     }
 }

@@ -1,7 +1,7 @@
-//! Getting records out of log files that RocksDB could not read to their end.
+//! Salvages records from log files that RocksDB could not read to the end.
 //!
-//! RocksDB stops at the first damage, and what lies behind it is left out of the store although it
-//! may be whole. The files are in quarantine, and each record carries its own checksums.
+//! RocksDB stops at the first corruption and discards the rest, even if it is intact. The files are
+//! in quarantine, and each record has its own checksums.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,29 +9,29 @@ use std::{fs, io};
 
 use bytes::Bytes;
 
-use crate::format::metadata::{Key, Progress, decode_members};
-use crate::format::record::{Place, Stored};
-use crate::recovery::corruption::Damage;
+use crate::format::metadata::{MetadataKey, Progress, decode_members};
+use crate::format::record::{RecordKey, Stored};
+use crate::recovery::corruption::Corruption;
 use crate::recovery::logfile::{self, Put};
 
-/// The column family of records, by number: the families are made in this order when the store is.
+/// The ID of the records column family, which follows from the order of creation.
 const RECORDS: u32 = 1;
 
-/// What whole batches of log files say.
+/// The contents of the intact batches in log files.
 #[derive(Debug, Default)]
 pub(crate) struct Salvage {
     pub(crate) records: BTreeMap<u64, Stored>,
     pub(crate) queues: BTreeMap<u32, String>,
     pub(crate) streams: BTreeMap<u32, Vec<u32>>,
-    /// How far queues had come.
+    /// The cursor of each queue.
     pub(crate) cursors: BTreeMap<u32, u64>,
-    /// Where the files are damaged, apart from torn ends that held nothing whole.
-    pub(crate) damage: Vec<Damage>,
-    /// Torn ends.
-    pub(crate) torn: Vec<Damage>,
+    /// Corruptions, other than torn tails.
+    pub(crate) damage: Vec<Corruption>,
+    /// Torn tails.
+    pub(crate) torn: Vec<Corruption>,
 }
 
-/// The log files in a folder, in the order in which they were made.
+/// The log files in a directory, in order of creation.
 pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -44,7 +44,7 @@ pub(crate) fn log_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The files of a store that RocksDB reads batch by batch: its log files and its manifests.
+/// The store's files in log format: log files and manifests.
 fn batch_files(store: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(store) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -62,15 +62,15 @@ fn batch_files(store: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Whether RocksDB would never come back from reading one of a store's files.
+/// Whether RocksDB would hang while reading one of the store's files.
 pub(crate) fn is_mined(store: &Path) -> io::Result<bool> {
     let files = batch_files(store)?;
     let mut mined = files.iter().map(|file| logfile::mines(file));
     Ok(mined.any(|found| found.is_ok_and(|found| !found.is_empty())))
 }
 
-/// Changes what RocksDB would never come back from reading; it is damaged before and after.
-pub(crate) fn defuse(store: &Path, damage: &mut Vec<Damage>) -> io::Result<()> {
+/// Invalidates the corrupt fragments on which RocksDB would hang.
+pub(crate) fn defuse(store: &Path, damage: &mut Vec<Corruption>) -> io::Result<()> {
     for file in batch_files(store)? {
         let mines = logfile::mines(&file)?;
         let Some(first) = mines.first() else {
@@ -79,18 +79,18 @@ pub(crate) fn defuse(store: &Path, damage: &mut Vec<Damage>) -> io::Result<()> {
         logfile::defuse(&file, &mines)?;
         let name = Path::new("store").join(file.file_name().unwrap_or_default());
         tracing::warn!(file = %name.display(), at = *first, "a fragment of no known type is damaged");
-        // A torn end is no damage, and cannot be told from one here; what is missing is found later.
+        // In a log file this could be a torn tail. Missing data is detected later.
         if file.extension().is_none_or(|extension| extension != "log") {
-            damage.push(Damage {
+            damage.push(Corruption {
                 offset: Some(*first),
-                ..Damage::new(Some(name), "a checksum does not match")
+                ..Corruption::new(Some(name), "a checksum does not match")
             });
         }
     }
     Ok(())
 }
 
-/// Reads the log files in a folder. `keep` says which sequences are wanted.
+/// Reads the log files in a directory. `keep` selects the sequences to salvage.
 pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salvage> {
     let mut salvage = Salvage::default();
     for file in log_files(folder)? {
@@ -101,9 +101,9 @@ pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salv
         })?;
         let name = PathBuf::from("store").join(file.file_name().unwrap_or_default());
         for flaw in found.flaws {
-            let damage = Damage {
+            let damage = Corruption {
                 offset: Some(flaw.offset),
-                ..Damage::new(Some(name.clone()), flaw.what)
+                ..Corruption::new(Some(name.clone()), flaw.what)
             };
             match flaw.inside {
                 true => salvage.damage.push(damage),
@@ -117,7 +117,7 @@ pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salv
 impl Salvage {
     fn take(&mut self, put: Put<'_>, keep: &impl Fn(u64) -> bool) {
         if put.family == RECORDS {
-            let place = Place::from_key(put.key).filter(|place| keep(place.sequence));
+            let place = RecordKey::from_key(put.key).filter(|place| keep(place.sequence));
             let stored =
                 place.and_then(|place| Stored::open(place, Bytes::copy_from_slice(put.value)).ok());
             self.records
@@ -127,16 +127,16 @@ impl Salvage {
         if put.family != 0 {
             return;
         }
-        match Key::parse(put.key) {
-            Some(Key::Queue(id)) => {
+        match MetadataKey::parse(put.key) {
+            Some(MetadataKey::Queue(id)) => {
                 let name = String::from_utf8(put.value.to_vec()).ok();
                 self.queues.extend(name.map(|name| (id, name)));
             }
-            Some(Key::Stream(id)) => {
+            Some(MetadataKey::Stream(id)) => {
                 let members = decode_members(put.value);
                 self.streams.extend(members.map(|members| (id, members)));
             }
-            Some(Key::Progress(id)) => {
+            Some(MetadataKey::Progress(id)) => {
                 let progress = Progress::decode(put.value);
                 self.cursors
                     .extend(progress.map(|progress| (id, progress.cursor)));

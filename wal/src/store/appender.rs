@@ -17,7 +17,7 @@ use std::{fs, io};
 
 use crate::format::frame::{Header, Layout};
 use crate::format::segment::{self, Name, Segment};
-use crate::log::metrics::Meters;
+use crate::log::metrics::Metrics;
 use crate::log::shared::Shared;
 use crate::options::Options;
 use crate::recovery::replay::{Kept, Replayed};
@@ -198,7 +198,7 @@ impl Appender {
         let work = move || {
             let (options, log) = (&shared.options, &shared.options.path);
             let bulk_bytes = store.checkpoint(options, Some(oldest.next))?;
-            Meters::add(&shared.meters.bulk_bytes, bulk_bytes);
+            Metrics::add(&shared.metrics.bulk_bytes, bulk_bytes);
             let free = Segment::begin(log, name, Some(oldest.name), options.segment_bytes());
             let named = |free| sync_directory(&log.join(segment::FOLDER)).map(|()| free);
             free.and_then(named).map_err(|error| failed(log, &error))

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::format::metadata::Key;
-use crate::format::record::{Place, Stored};
+use crate::format::metadata::MetadataKey;
+use crate::format::record::{RecordKey, Stored};
 use crate::store::Changes;
 
 /// The memory counted for each record in addition to its bytes.
@@ -28,7 +28,7 @@ pub(crate) struct Buffer {
 #[derive(Default)]
 struct Delta {
     /// `None` marks a deleted entry.
-    notes: BTreeMap<Key, Option<Vec<u8>>>,
+    notes: BTreeMap<MetadataKey, Option<Vec<u8>>>,
     trims: BTreeMap<u32, (u64, u64)>,
     keys_below: Option<u64>,
     /// The segment's records are below this sequence number.
@@ -122,8 +122,8 @@ impl Buffer {
     /// Applies the buffered changes for the wanted keys to metadata read from RocksDB.
     pub(crate) fn amend(
         &self,
-        notes: &mut BTreeMap<Key, Vec<u8>>,
-        is_wanted: impl Fn(Key) -> bool,
+        notes: &mut BTreeMap<MetadataKey, Vec<u8>>,
+        is_wanted: impl Fn(MetadataKey) -> bool,
     ) {
         for delta in self.deltas() {
             for (key, note) in delta.notes.iter().filter(|(key, _)| is_wanted(**key)) {
@@ -133,13 +133,13 @@ impl Buffer {
                 };
             }
             if let Some(below) = delta.keys_below {
-                notes.retain(|key, _| !matches!(key, Key::Keys(first) if *first < below));
+                notes.retain(|key, _| !matches!(key, MetadataKey::Keys(first) if *first < below));
             }
         }
     }
 
     /// The records of a stream, starting at `from`.
-    pub(crate) fn records(&self, from: Place) -> impl Iterator<Item = &Stored> {
+    pub(crate) fn records(&self, from: RecordKey) -> impl Iterator<Item = &Stored> {
         let records = self.records.get(&from.stream).into_iter();
         records.flat_map(move |records| records.range(before(records, from.sequence)..))
     }

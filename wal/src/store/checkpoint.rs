@@ -5,7 +5,7 @@
 //! Until it is fsynced, a restart replays the whole segment, and the next checkpoint skips the
 //! records that are already in SST files.
 
-use crate::format::metadata::Key;
+use crate::format::metadata::MetadataKey;
 use crate::format::record::Stored;
 use crate::options::Options;
 use crate::store::{Changes, Store, StoreError};
@@ -57,6 +57,6 @@ impl Store {
 }
 
 /// The metadata entry that records that RocksDB has every frame before `next`.
-pub(crate) fn position(next: u64) -> (Key, Vec<u8>) {
-    (Key::Checkpoint, next.to_le_bytes().to_vec())
+pub(crate) fn position(next: u64) -> (MetadataKey, Vec<u8>) {
+    (MetadataKey::Checkpoint, next.to_le_bytes().to_vec())
 }

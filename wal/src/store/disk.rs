@@ -11,7 +11,7 @@ use crate::options::{MEMTABLE_BYTES_MIN, Options};
 
 /// How long a free-space reading is cached. Another process writing 1 GB/s uses a third of the
 /// default reserve in that time; the WAL's own writes are subtracted immediately.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// On a small file system, the reserve is the size divided by this.
 const RESERVE_PART: u64 = 4;
@@ -68,7 +68,7 @@ impl Space {
     pub(crate) fn is_full(&mut self) -> bool {
         if self
             .looked
-            .is_none_or(|looked| looked.elapsed() >= LOOK_AGAIN)
+            .is_none_or(|looked| looked.elapsed() >= REFRESH_INTERVAL)
         {
             self.looked = Some(Instant::now());
             self.free = free(&self.path).unwrap_or(u64::MAX);

@@ -1,45 +1,45 @@
-//! The high-water mark: the last sequence that was acknowledged, kept outside of RocksDB.
+//! The high watermark: the last acknowledged sequence, stored outside RocksDB.
 //!
-//! After damage in the middle of its log RocksDB opens without what lies behind and says nothing.
-//! The mark tells. It is written after each group and synced by the housekeeping thread twice a
-//! second: a crash of the process cannot lose it, and after a power cut it may be older than the
-//! log, never newer. Two slots in
-//! different sectors take turns, so that a torn write leaves the other one.
+//! After corruption in the middle of its log, RocksDB silently opens without the rest; the
+//! watermark reveals this. It is written after each group and synced twice a second by the
+//! background thread. It survives a process crash, and after a power failure it may lag the WAL but
+//! never lead it. Writes alternate between two slots in different sectors, so a torn write leaves
+//! one intact.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Distance of the two slots, a sector of any disk.
+/// The distance between the slots, at least one sector on any disk.
 const SLOT: u64 = 4096;
 
-/// Bytes of a slot: turn, sequence, records, whether closed, checksum.
+/// The size of a slot: generation, sequence, records, closed flag, checksum.
 const BYTES: usize = 29;
 
-/// What a mark says.
+/// The value of the watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marked {
     /// The last acknowledged sequence.
     pub(crate) sequence: u64,
-    /// Records acknowledged in all.
+    /// The total number of acknowledged records.
     pub(crate) records: u64,
-    /// Whether the log was closed properly after it.
+    /// Whether the WAL was closed cleanly.
     pub(crate) closed: bool,
 }
 
-pub(crate) struct Mark {
+pub(crate) struct HighWatermark {
     file: File,
-    /// Whether one was found.
+    /// Whether a valid watermark existed at opening.
     found: bool,
     turn: u64,
     marked: Marked,
-    /// The sequence of the mark before.
+    /// The sequence of the previous watermark.
     before: u64,
 }
 
-impl Mark {
-    /// Opens the mark, or makes a new one.
+impl HighWatermark {
+    /// Opens or creates the watermark file.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = File::options()
             .read(true)
@@ -59,14 +59,14 @@ impl Mark {
         })
     }
 
-    /// Goes on in this file, which may be on another mount than the one before.
+    /// Switches to this file, which may be on a different mount.
     pub(crate) fn move_to(&mut self, path: &Path) -> io::Result<()> {
         self.file = Self::open(path)?.file;
         self.write(self.marked);
         Ok(())
     }
 
-    /// What the mark in this file says, `None` when there is none that can be read.
+    /// Reads the watermark in this file, or `None` if there is no valid one.
     pub(crate) fn peek(path: &Path) -> Option<Marked> {
         let file = File::open(path).ok()?;
         let slots = [read(&file, 0), read(&file, SLOT)];
@@ -78,17 +78,17 @@ impl Mark {
         self.marked
     }
 
-    /// What was acknowledged before the last group.
+    /// The last sequence acknowledged before the latest group.
     pub(crate) fn before(&self) -> u64 {
         self.before
     }
 
-    /// Whether there was a mark when it was opened.
+    /// Whether a valid watermark existed at opening.
     pub(crate) fn was_found(&self) -> bool {
         self.found
     }
 
-    /// Marks everything up to `sequence` as acknowledged, `records` more than before.
+    /// Advances the watermark to `sequence` and adds `records` to the total.
     pub(crate) fn set(&mut self, sequence: u64, records: u64) {
         let records = self.marked.records + records;
         self.write(Marked {
@@ -98,8 +98,8 @@ impl Mark {
         });
     }
 
-    /// The first mark of a life. Synced,
-    /// so that a log which was ever opened has a mark, and one without is damaged.
+    /// Writes and syncs the first watermark of a run, so that its absence in an existing WAL
+    /// implies corruption.
     pub(crate) fn reset(&mut self, sequence: u64) -> io::Result<()> {
         self.write(Marked {
             sequence,
@@ -109,7 +109,7 @@ impl Mark {
         self.file.sync_all()
     }
 
-    /// The last mark of a log that is closed properly.
+    /// Writes the final watermark of a clean shutdown.
     pub(crate) fn close(&mut self, sequence: u64) {
         self.write(Marked {
             sequence,
@@ -134,7 +134,7 @@ impl Mark {
         slot[24] = u8::from(marked.closed);
         let sum = crc32c::crc32c(&slot[..25]);
         slot[25..].copy_from_slice(&sum.to_le_bytes());
-        // The mark only helps to find damage; the data does not depend on it.
+        // The watermark only helps to detect corruption; the data does not depend on it.
         if let Err(error) = self.file.write_all_at(&slot, (self.turn % 2) * SLOT) {
             tracing::warn!(%error, "cannot write the high-water mark of the WAL");
         }
@@ -163,10 +163,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_mark_leaves_the_one_before() {
+    fn torn_write_leaves_the_previous_watermark() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mark");
-        let mut mark = Mark::open(&path).unwrap();
+        let mut mark = HighWatermark::open(&path).unwrap();
         assert_eq!(mark.marked(), Marked::default());
         mark.set(7, 7);
         mark.set(9, 2);
@@ -175,7 +175,7 @@ mod tests {
             records: 9,
             closed: false,
         };
-        assert_eq!(Mark::open(&path).unwrap().marked(), newest);
+        assert_eq!(HighWatermark::open(&path).unwrap().marked(), newest);
 
         let file = File::options().write(true).open(&path).unwrap();
         file.write_all_at(b"torn", 10).unwrap();
@@ -184,10 +184,10 @@ mod tests {
             records: 7,
             closed: false,
         };
-        assert_eq!(Mark::open(&path).unwrap().marked(), before);
+        assert_eq!(HighWatermark::open(&path).unwrap().marked(), before);
 
-        let mut mark = Mark::open(&path).unwrap();
+        let mut mark = HighWatermark::open(&path).unwrap();
         mark.close(9);
-        assert!(Mark::open(&path).unwrap().marked().closed);
+        assert!(HighWatermark::open(&path).unwrap().marked().closed);
     }
 }

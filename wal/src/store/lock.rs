@@ -1,17 +1,16 @@
-//! One process at a time.
+//! The exclusive lock on a WAL directory.
 //!
-//! RocksDB locks its own directory, but only once it has begun to open it. What is done before that,
-//! and what the offline tools do beside it, needs a lock as well; and one that holds inside a
-//! process too, which RocksDB's does not.
+//! RocksDB's own lock is not enough: it does not cover the work before RocksDB is opened or the
+//! offline tools, and it does not exclude other users in the same process.
 
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 
-/// The file that is locked, in the directory of the log. It stays there and is empty.
+/// The lock file in the WAL directory. It is empty and never removed.
 const LOCK: &str = "lock";
 
-/// Holds a log's directory until it is dropped.
+/// Holds the lock until dropped.
 #[derive(Debug)]
 pub(crate) struct Lock {
     file: Option<File>,
@@ -20,13 +19,13 @@ pub(crate) struct Lock {
 /// Why a directory could not be locked.
 #[derive(Debug)]
 pub(crate) enum LockError {
-    /// Somebody else has it.
+    /// The lock is already held.
     Taken,
     Failed(io::Error),
 }
 
 impl Lock {
-    /// Locks the directory of a log that is to be written to.
+    /// Locks a WAL for writing.
     pub(crate) fn take(path: &Path) -> Result<Self, LockError> {
         let file = File::options()
             .read(true)
@@ -38,8 +37,8 @@ impl Lock {
         Self::of(file)
     }
 
-    /// Locks the directory of a log that is only read, and makes no file for that: without one,
-    /// nobody of this version has it open.
+    /// Locks a WAL for reading without creating the lock file. If the file is missing, no process
+    /// of this version has the WAL open.
     pub(crate) fn take_quietly(path: &Path) -> Result<Self, LockError> {
         match File::open(path.join(LOCK)) {
             Ok(file) => Self::of(file),
@@ -52,7 +51,8 @@ impl Lock {
         match file.try_lock() {
             Ok(()) => Ok(Self { file: Some(file) }),
             Err(TryLockError::WouldBlock) => Err(LockError::Taken),
-            // A file system without locks: there is RocksDB's own, which is of another kind.
+            // The file system has no such locks. RocksDB's lock, which is of a different kind,
+            // still applies.
             Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => {
                 Ok(Self { file: Some(file) })
             }
@@ -63,7 +63,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a process that is being started holds it until it runs.
+        // Closing is not enough, because a forked child holds the descriptor until it execs.
         let unlocked = self.file.as_ref().map(File::unlock);
         if let Some(Err(error)) = unlocked {
             tracing::debug!(%error, "cannot unlock the directory of the WAL");
@@ -71,8 +71,8 @@ impl Drop for Lock {
     }
 }
 
-/// Whether a process holds RocksDB's own lock, as one of an older version would that has no other.
-/// Not to be asked by a process that has this store open: asking would let its lock go.
+/// Whether a process holds RocksDB's lock, the only one that older versions take. Must not be
+/// called while this process has the store open, because that would release its lock.
 pub(crate) fn is_store_held(store: &Path) -> bool {
     let Ok(file) = File::options()
         .read(true)
@@ -93,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_held_by_one_at_a_time() {
+    fn lock_is_exclusive() {
         let folder = tempfile::tempdir().unwrap();
         drop(Lock::take_quietly(folder.path()).unwrap());
         assert!(
             !folder.path().join(LOCK).exists(),
-            "reading leaves no trace"
+            "a read lock creates no file"
         );
         let held = Lock::take(folder.path()).unwrap();
         for again in [Lock::take(folder.path()), Lock::take_quietly(folder.path())] {

@@ -1,8 +1,8 @@
-//! A copy of the notes beside the store, for the day the file with the notes is damaged.
+//! A backup of the metadata, for use when the store's copy is corrupt.
 //!
-//! The notes are a few kilobytes, and without them nobody knows whose the records are. The copy may
-//! be a few seconds old: what it says of streams that have grown since is made up from their last
-//! records, and what queues have settled since is handed out once more.
+//! The metadata is a few kilobytes, and without it records cannot be assigned to queues. The backup
+//! may be a few seconds old: stream heads are then recovered from their last records, and records
+//! acknowledged since are dispatched again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,22 +12,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::format::fields::{Reader, Writer};
-use crate::format::metadata::Key;
-use crate::index::Book;
+use crate::format::metadata::MetadataKey;
+use crate::index::Index;
 
-/// How old the copy may be while queues move. New queues and streams are copied at once.
+/// The maximum age of the backup while queues progress. New queues and streams are backed up at
+/// once.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// What the file begins with.
+/// The file header.
 const MAGIC: &[u8; 16] = b"corten notes 1\n\n";
 
-/// The copy, in the directory of the log.
+/// The backup file in the WAL directory.
 pub(crate) fn path(log: &Path) -> PathBuf {
     log.join("notes")
 }
 
-/// Writes a copy.
-pub(crate) fn write(log: &Path, notes: &[(Key, Vec<u8>)]) -> io::Result<()> {
+/// Writes the backup atomically.
+pub(crate) fn write(log: &Path, notes: &[(MetadataKey, Vec<u8>)]) -> io::Result<()> {
     let mut fields = Writer(MAGIC.to_vec());
     for (key, note) in notes {
         fields.bytes(&key.bytes()).bytes(note);
@@ -42,8 +43,8 @@ pub(crate) fn write(log: &Path, notes: &[(Key, Vec<u8>)]) -> io::Result<()> {
     fs::rename(beside, path(log))
 }
 
-/// Reads the copy; `None` when there is none, or it is damaged.
-pub(crate) fn read(log: &Path) -> Option<Vec<(Key, Vec<u8>)>> {
+/// Reads the backup. Returns `None` if it is missing or corrupt.
+pub(crate) fn read(log: &Path) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
     let bytes = fs::read(path(log)).ok()?;
     let (body, sum) = bytes.split_last_chunk::<4>()?;
     if u32::from_le_bytes(*sum) != crc32c::crc32c(body) {
@@ -53,20 +54,20 @@ pub(crate) fn read(log: &Path) -> Option<Vec<(Key, Vec<u8>)>> {
     let mut notes = Vec::new();
     while let Some(key) = fields.bytes() {
         let note = fields.bytes()?;
-        notes.extend(Key::parse(key).map(|key| (key, note.to_vec())));
+        notes.extend(MetadataKey::parse(key).map(|key| (key, note.to_vec())));
     }
     Some(notes)
 }
 
-/// Keeps the copy fresh.
-pub(crate) struct Spare {
+/// Decides when to refresh the backup.
+pub(crate) struct MetadataBackup {
     written: Option<Instant>,
-    /// How many queues, streams and tallies there were, and the numbers given out.
+    /// The numbers of queues, streams and counters, and the next IDs, at the last backup.
     shape: [usize; 5],
     groups: u64,
 }
 
-impl Spare {
+impl MetadataBackup {
     pub(crate) fn new() -> Self {
         Self {
             written: None,
@@ -75,14 +76,18 @@ impl Spare {
         }
     }
 
-    /// The notes to write a copy of now, if there is anything new.
-    pub(crate) fn due(&mut self, book: &Book, groups: u64) -> Option<Vec<(Key, Vec<u8>)>> {
+    /// The metadata to back up now, if a backup is due.
+    pub(crate) fn due(
+        &mut self,
+        index: &Index,
+        groups: u64,
+    ) -> Option<Vec<(MetadataKey, Vec<u8>)>> {
         let shape = [
-            book.queues.len(),
-            book.streams.len(),
-            book.tallies.cells().count(),
-            book.clock.queue as usize,
-            book.clock.stream as usize,
+            index.queues.len(),
+            index.streams.len(),
+            index.tallies.cells().count(),
+            index.clock.queue as usize,
+            index.clock.stream as usize,
         ];
         let moved = groups != self.groups
             && self
@@ -93,7 +98,7 @@ impl Spare {
         }
         (self.shape, self.groups) = (shape, groups);
         self.written = Some(Instant::now());
-        Some(book.all_notes())
+        Some(index.all_notes())
     }
 }
 
@@ -102,10 +107,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_comes_back_whole_or_not_at_all() {
+    fn truncated_or_corrupt_backup_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path()), None);
-        let notes = vec![(Key::Queue(1), b"a".to_vec()), (Key::Head(3), vec![])];
+        let notes = vec![
+            (MetadataKey::Queue(1), b"a".to_vec()),
+            (MetadataKey::Head(3), vec![]),
+        ];
         write(folder.path(), &notes).unwrap();
         assert_eq!(read(folder.path()), Some(notes));
         let whole = fs::read(path(folder.path())).unwrap();

@@ -20,7 +20,7 @@ const BYTES: usize = 16;
 const FILE: &str = "handed";
 
 #[derive(Debug)]
-pub(crate) struct Handed {
+pub(crate) struct ReadWatermark {
     file: RwLock<File>,
     /// Whether there are writes that have not been fsynced.
     moved: AtomicBool,
@@ -28,7 +28,7 @@ pub(crate) struct Handed {
     failed: AtomicBool,
 }
 
-impl Handed {
+impl ReadWatermark {
     pub(crate) fn open(log: &Path) -> io::Result<Self> {
         Ok(Self {
             file: RwLock::new(open(log)?),
@@ -116,13 +116,13 @@ mod tests {
     #[test]
     fn each_queue_has_a_slot_and_a_torn_slot_reads_as_zero() {
         let folder = tempfile::tempdir().unwrap();
-        let handed = Handed::open(folder.path()).unwrap();
+        let handed = ReadWatermark::open(folder.path()).unwrap();
         assert_eq!(handed.of(7), 0);
         for (queue, sequence) in [(1, 10), (7, 1 << 40), (1, 11)] {
             handed.note(queue, sequence);
         }
         handed.sync().unwrap();
-        let handed = Handed::open(folder.path()).unwrap();
+        let handed = ReadWatermark::open(folder.path()).unwrap();
         assert_eq!((handed.of(1), handed.of(7)), (11, 1 << 40));
         assert_eq!(
             (handed.of(0), handed.of(2)),

@@ -5,29 +5,30 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use rocksdb::{ColumnFamily, DB, DBRawIterator};
 
-use crate::format::record::Place;
+use crate::format::record::RecordKey;
 use crate::store::StoreError;
 use crate::store::tuning;
 
 pub(crate) struct Scan<'a> {
     db: &'a DB,
     family: &'a ColumnFamily,
-    to: Option<Place>,
+    to: Option<RecordKey>,
     ahead: usize,
     iterator: DBRawIterator<'a>,
-    /// What comes before that on which the iterator stands.
-    before: VecDeque<(Place, Bytes)>,
-    /// Whether nothing comes behind these.
+    /// Records to yield before the iterator's current one.
+    before: VecDeque<(RecordKey, Bytes)>,
+    /// Whether the scan ends after `before`.
     ended: bool,
 }
 
 impl<'a> Scan<'a> {
-    /// Stands at the first record at `from` or later, and ends before `to`; reads so many bytes ahead.
+    /// Starts at the first record at or after `from`, ends before `to`, and reads `ahead` bytes
+    /// ahead.
     pub(crate) fn new(
         db: &'a DB,
         family: &'a ColumnFamily,
-        from: Place,
-        to: Option<Place>,
+        from: RecordKey,
+        to: Option<RecordKey>,
         ahead: usize,
     ) -> Self {
         let mut iterator = db.raw_iterator_cf_opt(family, tuning::reading(to, ahead));
@@ -43,12 +44,12 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Stands at the last record of a stream up to `to`.
+    /// Starts at the stream's last record at or before `to`.
     pub(crate) fn last(db: &'a DB, family: &'a ColumnFamily, stream: u32, to: u64) -> Self {
         let mut options = tuning::reading(None, 0);
-        options.set_iterate_lower_bound(Place::new(stream, 0).key());
+        options.set_iterate_lower_bound(RecordKey::new(stream, 0).key());
         let mut iterator = db.raw_iterator_cf_opt(family, options);
-        iterator.seek_for_prev(Place::new(stream, to).key());
+        iterator.seek_for_prev(RecordKey::new(stream, to).key());
         Self {
             db,
             family,
@@ -60,8 +61,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The record under the iterator, `None` at the end. The value is copied out of the block.
-    pub(crate) fn current(&self) -> Result<Option<(Place, Bytes)>, StoreError> {
+    /// A copy of the current record, or `None` at the end.
+    pub(crate) fn current(&self) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
         if let Some(first) = self.before.front() {
             return Ok(Some(first.clone()));
         }
@@ -72,8 +73,8 @@ impl<'a> Scan<'a> {
         Ok(value.map(|value| (place, Bytes::copy_from_slice(value))))
     }
 
-    /// Where the iterator is, without its value.
-    pub(crate) fn place(&self) -> Result<Option<Place>, StoreError> {
+    /// The current key.
+    pub(crate) fn place(&self) -> Result<Option<RecordKey>, StoreError> {
         if let Some((place, _)) = self.before.front() {
             return Ok(Some(*place));
         }
@@ -81,7 +82,7 @@ impl<'a> Scan<'a> {
             return Ok(None);
         }
         match self.iterator.key() {
-            Some(key) => Ok(Place::from_key(key)),
+            Some(key) => Ok(RecordKey::from_key(key)),
             None => self
                 .iterator
                 .status()
@@ -96,25 +97,25 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Reads the record at a place by itself, wherever the scan stands.
-    pub(crate) fn get(&self, place: Place) -> Result<Option<Bytes>, StoreError> {
+    /// Reads one record, regardless of the scan's position.
+    pub(crate) fn get(&self, place: RecordKey) -> Result<Option<Bytes>, StoreError> {
         let value = self.db.get_cf(self.family, place.key())?;
         Ok(value.map(Bytes::from))
     }
 
-    /// Puts records before that on which the scan stands.
-    pub(crate) fn put_before(&mut self, records: Vec<(Place, Bytes)>) {
+    /// Sets the records to yield before the current one.
+    pub(crate) fn put_before(&mut self, records: Vec<(RecordKey, Bytes)>) {
         self.before = records.into();
     }
 
-    /// Nothing more comes.
+    /// Ends the scan.
     pub(crate) fn end(&mut self) {
         self.ended = true;
     }
 
-    /// Stands at the first record at `place` or later. With a new iterator: one that has met with damage
-    /// does not always find its way back.
-    pub(crate) fn seek(&mut self, place: Place) {
+    /// Seeks to the first record at or after `place`. Uses a new iterator, because one that has hit
+    /// corruption does not always recover.
+    pub(crate) fn seek(&mut self, place: RecordKey) {
         *self = Self::new(self.db, self.family, place, self.to, self.ahead);
     }
 }

@@ -1,36 +1,37 @@
-//! The settings of RocksDB, and why each is not the default.
+//! RocksDB settings, and why they differ from the defaults.
 
 use rocksdb::{
     BlockBasedOptions, Cache, DBRecoveryMode, LogLevel, ReadOptions, WriteBufferManager,
 };
 
-use crate::format::record::Place;
+use crate::format::record::RecordKey;
 use crate::options::Options;
-use crate::store::Care;
+use crate::store::RecoveryMode;
 
-/// The cache of data blocks, one for all column families. Records are read once and in order, so it
-/// serves only the notes and the ranges that are deleted.
+/// The block cache shared by all column families. Records are read once and sequentially, so it
+/// only serves metadata and range deletions.
 pub(crate) const BLOCK_CACHE_BYTES: usize = 8 << 20;
 
-/// A block of a data file. Records larger than that have a block to themselves.
+/// The block size of data files. Larger records get their own block.
 const BLOCK_BYTES: usize = 32 << 10;
 
-/// Files a compaction waits for. More of them gives trims time to arrive first; each is also one
-/// more place to look at for a reader that is behind.
+/// The level-0 file count that triggers a compaction. More files give trims time to arrive first,
+/// but lagging readers must search each of them.
 const LEVEL0_FILES: i32 = 8;
 
-/// Out of reach: the log has budgets of its own, and a stall would hit every destination.
+/// An unreachable stall threshold. The WAL has its own budgets, and a stall would affect every
+/// destination.
 const NEVER: i32 = 1 << 30;
 
-/// Pending compaction at which RocksDB would stop writes: out of reach as well.
+/// An unreachable threshold for pending compaction bytes.
 const NEVER_BYTES: usize = 1 << 46;
 
-/// Data files kept open. Every file costs a descriptor, and a backlog of 10 GB has thousands.
+/// The limit on open data files. A 10 GB backlog has thousands, and each needs a descriptor.
 const OPEN_FILES: i32 = 256;
 
-/// The memory that a store shares among its column families.
+/// The memory shared by a store's column families.
 pub(crate) struct Memory {
-    /// Data blocks; the memtables take up a share of it.
+    /// The block cache, to which the memtables are also charged.
     pub(crate) cache: Cache,
     pub(crate) memtables: WriteBufferManager,
 }
@@ -38,7 +39,7 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn new(options: &Options) -> Self {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES + options.rocksdb_bytes());
-        // Without stalls: a store that falls behind its flushes shows in the budget of the disk.
+        // No stalls: lagging flushes show up in the disk budget instead.
         let memtables = WriteBufferManager::new_write_buffer_manager_with_cache(
             options.rocksdb_bytes(),
             false,
@@ -48,33 +49,33 @@ impl Memory {
     }
 }
 
-/// What the cache and the indexes of all open files come to: the index of a file of 64 MiB in blocks
-/// of 32 KiB has 60 kB.
+/// The memory for the cache and the indexes of all open files. A 64 MiB file with 32 KiB blocks has
+/// a 60 kB index.
 pub(crate) const TABLE_BYTES: usize = BLOCK_CACHE_BYTES + OPEN_FILES as usize * (60 << 10);
 
-/// Of the whole database.
-pub(crate) fn database(memory: &Memory, care: Care) -> rocksdb::Options {
+/// Database-wide options.
+pub(crate) fn database(memory: &Memory, care: RecoveryMode) -> rocksdb::Options {
     let mut database = rocksdb::Options::default();
     database.create_if_missing(true);
     database.create_missing_column_families(true);
-    database.set_paranoid_checks(care == Care::Strict);
-    // The stricter mode refuses to open after some power cuts; what this one hides is found by our
-    // own proof when the log is opened.
+    database.set_paranoid_checks(care == RecoveryMode::Strict);
+    // The stricter mode refuses to open after some power failures. Loss that this mode hides is
+    // detected by the WAL's own verification.
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     database.set_track_and_verify_wals_in_manifest(true);
-    // Log files are not written over again (`recycle_log_file_num`): only checkpoints are in them,
-    // and a damaged file in quarantine is a link to what would be written over.
+    // Log files are not recycled (`recycle_log_file_num`): they only hold checkpoints, and
+    // recycling would overwrite the hard links in quarantine.
     database.set_atomic_flush(true);
-    // Both families' memtables together, whoever fills them.
+    // One limit for the memtables of all column families.
     database.set_write_buffer_manager(&memory.memtables);
     database.set_max_background_jobs(2);
-    // One writer: nothing to run in parallel, and no threads spinning for their turn.
+    // There is a single writer, so concurrent writes and spinning are useless.
     database.set_allow_concurrent_memtable_write(false);
     database.set_enable_write_thread_adaptive_yield(false);
     database.set_max_open_files(OPEN_FILES);
     database.set_skip_stats_update_on_db_open(true);
     database.set_bytes_per_sync(1 << 20);
-    // No periodic threads and no growing text log beside the data.
+    // Avoid periodic threads and an ever-growing info log.
     database.set_stats_dump_period_sec(0);
     database.set_stats_persist_period_sec(0);
     database.set_log_level(LogLevel::Warn);
@@ -83,7 +84,7 @@ pub(crate) fn database(memory: &Memory, care: Care) -> rocksdb::Options {
     database
 }
 
-/// Of records that came in small groups.
+/// Options for the records column family.
 pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut records = rocksdb::Options::default();
     records.set_write_buffer_size(options.rocksdb_bytes() / 2);
@@ -103,7 +104,7 @@ pub(crate) fn records(options: &Options, cache: &Cache) -> rocksdb::Options {
     records
 }
 
-/// Of the notes.
+/// Options for the metadata column family.
 pub(crate) fn notes(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut notes = rocksdb::Options::default();
     notes.set_write_buffer_size((options.rocksdb_bytes() / 8).max(1 << 20));
@@ -114,8 +115,8 @@ pub(crate) fn notes(options: &Options, cache: &Cache) -> rocksdb::Options {
     notes
 }
 
-/// Of records that come as files. They are in order and never overlap, so there is nothing to merge
-/// or compact.
+/// Options for the bulk column family. Its files are sorted and never overlap, so they need no
+/// compaction.
 pub(crate) fn bulk() -> rocksdb::Options {
     let mut bulk = rocksdb::Options::default();
     bulk.set_disable_auto_compactions(true);
@@ -128,8 +129,8 @@ pub(crate) fn bulk() -> rocksdb::Options {
     bulk
 }
 
-/// Of an iterator that ends before `to`, and reads so many bytes ahead.
-pub(crate) fn reading(to: Option<Place>, ahead: usize) -> ReadOptions {
+/// Options for an iterator that ends before `to` and reads `ahead` bytes ahead.
+pub(crate) fn reading(to: Option<RecordKey>, ahead: usize) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(to) = to {
         options.set_iterate_upper_bound(to.key());

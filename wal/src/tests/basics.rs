@@ -1,10 +1,10 @@
-//! Committing, reading, settling, and coming back after a restart.
+//! Commit, read, acknowledge and restart.
 
 use super::{append, drain, folder, next, nothing, number, open, options, queue};
-use crate::{CommitError, Error, Log, OpenError, Outcome, Position, QueueLimits, Record};
+use crate::{CommitError, Error, OpenError, Outcome, Position, QueueLimits, Record, Wal};
 
 #[tokio::test]
-async fn each_queue_gets_its_records_in_order_and_only_its_own() {
+async fn each_queue_gets_only_its_own_records_in_order() {
     let folder = folder();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -33,7 +33,7 @@ async fn each_queue_gets_its_records_in_order_and_only_its_own() {
 }
 
 #[tokio::test]
-async fn what_was_not_settled_comes_again_after_a_restart() {
+async fn unacked_records_are_replayed_after_a_restart() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -45,10 +45,10 @@ async fn what_was_not_settled_comes_again_after_a_restart() {
         let entry = next(&mut reader).await;
         assert_eq!(number(&entry), n);
         if n != 4 {
-            assert!(a.settle(entry.position, Outcome::Delivered));
+            assert!(a.ack(entry.position, Outcome::Delivered));
             assert!(
-                !a.settle(entry.position, Outcome::Delivered),
-                "only the first word counts"
+                !a.ack(entry.position, Outcome::Delivered),
+                "only the first outcome counts"
             );
         }
     }
@@ -79,8 +79,8 @@ async fn acks_above_the_cursor_survive_clean_restarts() {
         let position = next(&mut reader).await.position;
         match n {
             0 | 4 => {}
-            2 => assert!(a.settle(position, Outcome::Dropped { reason: "bad" })),
-            _ => assert!(a.settle(position, Outcome::Delivered)),
+            2 => assert!(a.ack(position, Outcome::Dropped { reason: "bad" })),
+            _ => assert!(a.ack(position, Outcome::Delivered)),
         }
     }
     drop(reader);
@@ -116,7 +116,7 @@ async fn retracted_records_are_not_replayed_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_new_reader_takes_over_what_the_old_one_left() {
+async fn new_reader_redispatches_unacked_records() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -132,7 +132,7 @@ async fn a_new_reader_takes_over_what_the_old_one_left() {
     );
     assert_eq!(number(&next(&mut reader).await), 0);
     let second = next(&mut reader).await;
-    assert!(a.settle(second.position, Outcome::Delivered));
+    assert!(a.ack(second.position, Outcome::Delivered));
     drop(reader);
 
     let mut reader = a.reader().unwrap();
@@ -143,7 +143,7 @@ async fn a_new_reader_takes_over_what_the_old_one_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_share_syncs_and_every_commit_is_whole() {
+async fn concurrent_commits_share_syncs_and_are_atomic() {
     let folder = tempfile::tempdir().unwrap();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -184,7 +184,7 @@ async fn callers_share_syncs_and_every_commit_is_whole() {
 }
 
 #[tokio::test]
-async fn a_queue_belongs_to_its_log() {
+async fn queue_of_another_wal_is_rejected() {
     let folder = folder();
     let (one, two) = (
         open(&folder.path().join("1")),
@@ -197,7 +197,7 @@ async fn a_queue_belongs_to_its_log() {
     assert_eq!(
         two.commit(vec![append(&[], 1, 10)]).await,
         Ok(()),
-        "nobody is to have it"
+        "an append without queues is a no-op"
     );
     assert_eq!(one.stats().records + two.stats().records, 0);
     for name in ["", &"x".repeat(crate::NAME_BYTES_MAX + 1)] {
@@ -207,7 +207,7 @@ async fn a_queue_belongs_to_its_log() {
 }
 
 #[tokio::test]
-async fn peeking_shows_the_next_record_and_leaves_it() {
+async fn try_next_returns_none_when_drained() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -222,7 +222,7 @@ async fn peeking_shows_the_next_record_and_leaves_it() {
 }
 
 #[tokio::test]
-async fn what_was_settled_before_a_setback_is_not_handed_out_again() {
+async fn new_reader_skips_acked_records() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -235,29 +235,29 @@ async fn what_was_settled_before_a_setback_is_not_handed_out_again() {
         taken.push(next(&mut reader).await);
     }
     for done in &taken[1..] {
-        assert!(a.settle(done.position, Outcome::Delivered));
+        assert!(a.ack(done.position, Outcome::Delivered));
     }
-    // The first failed: it is sent again alone, before the others are asked for.
+    // The first record failed and is retried alone before the others are read.
     drop(reader);
     let mut reader = a.reader().unwrap();
     let probe = next(&mut reader).await;
     assert_eq!(number(&probe), 0);
-    assert!(a.settle(probe.position, Outcome::Delivered));
+    assert!(a.ack(probe.position, Outcome::Delivered));
     let last = next(&mut reader).await;
     assert_eq!(number(&last), 3);
-    assert!(a.settle(last.position, Outcome::Delivered));
+    assert!(a.ack(last.position, Outcome::Delivered));
     nothing(&mut reader).await;
     let stats = a.stats().unwrap();
     assert!(stats.balances() && stats.records == 0, "{stats:?}");
 }
 
 #[tokio::test]
-async fn a_log_is_opened_by_one_at_a_time_and_closed_to_those_who_stay() {
+async fn open_is_exclusive_and_close_invalidates_handles() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
     let mut reader = a.reader().unwrap();
-    let locked = Log::open(options(folder.path())).unwrap_err();
+    let locked = Wal::open(options(folder.path())).unwrap_err();
     assert_eq!(
         locked,
         OpenError::Locked {
@@ -275,7 +275,7 @@ async fn a_log_is_opened_by_one_at_a_time_and_closed_to_those_who_stay() {
 }
 
 #[tokio::test]
-async fn a_removed_queue_gives_its_space_back_and_accounts_for_it() {
+async fn removing_a_queue_frees_space_and_counts_drops() {
     let folder = folder();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -285,7 +285,10 @@ async fn a_removed_queue_gives_its_space_back_and_accounts_for_it() {
     let stats = log.remove_queue("a").unwrap();
     assert!(stats.balances(), "{stats:?}");
     assert_eq!(stats.dropped["removed"], 2 + 3);
-    assert!(log.stats().owed_bytes < 1200, "b still owes one record");
+    assert!(
+        log.stats().owed_bytes < 1200,
+        "b still has one pending record"
+    );
     let refused = log.commit(vec![append(&[&a], 3, 10)]).await.unwrap_err();
     assert!(matches!(refused, CommitError::QueueRemoved { .. }));
 
@@ -308,7 +311,7 @@ async fn a_removed_queue_gives_its_space_back_and_accounts_for_it() {
 }
 
 #[tokio::test]
-async fn who_peeks_sees_what_is_owed_and_takes_nothing() {
+async fn peek_returns_pending_records_without_dispatching() {
     let folder = folder();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -319,7 +322,7 @@ async fn who_peeks_sees_what_is_owed_and_takes_nothing() {
     let mut reader = a.reader().unwrap();
     let (first, second) = (next(&mut reader).await, next(&mut reader).await);
     let all = a.stats().unwrap().bytes;
-    assert!(a.settle(second.position, Outcome::Delivered));
+    assert!(a.ack(second.position, Outcome::Delivered));
     let (mut seen, mut from) = (Vec::new(), Some(Position::default()));
     while let Some(position) = from {
         let (records, after) = a.peek(position, 3000).unwrap();
@@ -328,21 +331,21 @@ async fn who_peeks_sees_what_is_owed_and_takes_nothing() {
         seen.extend(records.iter().map(number));
         from = after;
     }
-    let owed: Vec<u64> = (0..20).filter(|n| n % 4 != 0 && *n != 2).collect();
-    assert_eq!(seen, owed);
+    let pending: Vec<u64> = (0..20).filter(|n| n % 4 != 0 && *n != 2).collect();
+    assert_eq!(seen, pending);
     assert_eq!(
         number(&next(&mut reader).await),
         3,
-        "the reader goes on where it was"
+        "the reader keeps its position"
     );
-    assert!(a.settle(first.position, Outcome::Delivered));
+    assert!(a.ack(first.position, Outcome::Delivered));
     let stats = a.stats().unwrap();
     assert!(stats.delivered_bytes > 2000);
     assert_eq!(stats.delivered_bytes + stats.bytes, all);
 }
 
 #[tokio::test]
-async fn a_queue_is_not_unused_while_a_commit_is_on_its_way_or_it_has_a_reader() {
+async fn queue_with_pending_commit_or_reader_is_in_use() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");

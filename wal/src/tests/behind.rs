@@ -1,18 +1,18 @@
-//! Readers that fall behind and catch up, and the space that is given back.
+//! Lagging readers and space reclamation.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{append, drain, fill, folder, next, nothing, number, open, options, queue};
-use crate::{Log, Outcome, QueueLimits};
+use crate::{Outcome, QueueLimits, Wal};
 
 #[tokio::test]
-async fn a_reader_changes_between_memory_and_disk_without_gap_or_repeat() {
+async fn reader_switches_between_memory_and_disk_without_gaps_or_duplicates() {
     let folder = folder();
     let mut options = options(folder.path());
     options.tail_bytes = 20_000;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     let mut reader = a.reader().unwrap();
     let (mut written, mut read) = (0, 0);
@@ -23,12 +23,12 @@ async fn a_reader_changes_between_memory_and_disk_without_gap_or_repeat() {
             log.commit(vec![append(to, written, 1000)]).await.unwrap();
             written += 1;
         }
-        // Leaves some unread now and then, so that both kinds of record wait at once.
+        // Sometimes leave a record unread, so that records wait in memory and on disk at once.
         let until = if lag % 2 == 0 { written } else { written - 1 };
         while read < until {
             let entry = next(&mut reader).await;
             assert_eq!(number(&entry), read);
-            assert!(a.settle(entry.position, Outcome::Delivered));
+            assert!(a.ack(entry.position, Outcome::Delivered));
             read += 1;
         }
     }
@@ -45,11 +45,11 @@ async fn a_reader_changes_between_memory_and_disk_without_gap_or_repeat() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_catches_up_under_load() {
+async fn slow_reader_catches_up_under_load() {
     let folder = folder();
     let mut options = options(folder.path());
     options.tail_bytes = 200_000;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
     let mut reader = a.reader().unwrap();
     let writer = tokio::spawn({
@@ -62,7 +62,7 @@ async fn a_slow_reader_catches_up_under_load() {
         }
         let entry = next(&mut reader).await;
         assert_eq!(number(&entry), n);
-        assert!(a.settle(entry.position, Outcome::Delivered));
+        assert!(a.ack(entry.position, Outcome::Delivered));
     }
     writer.await.unwrap();
     assert!(log.stats().disk_reads > 0, "the reader was never behind");
@@ -70,7 +70,7 @@ async fn a_slow_reader_catches_up_under_load() {
 }
 
 #[tokio::test]
-async fn what_was_handed_out_is_read_once_more_until_it_is_settled() {
+async fn dispatched_records_can_be_reread_until_acked() {
     let folder = folder();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -82,34 +82,34 @@ async fn what_was_handed_out_is_read_once_more_until_it_is_settled() {
         entries.push(next(&mut reader).await);
     }
     let positions: Vec<_> = entries.iter().map(|entry| entry.position).collect();
-    a.settle(positions[1], Outcome::Delivered);
+    a.ack(positions[1], Outcome::Delivered);
     let asked = [4, 1, 0, 3].map(|index| positions[index]);
     let again = a.read_again(&asked).unwrap();
     let expected = [4, 0, 3].map(|index| (positions[index], entries[index].record.clone()));
     assert_eq!(
         again, expected,
-        "in the order asked for, but for what is settled"
+        "in the requested order, without acknowledged records"
     );
     assert_eq!(
         b.read_again(&positions).unwrap(),
         [],
-        "nothing was handed to b"
+        "nothing was dispatched to b"
     );
     log.flush();
     assert_eq!(
         a.read_again(&asked).unwrap(),
         expected,
-        "out of a file as well"
+        "also from a data file"
     );
-    assert_eq!(number(&next(&mut reader).await), 5, "the reader goes on");
+    assert_eq!(number(&next(&mut reader).await), 5, "the reader continues");
 }
 
 #[tokio::test]
-async fn memory_is_bounded_when_nobody_reads() {
+async fn memory_is_bounded_without_readers() {
     let folder = folder();
     let mut options = options(folder.path());
     (options.tail_bytes, options.tails_bytes) = (40_000, 60_000);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let queues: Vec<_> = (0..4).map(|n| queue(&log, &n.to_string())).collect();
     for n in 0..100 {
         let of = &queues[n as usize % 4];
@@ -124,7 +124,7 @@ async fn memory_is_bounded_when_nobody_reads() {
 }
 
 #[tokio::test]
-async fn a_dead_destination_holds_only_its_own_data() {
+async fn dead_destination_retains_only_its_own_data() {
     let folder = folder();
     let log = open(folder.path());
     let (dead, alive) = (queue(&log, "dead"), queue(&log, "alive"));
@@ -137,9 +137,9 @@ async fn a_dead_destination_holds_only_its_own_data() {
     log.close();
     let log = open(folder.path());
     log.flush();
-    // Everything is in files now, and what was settled before its checkpoint is not.
+    // All data is in files now, except what was acknowledged before its checkpoint.
     let disk = log.stats().disk_bytes;
-    assert!(disk < 1_500_000, "{disk} bytes on the disk for 100 kB owed");
+    assert!(disk < 1_500_000, "{disk} bytes on disk for 100 kB pending");
     assert_eq!(
         drain(&queue(&log, "dead")).await,
         (0..10).collect::<Vec<_>>()
@@ -147,7 +147,7 @@ async fn a_dead_destination_holds_only_its_own_data() {
 }
 
 #[tokio::test]
-async fn a_drained_backlog_gives_its_files_back() {
+async fn files_of_a_drained_backlog_are_reclaimed() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");

@@ -1,9 +1,9 @@
-//! Budgets of queues and of the log: who is refused, what is dropped, and that it is counted.
+//! Queue and WAL budgets: refusal, eviction and their accounting.
 
 use std::time::{Duration, SystemTime};
 
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue};
-use crate::{COMMIT_BYTES_MAX, CommitError, Log, Outcome, Policy, QueueLimits};
+use crate::{COMMIT_BYTES_MAX, CommitError, Outcome, Policy, QueueLimits, Wal};
 
 fn full(name: &str) -> Result<(), CommitError> {
     Err(CommitError::QueueFull {
@@ -12,7 +12,7 @@ fn full(name: &str) -> Result<(), CommitError> {
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_the_whole_commit_until_there_is_room() {
+async fn full_queue_refuses_the_whole_commit_until_it_has_space() {
     let limits = [
         QueueLimits {
             records: Some(3),
@@ -29,7 +29,7 @@ async fn a_full_queue_refuses_the_whole_commit_until_there_is_room() {
     ];
     for limits in limits {
         let folder = folder();
-        let log = Log::open(options(folder.path())).unwrap();
+        let log = Wal::open(options(folder.path())).unwrap();
         let (a, b) = (log.queue("a", limits).unwrap(), queue(&log, "b"));
         fill(&log, &[&a], 0..3, 1000).await;
         let commit = vec![append(&[&b], 100, 1000), append(&[&a], 3, 1000)];
@@ -39,7 +39,7 @@ async fn a_full_queue_refuses_the_whole_commit_until_there_is_room() {
         let mut reader = a.reader().unwrap();
         for _ in 0..3 {
             let entry = next(&mut reader).await;
-            a.settle(entry.position, Outcome::Delivered);
+            a.ack(entry.position, Outcome::Delivered);
         }
         assert_eq!(log.commit(commit).await, Ok(()), "{limits:?}");
         assert_eq!(drain(&b).await, [100]);
@@ -47,11 +47,11 @@ async fn a_full_queue_refuses_the_whole_commit_until_there_is_room() {
 }
 
 #[tokio::test]
-async fn what_never_fits_is_said_to_be_too_large() {
+async fn commit_larger_than_the_budget_is_too_large() {
     let folder = folder();
     let mut options = options(folder.path());
     options.budget_bytes = Some(50_000);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let limits = QueueLimits {
         bytes: Some(5000),
         ..QueueLimits::default()
@@ -76,11 +76,11 @@ async fn what_never_fits_is_said_to_be_too_large() {
 }
 
 #[tokio::test]
-async fn what_waits_for_the_disk_is_bounded() {
+async fn bytes_waiting_for_the_writer_are_bounded() {
     let folder = folder();
     let mut options = options(folder.path());
     options.waiting_bytes_max = 1_000_000;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
     let commits: Vec<_> = (0..100)
         .map(|n| log.commit(vec![append(&[&a], n, 400_000)]))
@@ -97,21 +97,17 @@ async fn what_waits_for_the_disk_is_bounded() {
     }
     assert!(done >= 2 && refused > 0, "{done} done, {refused} refused");
     let large = log.commit(vec![append(&[&a], 100, 2_000_000)]);
-    assert_eq!(
-        large.await,
-        Ok(()),
-        "one that is larger than that still fits alone"
-    );
+    assert_eq!(large.await, Ok(()), "a single commit may exceed the limit");
     assert_eq!(a.stats().unwrap().records, done + 1);
 }
 
 #[tokio::test]
-async fn the_oldest_is_dropped_where_the_operator_says_so() {
+async fn drop_oldest_evicts_undispatched_records() {
     let folder = folder();
     let mut options = options(folder.path());
-    // The reader is behind for the second half of the way.
+    // The reader lags during the second half.
     options.tail_bytes = 50_000;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let limits = QueueLimits {
         records: Some(100),
         policy: Policy::DropOldest,
@@ -129,8 +125,8 @@ async fn the_oldest_is_dropped_where_the_operator_says_so() {
         "{stats:?}"
     );
     assert!(
-        a.settle(first.position, Outcome::Delivered),
-        "what is handed out is not dropped"
+        a.ack(first.position, Outcome::Delivered),
+        "dispatched records are not evicted"
     );
     drop(reader);
     let rest = drain(&a).await;
@@ -142,9 +138,9 @@ async fn the_oldest_is_dropped_where_the_operator_says_so() {
 }
 
 #[tokio::test]
-async fn a_settled_record_behind_one_that_is_sent_again_is_not_missed_by_a_drop() {
+async fn eviction_does_not_count_acked_records_as_lost() {
     let folder = folder();
-    let log = Log::open(options(folder.path())).unwrap();
+    let log = Wal::open(options(folder.path())).unwrap();
     let limits = QueueLimits {
         records: Some(10),
         policy: Policy::DropOldest,
@@ -154,12 +150,12 @@ async fn a_settled_record_behind_one_that_is_sent_again_is_not_missed_by_a_drop(
     fill(&log, &[&a], 0..10, 1000).await;
     let mut reader = a.reader().unwrap();
     let (_first, second) = (next(&mut reader).await, next(&mut reader).await);
-    assert!(a.settle(second.position, Outcome::Delivered));
+    assert!(a.ack(second.position, Outcome::Delivered));
     drop(reader);
     let mut reader = a.reader().unwrap();
     let probe = next(&mut reader).await;
     fill(&log, &[&a], 10..14, 1000).await;
-    assert!(a.settle(probe.position, Outcome::Delivered));
+    assert!(a.ack(probe.position, Outcome::Delivered));
     drop(reader);
     assert_eq!(drain(&a).await.last(), Some(&13));
     let stats = a.stats().unwrap();
@@ -169,9 +165,9 @@ async fn a_settled_record_behind_one_that_is_sent_again_is_not_missed_by_a_drop(
 }
 
 #[tokio::test]
-async fn the_reader_of_a_full_queue_can_put_something_back() {
+async fn unlimited_handle_bypasses_only_its_own_queue_limit() {
     let folder = folder();
-    let log = Log::open(options(folder.path())).unwrap();
+    let log = Wal::open(options(folder.path())).unwrap();
     let limits = QueueLimits {
         records: Some(2),
         ..QueueLimits::default()
@@ -186,15 +182,15 @@ async fn the_reader_of_a_full_queue_can_put_something_back() {
     assert!(commit(&a, 2).await.is_err());
     commit(&unlimited, 3).await.unwrap();
     commit(&unlimited, 4).await.unwrap();
-    // The other queue's limit holds.
+    // The other queue's limit still applies.
     assert!(commit(&unlimited, 5).await.is_err());
     assert_eq!(drain(&a).await, [0, 1, 3, 4]);
 }
 
 #[tokio::test]
-async fn what_was_settled_out_of_order_is_not_lost_where_the_oldest_is_dropped() {
+async fn eviction_keeps_out_of_order_acks() {
     let folder = folder();
-    let log = Log::open(options(folder.path())).unwrap();
+    let log = Wal::open(options(folder.path())).unwrap();
     let limits = QueueLimits {
         records: Some(10),
         policy: Policy::DropOldest,
@@ -204,8 +200,8 @@ async fn what_was_settled_out_of_order_is_not_lost_where_the_oldest_is_dropped()
     fill(&log, &[&a], 0..10, 1000).await;
     let mut reader = a.reader().unwrap();
     let (_first, second) = (next(&mut reader).await, next(&mut reader).await);
-    assert!(a.settle(second.position, Outcome::Delivered));
-    // After a setback the first is to be sent again, and its neighbour is done.
+    assert!(a.ack(second.position, Outcome::Delivered));
+    // After a failure the first record must be resent, while the second is acknowledged.
     drop(reader);
     fill(&log, &[&a], 10..14, 1000).await;
     let stats = a.stats().unwrap();
@@ -218,12 +214,12 @@ async fn what_was_settled_out_of_order_is_not_lost_where_the_oldest_is_dropped()
 }
 
 #[tokio::test]
-async fn the_log_has_a_budget_of_its_own() {
+async fn wal_budget_applies_across_queues() {
     for policy in [Policy::Refuse, Policy::DropOldest] {
         let folder = folder();
         let mut options = options(folder.path());
         (options.budget_bytes, options.policy) = (Some(100_000), policy);
-        let log = Log::open(options).unwrap();
+        let log = Wal::open(options).unwrap();
         let (a, b) = (queue(&log, "a"), queue(&log, "b"));
         fill(&log, &[&a], 0..80, 1000).await;
         fill(&log, &[&b], 80..90, 1000).await;
@@ -240,15 +236,19 @@ async fn the_log_has_a_budget_of_its_own() {
         }
         assert_eq!(refused > 0, policy == Policy::Refuse);
         let dropped = a.stats().unwrap().dropped.contains_key("budget_log");
-        assert_eq!(dropped, policy == Policy::DropOldest, "the slowest pays");
+        assert_eq!(
+            dropped,
+            policy == Policy::DropOldest,
+            "the slowest queue is evicted"
+        );
         assert!(a.stats().unwrap().balances() && b.stats().unwrap().balances());
     }
 }
 
 #[tokio::test]
-async fn age_is_a_budget_too() {
+async fn age_limit_refuses_or_evicts() {
     let folder = folder();
-    let log = Log::open(options(folder.path())).unwrap();
+    let log = Wal::open(options(folder.path())).unwrap();
     let age = Some(Duration::from_secs(60));
     let refuses = QueueLimits {
         age,
@@ -283,7 +283,7 @@ async fn age_is_a_budget_too() {
 }
 
 #[tokio::test]
-async fn what_was_dropped_is_accounted_for_after_a_restart_and_a_crash() {
+async fn drop_counts_survive_a_restart_and_a_crash() {
     let folder = folder();
     let (first, killed) = (folder.path().join("first"), folder.path().join("killed"));
     let limits = QueueLimits {
@@ -292,7 +292,7 @@ async fn what_was_dropped_is_accounted_for_after_a_restart_and_a_crash() {
         policy: Policy::DropOldest,
         ..QueueLimits::default()
     };
-    let log = Log::open(options(&first)).unwrap();
+    let log = Wal::open(options(&first)).unwrap();
     let a = log.queue("a", limits).unwrap();
     let mut old = append(&[&a], 0, 1000);
     old.record.accepted_at = SystemTime::now() - Duration::from_secs(61);
@@ -336,7 +336,7 @@ async fn what_was_dropped_is_accounted_for_after_a_restart_and_a_crash() {
 async fn two_queues_can_share_one_budget() {
     for policy in [Policy::Refuse, Policy::DropOldest] {
         let folder = folder();
-        let log = Log::open(options(folder.path())).unwrap();
+        let log = Wal::open(options(folder.path())).unwrap();
         let limits = QueueLimits {
             records: Some(20),
             policy,
@@ -351,12 +351,12 @@ async fn two_queues_can_share_one_budget() {
         fill(&log, &[&b], 15..20, 100).await;
         let (refused, records) = match policy {
             Policy::Refuse => (full("b"), (15, 5)),
-            // What is older goes first, whoever is over the limit; an eighth of it at once.
+            // The oldest records of either queue are evicted first, an eighth of the limit at once.
             Policy::DropOldest => (Ok(()), (13, 6)),
         };
         assert_eq!(log.commit(vec![append(&[&b], 20, 100)]).await, refused);
-        let owed = |queue: &crate::Queue| queue.stats().unwrap().records;
-        assert_eq!((owed(&a), owed(&b)), records);
+        let pending = |queue: &crate::Queue| queue.stats().unwrap().records;
+        assert_eq!((pending(&a), pending(&b)), records);
         assert!(a.stats().unwrap().balances() && b.stats().unwrap().balances());
         drain(&a).await;
         assert_eq!(log.commit(vec![append(&[&b], 21, 100)]).await, Ok(()));

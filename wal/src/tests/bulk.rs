@@ -1,5 +1,4 @@
-//! Large groups, which are written as files: they are read as any other, count only with their
-//! notes, and are given back.
+//! Bulk files: reading, validity and reclamation.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -11,15 +10,15 @@ use super::segments::frames;
 use super::{
     append, copy, drain, fill, folder, next, number, open, options, queue, record, store_files,
 };
-use crate::format::record::{Draft, Place, Stored};
+use crate::format::record::{Draft, RecordKey, Stored};
 use crate::index::counts::Counts;
-use crate::store::{Care, Store};
-use crate::{Log, offline, recovery};
+use crate::store::{RecoveryMode, Store};
+use crate::{Wal, offline, recovery};
 
-fn with_files(path: &Path) -> Log {
+fn with_files(path: &Path) -> Wal {
     let mut options = options(path);
     (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
-    Log::open(options).unwrap()
+    Wal::open(options).unwrap()
 }
 
 #[tokio::test]
@@ -47,7 +46,7 @@ async fn files_and_batches_are_read_as_one_queue() {
 }
 
 #[tokio::test]
-async fn files_are_given_back_when_everything_in_them_is_settled() {
+async fn bulk_files_are_reclaimed_when_fully_acked() {
     let folder = folder();
     let log = with_files(folder.path());
     let a = queue(&log, "a");
@@ -56,7 +55,7 @@ async fn files_are_given_back_when_everything_in_them_is_settled() {
         assert!(log.stats().disk_bytes > 60_000_000);
         assert_eq!(drain(&a).await.len(), 20);
         let began = Instant::now();
-        // Less than 32 MiB of files is not worth looking through.
+        // Less than 32 MiB of files is not reclaimed.
         while log.stats().disk_bytes > 40_000_000 {
             assert!(
                 began.elapsed() < Duration::from_secs(20),
@@ -69,20 +68,20 @@ async fn files_are_given_back_when_everything_in_them_is_settled() {
 }
 
 #[tokio::test]
-async fn a_file_without_its_notes_does_not_count() {
+async fn bulk_file_without_metadata_is_ignored() {
     let folder = folder();
     let log = with_files(folder.path());
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..5, 12_000).await;
     log.close();
-    // The next two sequences, handed over as a crash before the batch would leave them: in the
-    // queue's own stream, and in one that was to be new.
+    // Ingest the next sequences as a crash before the metadata batch would leave them: in the
+    // queue's stream and in a new one.
     let orphan = |stream: u32, sequence: u64| -> Stored {
         let draft = Draft::new(&record(666, 12_000));
-        draft.seal(Place { stream, sequence }, 0, Counts::default())
+        draft.seal(RecordKey { stream, sequence }, 0, Counts::default())
     };
     let path = recovery::store_path(folder.path());
-    let store = Store::open(&path, &options(folder.path()), Care::Strict).unwrap();
+    let store = Store::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
     store.ingest(&[orphan(1, 6), orphan(1, 7)]).unwrap();
     store.ingest(&[orphan(2, 8)]).unwrap();
     drop(store);
@@ -102,20 +101,25 @@ async fn a_file_without_its_notes_does_not_count() {
 }
 
 #[tokio::test]
-async fn a_file_that_did_not_count_is_missed_by_no_later_life() {
+async fn ignored_bulk_file_is_not_reported_missing_later() {
     let folder = folder();
     let mut path = folder.path().join("0");
     let log = with_files(&path);
     fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
     log.close();
-    let store = Store::open(&recovery::store_path(&path), &options(&path), Care::Strict).unwrap();
+    let store = Store::open(
+        &recovery::store_path(&path),
+        &options(&path),
+        RecoveryMode::Strict,
+    )
+    .unwrap();
     for (stream, sequence) in [(2, 3), (1, 4)] {
         let draft = Draft::new(&record(666, 12_000));
-        let orphan = draft.seal(Place { stream, sequence }, 0, Counts::default());
+        let orphan = draft.seal(RecordKey { stream, sequence }, 0, Counts::default());
         store.ingest(&[orphan]).unwrap();
     }
     drop(store);
-    // Each is killed before it has written a frame.
+    // Each run is killed before it writes a frame.
     for life in 1..4 {
         let log = with_files(&path);
         assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
@@ -129,15 +133,16 @@ async fn a_file_that_did_not_count_is_missed_by_no_later_life() {
 }
 
 #[tokio::test]
-async fn the_record_behind_a_file_that_did_not_count_is_kept() {
+async fn record_after_an_ignored_bulk_file_is_kept() {
     for idle_lives in 0..4 {
         let folder = folder();
         let log = with_files(folder.path());
         fill(&log, &[&queue(&log, "a")], 0..2, 12_000).await;
         log.close();
         let path = recovery::store_path(folder.path());
-        let store = Store::open(&path, &options(folder.path()), Care::Strict).unwrap();
-        let orphan = Draft::new(&record(666, 12_000)).seal(Place::new(1, 3), 2, Counts::default());
+        let store = Store::open(&path, &options(folder.path()), RecoveryMode::Strict).unwrap();
+        let orphan =
+            Draft::new(&record(666, 12_000)).seal(RecordKey::new(1, 3), 2, Counts::default());
         store.ingest(&[orphan]).unwrap();
         drop(store);
         (0..idle_lives).for_each(|_| with_files(folder.path()).close());
@@ -150,13 +155,13 @@ async fn the_record_behind_a_file_that_did_not_count_is_kept() {
 }
 
 #[tokio::test]
-async fn a_damaged_file_costs_what_it_held_and_no_more() {
+async fn corrupt_bulk_file_loses_only_its_own_records() {
     let folder = folder();
     let base = folder.path().join("base");
     let log = with_files(&base);
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..10, 20_000).await;
-    // A small record between those of the damaged file and the next one.
+    // A small record between the corrupt file and the next one.
     fill(&log, &[&a], 10..11, 100).await;
     fill(&log, &[&a], 11..13, 20_000).await;
     log.close();
@@ -169,7 +174,7 @@ async fn a_damaged_file_costs_what_it_held_and_no_more() {
     for (index, lost) in [(0, 0), (9, 9), (11, 12)] {
         let name = Path::new(files[index].file_name().unwrap());
         let length = fs::metadata(files[index]).unwrap().len();
-        // In the record, in the index and in the footer; or all of it is gone.
+        // Corrupt the record, the index or the footer, or delete the file.
         for at in [10_000, length - 600, length - 20, length] {
             let path = folder.path().join(format!("{index} {at}"));
             copy(&base, &path);
@@ -196,7 +201,7 @@ async fn a_damaged_file_costs_what_it_held_and_no_more() {
 }
 
 #[tokio::test]
-async fn a_repair_keeps_the_files() {
+async fn repair_keeps_bulk_files() {
     let folder = folder();
     let log = with_files(folder.path());
     let a = queue(&log, "a");
@@ -218,7 +223,7 @@ async fn a_repair_keeps_the_files() {
 }
 
 #[tokio::test]
-async fn acknowledged_files_outlive_a_damaged_segment() {
+async fn acked_bulk_files_survive_a_corrupt_segment() {
     let folder = folder();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
     let log = with_files(&from);

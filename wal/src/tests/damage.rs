@@ -1,5 +1,5 @@
-//! Damaged files: what can be read is delivered, nothing corrupt ever is, and what is gone is
-//! counted and reported.
+//! Corrupt files: readable data is delivered, corrupt data never is, and losses are counted and
+//! reported.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,11 +7,11 @@ use std::path::Path;
 
 use super::segments::frames;
 use super::{append, copy, drain, fill, folder, open, options, queue, store_files};
-use crate::format::metadata::{FORMAT, Key};
-use crate::store::{Care, Changes, Store};
-use crate::{Log, OpenError, Outcome, recovery};
+use crate::format::metadata::{FORMAT, MetadataKey};
+use crate::store::{Changes, RecoveryMode, Store};
+use crate::{OpenError, Outcome, Wal, recovery};
 
-/// Turns one bit of a file around.
+/// Flips one bit of a file.
 pub(super) fn flip(path: &Path, at: u64) {
     let file = File::options().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
@@ -19,8 +19,8 @@ pub(super) fn flip(path: &Path, at: u64) {
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
 }
 
-/// A log at rest that was not closed, with 40 records in RocksDB's log file; and the length of that
-/// file after the checkpoint of each.
+/// Creates an uncleanly stopped WAL with 40 records in RocksDB's log file. Returns that file's
+/// length after each record's checkpoint.
 async fn unclosed(path: &Path) -> Vec<u64> {
     let folder = folder();
     let log = open(folder.path());
@@ -37,7 +37,7 @@ async fn unclosed(path: &Path) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_log_file_cut_anywhere_keeps_what_lies_before_the_cut() {
+async fn truncated_log_file_keeps_records_before_the_cut() {
     let folder = folder();
     let base = folder.path().join("base");
     let lengths = unclosed(&base).await;
@@ -68,14 +68,14 @@ async fn a_log_file_cut_anywhere_keeps_what_lies_before_the_cut() {
         log.close();
         assert!(
             !open(&path).recovery().is_damaged(),
-            "damage is reported once"
+            "corruption is reported once"
         );
         fs::remove_dir_all(path).unwrap();
     }
 }
 
-/// A log that was killed in the checkpoint of its last record, which is still in its segment. Gives the
-/// length of RocksDB's log file before that checkpoint, and with it.
+/// Creates a WAL that was killed while checkpointing its last record, which is still in its
+/// segment. Returns the length of RocksDB's log file before and after that checkpoint.
 async fn killed_in_a_checkpoint(path: &Path) -> (u64, u64) {
     let folder = folder();
     let log = open(folder.path());
@@ -97,12 +97,12 @@ async fn killed_in_a_checkpoint(path: &Path) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn a_checkpoint_torn_at_any_byte_costs_nothing() {
+async fn checkpoint_torn_at_any_byte_loses_nothing() {
     let folder = folder();
     let base = folder.path().join("base");
     let (before, after) = killed_in_a_checkpoint(&base).await;
     for cut in before..=after {
-        // A file system may also have the file's new length, and zeros where the data is to be.
+        // A file system may also persist the new length with zeros in place of the data.
         for zeros in [false, true] {
             let path = folder.path().join("torn");
             copy(&base, &path);
@@ -124,7 +124,7 @@ async fn a_checkpoint_torn_at_any_byte_costs_nothing() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_a_log_file_is_never_delivered_and_never_silent() {
+async fn bit_flip_in_a_log_file_is_reported_and_never_delivered() {
     let folder = folder();
     let base = folder.path().join("base");
     let lengths = unclosed(&base).await;
@@ -148,11 +148,11 @@ async fn a_flipped_bit_in_a_log_file_is_never_delivered_and_never_silent() {
 }
 
 #[tokio::test]
-async fn a_bit_that_rocksdb_would_not_come_back_from_is_met() {
+async fn bit_flip_that_would_hang_rocksdb_is_handled() {
     let folder = folder();
     let base = folder.path().join("base");
     let lengths = unclosed(&base).await;
-    // The type of the fragment behind record 20: from one that is whole to one of a file used again.
+    // Change the type of the fragment after record 20 to a recycled one.
     let path = folder.path().join("flipped");
     copy(&base, &path);
     let newest = store_files(&path, "log").pop().unwrap();
@@ -165,7 +165,7 @@ async fn a_bit_that_rocksdb_would_not_come_back_from_is_met() {
     log.close();
     assert_eq!(crate::offline::repair(&path).unwrap().salvaged.records, 0);
 
-    // The same in a manifest, and in a torn end.
+    // The same in a manifest and in a torn tail.
     let path = folder.path().join("manifest");
     copy(&base, &path);
     let manifest = fs::read_dir(path.join("store")).unwrap();
@@ -184,16 +184,16 @@ async fn a_bit_that_rocksdb_would_not_come_back_from_is_met() {
     assert!(queue(&log, "a").stats().unwrap().balances());
 }
 
-/// A closed log with 30 records of 40 kB in one data file.
+/// Creates a closed WAL with 30 records of 40 kB in one data file.
 async fn in_a_file(path: &Path) {
     let mut options = options(path);
     options.memtable_bytes = 16 << 20;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..30, 40_000).await;
     log.flush();
     log.close();
-    // The largest is the one with the records; another one has the notes.
+    // The largest file holds the records, and another the metadata.
     assert!(!store_files(path, "sst").is_empty());
 }
 
@@ -206,7 +206,7 @@ pub(super) fn largest(path: &Path) -> std::path::PathBuf {
 }
 
 #[tokio::test]
-async fn damage_in_a_data_file_costs_the_records_it_hit() {
+async fn corrupt_data_file_loses_only_the_affected_records() {
     let folder = folder();
     let base = folder.path().join("base");
     in_a_file(&base).await;
@@ -236,7 +236,7 @@ async fn damage_in_a_data_file_costs_the_records_it_hit() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_stream_that_is_lost_is_counted_though_another_goes_on() {
+async fn lost_stream_tail_is_counted_while_another_stream_continues() {
     let folder = folder();
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -253,11 +253,11 @@ async fn the_end_of_a_stream_that_is_lost_is_counted_though_another_goes_on() {
     assert_eq!(stats.dropped["damaged"], 9 % 7 + 1);
     assert!(stats.balances(), "{stats:?}");
     drain(&queue(&log, "b")).await;
-    assert_eq!(log.stats().owed_bytes, 0, "nothing holds the space back");
+    assert_eq!(log.stats().owed_bytes, 0, "no bytes remain pending");
 }
 
 #[tokio::test]
-async fn whatever_file_is_missing_or_broken_the_log_opens() {
+async fn wal_opens_with_any_file_missing_or_corrupt() {
     let folder = folder();
     let base = folder.path().join("base");
     in_a_file(&base).await;
@@ -287,7 +287,7 @@ async fn whatever_file_is_missing_or_broken_the_log_opens() {
         let path = folder.path().join(what);
         copy(&base, &path);
         harm(&path.join("store"));
-        let log = Log::open(options(&path)).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let log = Wal::open(options(&path)).unwrap_or_else(|error| panic!("{what}: {error}"));
         assert!(log.recovery().is_damaged(), "{what}");
         let a = queue(&log, "a");
         fill(&log, &[&a], 100..101, 200).await;
@@ -298,7 +298,7 @@ async fn whatever_file_is_missing_or_broken_the_log_opens() {
 }
 
 #[tokio::test]
-async fn foreign_files_do_no_harm() {
+async fn foreign_files_are_ignored() {
     let folder = folder();
     in_a_file(folder.path()).await;
     for name in [
@@ -316,12 +316,17 @@ async fn foreign_files_do_no_harm() {
 }
 
 #[tokio::test]
-async fn a_newer_format_is_refused_and_left_alone() {
+async fn newer_format_is_refused_and_unchanged() {
     let folder = folder();
     drop(open(folder.path()));
     let options = options(folder.path());
-    let store = Store::open(&recovery::store_path(folder.path()), &options, Care::Strict).unwrap();
-    let notes = vec![(Key::Format, (FORMAT + 1).to_le_bytes().to_vec())];
+    let store = Store::open(
+        &recovery::store_path(folder.path()),
+        &options,
+        RecoveryMode::Strict,
+    )
+    .unwrap();
+    let notes = vec![(MetadataKey::Format, (FORMAT + 1).to_le_bytes().to_vec())];
     store
         .write(
             &Changes {
@@ -333,7 +338,7 @@ async fn a_newer_format_is_refused_and_left_alone() {
         .unwrap();
     drop(store);
     for _ in 0..2 {
-        let error = Log::open(options.clone()).unwrap_err();
+        let error = Wal::open(options.clone()).unwrap_err();
         assert_eq!(
             error,
             OpenError::NewerFormat {
@@ -361,7 +366,7 @@ async fn ledgers_survive_any_number_of_restarts() {
                 0 => Outcome::Delivered,
                 _ => Outcome::Dropped { reason: "refused" },
             };
-            a.settle(entry.position, outcome);
+            a.ack(entry.position, outcome);
         }
         let stats = a.stats().unwrap();
         assert!(stats.balances(), "{stats:?}");
@@ -370,7 +375,7 @@ async fn ledgers_survive_any_number_of_restarts() {
 }
 
 #[tokio::test]
-async fn a_first_start_that_was_killed_before_its_store_was_whole_is_no_damage() {
+async fn kill_during_first_start_is_not_corruption() {
     let (folder, whole) = (folder(), folder());
     open(whole.path()).close();
     let store = recovery::store_path(folder.path());

@@ -3,26 +3,26 @@
 use tempfile::TempDir;
 
 use super::{append, drain, folder, options};
-use crate::{CommitError, Log, Policy, Pool, Queue, QueueLimits};
+use crate::{CommitError, Policy, Pool, Queue, QueueLimits, Wal};
 
 const BUDGET: u64 = 1 << 20;
 const RECORD: usize = 4000;
 
-fn open() -> (TempDir, Log) {
+fn open() -> (TempDir, Wal) {
     let folder = folder();
     let mut options = options(folder.path());
     options.budget_bytes = Some(BUDGET);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     (folder, log)
 }
 
-fn pooled(log: &Log, name: &str, pool: Pool, limits: QueueLimits) -> Queue {
+fn pooled(log: &Wal, name: &str, pool: Pool, limits: QueueLimits) -> Queue {
     let queue = log.queue(name, limits).unwrap();
     queue.join_pool(pool).unwrap();
     queue
 }
 
-fn tenant(log: &Log, destination: &str, tenant: &str) -> Queue {
+fn tenant(log: &Wal, destination: &str, tenant: &str) -> Queue {
     let (name, pool) = (
         format!("{destination}/{tenant}"),
         Pool::Destination(destination.into()),
@@ -30,12 +30,12 @@ fn tenant(log: &Log, destination: &str, tenant: &str) -> Queue {
     pooled(log, &name, pool, QueueLimits::default())
 }
 
-async fn offer(log: &Log, queue: &Queue, size: usize) -> Result<(), CommitError> {
+async fn offer(log: &Wal, queue: &Queue, size: usize) -> Result<(), CommitError> {
     log.commit(vec![append(&[queue], 0, size)]).await
 }
 
 /// Commits until the WAL refuses, and returns the percentage of the budget that the queue holds.
-async fn saturate(log: &Log, queue: &Queue) -> u64 {
+async fn saturate(log: &Wal, queue: &Queue) -> u64 {
     for _ in 0..1000 {
         if let Err(error) = offer(log, queue, RECORD).await {
             assert_eq!(error, CommitError::LogFull);

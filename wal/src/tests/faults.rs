@@ -1,4 +1,4 @@
-//! Disks that are full or fail: nothing acknowledged is lost, and writing resumes by itself.
+//! Full and failing disks: no acknowledged data is lost, and writing resumes automatically.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,11 +14,11 @@ use super::{
 };
 use crate::format::metadata::Clock;
 use crate::options::FULL_DELAY;
-use crate::store::{Care, Store};
-use crate::{CommitError, Error, Log, Outcome, Queue, offline, recovery};
+use crate::store::{RecoveryMode, Store};
+use crate::{CommitError, Error, Outcome, Queue, Wal, offline, recovery};
 
-/// A small file system of its own, if this user may mount one. Each time that it runs full, the segments go to data
-/// files, and so few of those are not given back.
+/// A small tmpfs, if this user may mount one. Each time it fills up, the segments move to data
+/// files, which stay below the reclamation threshold.
 struct Small<'a>(&'a Path);
 
 impl<'a> Small<'a> {
@@ -36,13 +36,13 @@ impl<'a> Small<'a> {
 
 impl Drop for Small<'_> {
     fn drop(&mut self) {
-        // A mount that stays is in the way of nothing but the removal of the directory.
+        // A leftover mount only prevents the removal of the directory.
         let _ = Command::new("umount").arg("-l").arg(self.0).output();
     }
 }
 
-/// Commits until it works again.
-async fn resume(log: &Log, queue: &crate::Queue, number: u64) {
+/// Retries a commit until it succeeds.
+async fn resume(log: &Wal, queue: &crate::Queue, number: u64) {
     let again = async {
         while log
             .commit(vec![append(&[queue], number, 1000)])
@@ -61,13 +61,13 @@ async fn resume(log: &Log, queue: &crate::Queue, number: u64) {
 }
 
 #[tokio::test]
-async fn a_disk_that_runs_full_refuses_and_recovers() {
+async fn full_disk_refuses_commits_and_recovers() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; the reserve is tested instead");
         return;
     };
-    let log = Log::open(options(&small.0.join("log"))).unwrap();
+    let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let a = queue(&log, "a");
     let (mut number, mut acknowledged) = (0, Vec::new());
     for _ in 0..3 {
@@ -92,10 +92,10 @@ async fn a_disk_that_runs_full_refuses_and_recovers() {
         acknowledged.push(number);
         number += 1;
         assert_eq!(log.stats().health, None);
-        // What was refused may have reached the disk all the same; nothing else may come.
+        // Refused commits may still have reached the disk.
         let drained = drain(&a).await;
         assert!(acknowledged.iter().all(|number| drained.contains(number)));
-        assert!(drained.is_sorted_by(|a, b| a < b), "nothing comes twice");
+        assert!(drained.is_sorted_by(|a, b| a < b), "no duplicates");
         acknowledged.clear();
         assert!(a.stats().unwrap().balances());
     }
@@ -105,14 +105,14 @@ async fn a_disk_that_runs_full_refuses_and_recovers() {
 }
 
 #[tokio::test]
-async fn a_log_on_a_full_disk_starts_delivers_and_keeps_its_progress() {
+async fn wal_on_a_full_disk_opens_delivers_and_keeps_progress() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; a start on a full disk is not tested");
         return;
     };
     let path = small.0.join("log");
-    let log = Log::open(options(&path)).unwrap();
+    let log = Wal::open(options(&path)).unwrap();
     fill(&log, &[&queue(&log, "a")], 0..28, 100_000).await;
     log.close();
     let mut filler = File::create(small.0.join("filler")).unwrap();
@@ -121,21 +121,21 @@ async fn a_log_on_a_full_disk_starts_delivers_and_keeps_its_progress() {
         let length = filler.metadata().unwrap().len();
         filler.set_len(length - but).unwrap();
     };
-    // Room for RocksDB's own small files, and not for a copy of what is owed.
+    // Leave room for RocksDB's small files, but not for a copy of the pending data.
     fill_up(1 << 20);
-    let log = Log::open(options(&path)).unwrap();
+    let log = Wal::open(options(&path)).unwrap();
     fill_up(0);
     assert_eq!(drain(&queue(&log, "a")).await, (0..28).collect::<Vec<_>>());
     log.close();
     fill_up(1 << 20);
-    let log = Log::open(options(&path)).unwrap();
+    let log = Wal::open(options(&path)).unwrap();
     assert_eq!(queue(&log, "a").stats().unwrap().records, 0);
     log.close();
     drop(small);
 }
 
-/// Reads as a sender does whose backend is there while `up` says so: it settles what it gets, and
-/// begins anew where it gets nothing through. Counts how often each number was settled.
+/// Simulates a sender whose backend is available while `up` is set: it acknowledges records, or
+/// restarts its reader on failure. Counts the acknowledgements of each number.
 async fn serve(queue: Queue, up: Arc<AtomicBool>, stop: Arc<AtomicBool>) -> BTreeMap<u64, u64> {
     let mut settled = BTreeMap::new();
     loop {
@@ -143,7 +143,7 @@ async fn serve(queue: Queue, up: Arc<AtomicBool>, stop: Arc<AtomicBool>) -> BTre
         loop {
             match tokio::time::timeout(Duration::from_millis(5), reader.next()).await {
                 Ok(Ok(entry)) if up.load(Ordering::Relaxed) => {
-                    if queue.settle(entry.position, Outcome::Delivered) {
+                    if queue.ack(entry.position, Outcome::Delivered) {
                         *settled.entry(number(&entry)).or_default() += 1;
                     }
                 }
@@ -161,13 +161,13 @@ async fn serve(queue: Queue, up: Arc<AtomicBool>, stop: Arc<AtomicBool>) -> BTre
 }
 
 #[tokio::test]
-async fn a_disk_that_runs_full_under_readers_keeps_their_accounts() {
+async fn full_disk_with_active_readers_keeps_counts_balanced() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; accounts on a full disk are not tested");
         return;
     };
-    let log = Log::open(options(&small.0.join("log"))).unwrap();
+    let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     let [always, up, stop] = [true, false, false].map(|is| Arc::new(AtomicBool::new(is)));
     let steady = tokio::spawn(serve(a.clone(), always, stop.clone()));
@@ -193,7 +193,7 @@ async fn a_disk_that_runs_full_under_readers_keeps_their_accounts() {
                 }
             }
         }
-        // What is owed is delivered while nothing can be written, and a little after.
+        // Pending data is delivered while the disk is full and shortly after.
         up.store(true, Ordering::Relaxed);
         tokio::time::sleep(Duration::from_millis(50)).await;
         fs::remove_file(small.0.join("filler")).unwrap();
@@ -213,7 +213,7 @@ async fn a_disk_that_runs_full_under_readers_keeps_their_accounts() {
     for (queue, settled) in [(&a, steady), (&b, fickle)] {
         assert!(acknowledged.iter().all(|n| settled.contains_key(n)));
         let twice: Vec<_> = settled.iter().filter(|(_, count)| **count > 1).collect();
-        assert!(twice.is_empty(), "settled more than once: {twice:?}");
+        assert!(twice.is_empty(), "acknowledged more than once: {twice:?}");
         let refused: Vec<_> = settled
             .keys()
             .filter(|n| !acknowledged.contains(n))
@@ -231,20 +231,20 @@ async fn a_disk_that_runs_full_under_readers_keeps_their_accounts() {
 }
 
 #[tokio::test]
-async fn a_log_whose_disk_went_away_is_not_begun_anew() {
+async fn wal_is_not_recreated_when_its_disk_is_unmounted() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; a disk that goes away is not tested");
         return;
     };
     let path = folder.path().join("log");
-    let log = Log::open(options(&path)).unwrap();
+    let log = Wal::open(options(&path)).unwrap();
     let a = queue(&log, "a");
     log.commit(vec![append(&[&a], 1, 1000)]).await.unwrap();
     while log.commit(vec![append(&[&a], 2, 500_000)]).await.is_ok() {}
-    // The bare folder under the mount is there, and has room.
+    // The directory under the mount point exists and has free space.
     drop(small);
-    assert!(!path.exists(), "the disk is away");
+    assert!(!path.exists(), "the disk is unmounted");
     fs::create_dir(&path).unwrap();
     for turn in 0..20 {
         let refused = log.commit(vec![append(&[&a], 3, 1000)]).await.unwrap_err();
@@ -257,16 +257,16 @@ async fn a_log_whose_disk_went_away_is_not_begun_anew() {
     log.close();
 }
 
-/// A log under which the disk went away and came back with what it had when so many records were committed, of three;
-/// and whether all had been delivered by then.
+/// A WAL whose disk disappears after three commits and returns with only the first `records` of
+/// them. `are_delivered` says whether all three were delivered before.
 async fn returned_with(
     records: u64,
     are_delivered: bool,
-) -> Option<(Log, Queue, tempfile::TempDir, tempfile::TempDir)> {
+) -> Option<(Wal, Queue, tempfile::TempDir, tempfile::TempDir)> {
     let (folder, kept) = (folder(), folder());
     let small = Small::mount(folder.path())?;
     let path = folder.path().join("log");
-    let log = Log::open(options(&path)).unwrap();
+    let log = Wal::open(options(&path)).unwrap();
     let a = queue(&log, "a");
     for number in 1..=3 {
         log.commit(vec![append(&[&a], number, 1000)]).await.unwrap();
@@ -289,7 +289,7 @@ async fn returned_with(
 }
 
 #[tokio::test]
-async fn a_disk_that_lost_only_what_it_took_last_is_gone_on_with() {
+async fn disk_that_lost_only_the_last_group_is_reused() {
     for are_delivered in [false, true] {
         let returned = returned_with(2, are_delivered).await;
         let Some((log, a, folder, _kept)) = returned else {
@@ -309,7 +309,7 @@ async fn a_disk_that_lost_only_what_it_took_last_is_gone_on_with() {
         assert!(stats.balances(), "{stats:?}");
         assert_eq!(stats.dropped.values().sum::<u64>(), lost, "{stats:?}");
         log.close();
-        // What is known of the log beside its records is on the new mount as well.
+        // The auxiliary files have moved to the new mount too.
         let log = open(&folder.path().join("log"));
         assert!(log.recovery().clean, "{:?}", log.recovery());
         assert!(queue(&log, "a").stats().unwrap().balances());
@@ -319,7 +319,7 @@ async fn a_disk_that_lost_only_what_it_took_last_is_gone_on_with() {
 }
 
 #[tokio::test]
-async fn the_sequences_of_a_failed_group_cost_the_next_life_nothing() {
+async fn sequences_of_a_failed_group_are_not_reported_missing() {
     let (folder, kept) = (folder(), folder());
     let Some(_small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; a failed group is not tested");
@@ -349,7 +349,7 @@ async fn the_sequences_of_a_failed_group_cost_the_next_life_nothing() {
     let mut reader = a.reader().unwrap();
     let entry = next(&mut reader).await;
     nothing(&mut reader).await;
-    a.settle(entry.position, Outcome::Delivered);
+    a.ack(entry.position, Outcome::Delivered);
     let mark = fs::read(recovery::mark_path(&path)).unwrap();
     log.close();
     copy(&path, &killed);
@@ -365,7 +365,7 @@ async fn the_sequences_of_a_failed_group_cost_the_next_life_nothing() {
 }
 
 #[tokio::test]
-async fn a_disk_that_lacks_more_is_another_one() {
+async fn disk_that_lost_more_than_one_group_is_rejected() {
     let Some((log, a, folder, _kept)) = returned_with(1, false).await else {
         println!("cannot mount a small file system; a disk that comes back is not tested");
         return;
@@ -379,9 +379,14 @@ async fn a_disk_that_lacks_more_is_another_one() {
     let health = log.stats().health.unwrap();
     assert!(health.contains("is it the right disk"), "{health}");
     log.close();
-    // No attempt has made a checkpoint of its record.
+    // No reopen attempt has checkpointed its record.
     let path = folder.path().join("log");
-    let store = Store::open(&recovery::store_path(&path), &options(&path), Care::Strict).unwrap();
+    let store = Store::open(
+        &recovery::store_path(&path),
+        &options(&path),
+        RecoveryMode::Strict,
+    )
+    .unwrap();
     let stream = Clock::default().stream;
     assert!(store.last(stream, 3).unwrap().is_none());
     drop(store);
@@ -389,13 +394,13 @@ async fn a_disk_that_lacks_more_is_another_one() {
 }
 
 #[tokio::test]
-async fn a_queue_whose_removal_failed_is_there_again() {
+async fn queue_is_restored_after_a_failed_removal() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
         println!("cannot mount a small file system; a failed removal is not tested");
         return;
     };
-    let log = Log::open(options(&small.0.join("log"))).unwrap();
+    let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     for n in 0..10 {
         log.commit(vec![append(&[&a, &b], n, 5000)]).await.unwrap();
@@ -403,7 +408,7 @@ async fn a_queue_whose_removal_failed_is_there_again() {
     let mut filler = File::create(small.0.join("filler")).unwrap();
     while filler.write_all(&[0; 1 << 12]).is_ok() {}
     drop(filler);
-    // A commit that fails has used up what room there was in the segments.
+    // A failed commit uses up the remaining segment space.
     while log.commit(vec![append(&[&b], 100, 500_000)]).await.is_ok() {}
     let failed = log.remove_queue("a");
     assert!(matches!(failed, Err(Error::Store(_))), "{failed:?}");
@@ -419,25 +424,25 @@ async fn a_queue_whose_removal_failed_is_there_again() {
     drop(small);
 }
 
-/// A commit that leaves no room in its segment.
-async fn overflow(log: &Log, queue: &Queue, number: u64) -> Result<(), CommitError> {
+/// Commits a record that fills its segment.
+async fn overflow(log: &Wal, queue: &Queue, number: u64) -> Result<(), CommitError> {
     log.commit(vec![append(&[queue], number, 1_100_000)]).await
 }
 
 #[tokio::test]
-async fn the_files_of_a_queue_whose_removal_failed_are_not_deleted() {
+async fn failed_removal_does_not_delete_the_queues_files() {
     let folder = folder();
     let (segments, away) = (folder.path().join("segments"), folder.path().join("away"));
     let log = open(folder.path());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     fill(&log, &[&a], 0..1, 1000).await;
-    // The fourth segment starts a checkpoint, of whose failure the next write hears.
+    // The fourth segment starts a checkpoint, whose failure surfaces in the next write.
     fs::rename(&segments, &away).unwrap();
     for number in 1..4 {
         overflow(&log, &b, number).await.unwrap();
     }
     assert!(matches!(log.remove_queue("a"), Err(Error::Store(_))));
-    let discarded = || log.shared().book().discarded.clone();
+    let discarded = || log.shared().index().discarded.clone();
     assert!(discarded().is_empty());
     fs::rename(&away, &segments).unwrap();
     resume(&log, &b, 4).await;
@@ -448,7 +453,7 @@ async fn the_files_of_a_queue_whose_removal_failed_are_not_deleted() {
 }
 
 #[tokio::test]
-async fn a_queue_that_the_disk_has_forgotten_keeps_what_it_gets_afterwards() {
+async fn queue_lost_by_the_disk_keeps_later_records() {
     let folder = folder();
     let [path, kept, gone] = ["log", "kept", "gone"].map(|name| folder.path().join(name));
     let log = open(&path);
@@ -469,11 +474,11 @@ async fn a_queue_that_the_disk_has_forgotten_keeps_what_it_gets_afterwards() {
 }
 
 #[tokio::test]
-async fn the_reserve_refuses_before_the_disk_does() {
+async fn disk_reserve_refuses_before_the_disk_is_full() {
     let folder = folder();
     let mut options = options(folder.path());
     options.disk_reserve_bytes = u64::MAX;
-    let refused = Log::open(options.clone())
+    let refused = Wal::open(options.clone())
         .unwrap()
         .queue("a", crate::QueueLimits::default());
     assert!(
@@ -484,22 +489,22 @@ async fn the_reserve_refuses_before_the_disk_does() {
     );
 
     options.disk_reserve_bytes = 0;
-    let log = Log::open(options.clone()).unwrap();
+    let log = Wal::open(options.clone()).unwrap();
     let a = queue(&log, "a");
     log.commit(vec![append(&[&a], 1, 100)]).await.unwrap();
     log.close();
     options.disk_reserve_bytes = u64::MAX;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
     let refused = log.commit(vec![append(&[&a], 2, 100)]).await;
     assert_eq!(refused, Err(CommitError::DiskFull));
-    assert_eq!(drain(&a).await, [1], "queues go on draining");
+    assert_eq!(drain(&a).await, [1], "queues keep draining");
     let refused = log.commit(vec![append(&[&a], 3, 100)]).await;
     assert_eq!(refused, Err(CommitError::DiskFull));
-    // Progress is written all the same, also without a proper end.
+    // Progress is still written, even without a clean shutdown.
     tokio::time::sleep(FULL_DELAY * 2).await;
     let copied = folder.path().join("copied");
     copy(folder.path(), &copied);
-    let log = Log::open(super::options(&copied)).unwrap();
+    let log = Wal::open(super::options(&copied)).unwrap();
     assert_eq!(queue(&log, "a").stats().unwrap().records, 0);
 }

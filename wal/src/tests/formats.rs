@@ -1,22 +1,22 @@
-//! Logs of other versions. The folder `format-1` was left by the first version when it was killed: five
-//! requests for each of two destinations, and none of the files that later versions keep beside the store.
-//! `format-2` was left in the same way by the first version with segments, with one destination.
+//! Compatibility with other format versions. The `format-1` fixture is from a killed process of the
+//! first version: five requests for each of two destinations, and none of the later auxiliary
+//! files. `format-2` is the same from the first version with segments, with one destination.
 
 use std::fs;
 use std::path::Path;
 
 use super::{copy, folder, next, open, options, queue};
-use crate::format::metadata::{FORMAT, Key};
-use crate::{Log, OpenError, Outcome, Position, offline};
+use crate::format::metadata::{FORMAT, MetadataKey};
+use crate::{OpenError, Outcome, Position, Wal, offline};
 
-/// The log of a format, copied.
+/// Copies the fixture of a format.
 fn golden(format: u32, to: &Path) {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests");
     copy(&tests.join(format!("format-{format}")), to);
 }
 
 #[tokio::test]
-async fn the_log_of_the_first_version_opens_and_goes_on() {
+async fn format_1_opens_and_continues() {
     let folder = folder();
     golden(1, folder.path());
     assert!(!folder.path().join("format").exists());
@@ -38,14 +38,14 @@ async fn the_log_of_the_first_version_opens_and_goes_on() {
                 assert!(text.contains(&format!("golden line {line}")), "{text}");
                 assert_eq!(entry.record.items, 1);
                 if line == 1 {
-                    a.settle(entry.position, Outcome::Delivered);
+                    a.ack(entry.position, Outcome::Delivered);
                 }
             }
             assert!(a.stats().unwrap().balances());
         }
-        // The first version goes by this note alone.
+        // The first version checks only this entry.
         let notes = log.shared().store().unwrap().notes().unwrap();
-        assert!(notes.contains(&(Key::Format, FORMAT.to_le_bytes().to_vec())));
+        assert!(notes.contains(&(MetadataKey::Format, FORMAT.to_le_bytes().to_vec())));
         log.close();
         let format = fs::read_to_string(folder.path().join("format")).unwrap();
         assert_eq!(format, format!("corten log, format {FORMAT}\n"));
@@ -53,7 +53,7 @@ async fn the_log_of_the_first_version_opens_and_goes_on() {
 }
 
 #[test]
-fn the_first_log_with_segments_is_whole() {
+fn format_2_opens_intact() {
     let folder = folder();
     golden(2, folder.path());
     assert!(offline::check(folder.path()).unwrap().is_sound());
@@ -69,10 +69,10 @@ fn the_first_log_with_segments_is_whole() {
 }
 
 #[tokio::test]
-async fn a_newer_log_is_refused_before_anything_in_it_is_touched() {
+async fn newer_format_is_refused_before_any_change() {
     let folder = folder();
     golden(1, folder.path());
-    // A store that this version would take for a broken one.
+    // A store that this version would consider corrupt.
     fs::write(
         folder.path().join("store/MANIFEST-000005"),
         b"of a newer kind",
@@ -85,7 +85,7 @@ async fn a_newer_log_is_refused_before_anything_in_it_is_touched() {
         found: FORMAT + 1,
         supported: FORMAT,
     };
-    assert_eq!(Log::open(options(folder.path())).unwrap_err(), refused);
+    assert_eq!(Wal::open(options(folder.path())).unwrap_err(), refused);
     let words = refused.to_string();
     for error in [
         offline::list(folder.path()).map(drop).unwrap_err(),
@@ -96,5 +96,5 @@ async fn a_newer_log_is_refused_before_anything_in_it_is_touched() {
     }
     assert!(words.contains("run the newer version"), "{words}");
     let after = super::offline::everything(&folder.path().join("store"));
-    assert!(before == after, "it was touched");
+    assert!(before == after, "the store was modified");
 }

@@ -1,7 +1,7 @@
-//! Every file of a log, harmed in every way: it opens, what it hands out is what was put in, the accounts
-//! balance, it takes new data, and the harm is reported once.
+//! Corrupts every file of a WAL in several ways. The WAL must open, return only data that was
+//! written, keep its counts balanced, accept new data and report the corruption once.
 //!
-//! `WAL_HARM_FLIPS` sets how many bits are flipped, `WAL_HARM_SEED` which.
+//! `WAL_HARM_FLIPS` sets the number of bit flips and `WAL_HARM_SEED` their seed.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,19 +10,19 @@ use super::damage::flip;
 use super::{
     FOLDERS, append, copy, drain, fill, folder, next, number, open, options, queue, store_files,
 };
-use crate::{Log, Outcome};
+use crate::{Outcome, Wal};
 
-/// Numbers that the log was given; another log has numbers above these.
+/// This WAL's records are numbered below this, and the foreign WAL's above.
 const OURS: u64 = 60;
 
-fn with_files(path: &Path) -> Log {
+fn with_files(path: &Path) -> Wal {
     let mut options = options(path);
     (options.bulk_bytes_min, options.behind_bytes) = (10_000, 0);
-    Log::open(options).unwrap()
+    Wal::open(options).unwrap()
 }
 
-/// A log with records in data files, in files of their own, in a log file and in a segment, of which some are
-/// settled; at rest, and not closed.
+/// Creates an uncleanly stopped WAL with records in data files, bulk files, a log file and a
+/// segment, some of them acknowledged.
 async fn filled(path: &Path, first: u64) {
     let folder = folder();
     let log = with_files(folder.path());
@@ -34,7 +34,7 @@ async fn filled(path: &Path, first: u64) {
         log.commit(vec![append(to, n, size)]).await.unwrap();
         if n % 10 == 3 {
             let entry = next(&mut reader).await;
-            a.settle(entry.position, Outcome::Delivered);
+            a.ack(entry.position, Outcome::Delivered);
         }
         if n == first + OURS / 2 {
             log.flush();
@@ -43,7 +43,7 @@ async fn filled(path: &Path, first: u64) {
             log.checkpoint();
         }
     }
-    // The copy of the notes is made beside the log's work.
+    // The metadata backup is written in the background.
     for _ in 0..200 {
         if folder.path().join("notes").exists() {
             break;
@@ -53,7 +53,7 @@ async fn filled(path: &Path, first: u64) {
     copy(folder.path(), path);
 }
 
-/// All files of a log, below its directory.
+/// All files of a WAL, relative to its directory.
 fn files(path: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for folder in FOLDERS {
@@ -68,17 +68,17 @@ fn files(path: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Opens a harmed log and sees to it that it keeps its promises; gives what it lost.
+/// Opens a corrupted WAL and checks its guarantees. Returns the number of lost records.
 async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
-    let log = Log::open(options(path)).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let log = Wal::open(options(path)).unwrap_or_else(|error| panic!("{what}: {error}"));
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
-    // Its contents are checked for each number that is drained.
+    // `drain` verifies the contents of each record.
     let (in_a, in_b) = (drain(&a).await, drain(&b).await);
     let mut found: Vec<u64> = in_a.iter().chain(&in_b).copied().collect();
     let known = |number: &u64| *number < OURS || foreign;
     assert!(
         found.iter().all(known),
-        "{what}: something was invented: {found:?}"
+        "{what}: unknown records: {found:?}"
     );
     for queue in [&a, &b] {
         let stats = queue.stats().unwrap();
@@ -90,29 +90,29 @@ async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
             assert_eq!(drain(queue).await, [500, 501], "{what}");
             continue;
         }
-        // With records of another log among its own a queue may be wrong about what it owes.
+        // With foreign records mixed in, a queue's pending count may be wrong.
         let (mut reader, mut read) = (queue.reader().unwrap(), Vec::new());
         while !read.ends_with(&[500, 501]) {
             let entry = next(&mut reader).await;
             read.push(number(&entry));
-            queue.settle(entry.position, Outcome::Delivered);
+            queue.ack(entry.position, Outcome::Delivered);
         }
     }
     found.sort_unstable();
     found.dedup();
-    let owed = (0..OURS).filter(|number| *number >= 6 || number % 3 == 0);
-    let lost = owed
+    let pending = (0..OURS).filter(|number| *number >= 6 || number % 3 == 0);
+    let lost = pending
         .filter(|number| found.binary_search(number).is_err())
         .count();
     let counted = [&a, &b].map(|queue| queue.stats().unwrap().dropped.contains_key("damaged"));
     let reported = log.recovery().is_damaged() || counted.contains(&true);
     assert!(
         lost == 0 || reported || foreign,
-        "{what}: {lost} records were lost in silence"
+        "{what}: {lost} records were lost silently"
     );
     log.close();
     let log = open(path);
-    // A data file that cannot be read is named as long as the store has it.
+    // An unreadable data file is reported for as long as the store has it.
     let again = log.recovery();
     let news = again.is_damaged() && !again.unreadable_files;
     assert!(
@@ -123,7 +123,7 @@ async fn live_on(path: &Path, what: &str, foreign: bool) -> usize {
 }
 
 #[tokio::test]
-async fn whatever_becomes_of_a_file_the_log_lives_on() {
+async fn wal_survives_corruption_of_any_file() {
     let folder = folder();
     let (base, other) = (folder.path().join("base"), folder.path().join("other"));
     filled(&base, 0).await;
@@ -140,7 +140,8 @@ async fn whatever_becomes_of_a_file_the_log_lives_on() {
         for harm in ["gone", "empty", "half", "noise", "foreign"] {
             let what = format!("{} {harm}", name.display());
             if harm == "half" && what.contains("MANIFEST") {
-                // RocksDB takes it for an older state of the store; see the docs/troubleshoot/wal-repair.md.
+                // RocksDB treats it as an older state of the store; see
+                // docs/troubleshoot/wal-repair.md.
                 continue;
             }
             let path = folder.path().join("harmed");
@@ -173,7 +174,7 @@ async fn whatever_becomes_of_a_file_the_log_lives_on() {
                     fs::write(&file, bytes).unwrap();
                 }
             }
-            // A record does not say which log it is of.
+            // Records do not identify their WAL.
             let with_records = ["log", "sst"].map(std::ffi::OsStr::new).map(Some);
             let foreign = harm == "foreign" && with_records.contains(&name.extension());
             live_on(&path, &what, foreign).await;
@@ -190,7 +191,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_anywhere_is_never_delivered() {
+async fn bit_flip_in_any_file_is_never_delivered() {
     let folder = folder();
     let base = folder.path().join("base");
     filled(&base, 0).await;

@@ -1,4 +1,4 @@
-//! SIGKILL of a process that commits, again and again on the same log.
+//! Repeated SIGKILL of a process that commits to the same WAL.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -8,13 +8,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::{append, drain, number, options, queue};
-use crate::{Log, Outcome};
+use crate::{Outcome, Wal};
 
-/// Names the directory of the log to the process that is to be killed.
+/// Passes the WAL directory to the child process.
 const PATH: &str = "WAL_VICTIM_PATH";
 
-/// The process that is killed: commits from several callers, settles some, and says what was
-/// acknowledged. Without a path it has nothing to do.
+/// The child process: commits from several callers, consumes some records and prints what was
+/// acknowledged. Does nothing without a path.
 #[test]
 fn victim() {
     let Ok(path) = std::env::var(PATH) else {
@@ -27,7 +27,7 @@ fn victim() {
     let mut options = options(Path::new(&path));
     (options.tail_bytes, options.memtable_bytes) = (100_000, 2 << 20);
     (options.bulk_bytes_min, options.behind_bytes) = (100_000, 1 << 20);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
     let start = a.stats().unwrap().accepted + 1_000_000_000 * u64::from(std::process::id());
@@ -35,10 +35,10 @@ fn victim() {
         let a = a.clone();
         async move {
             let mut reader = a.reader().unwrap();
-            // It cannot be read any more when the power is gone.
+            // Reading fails after a power cut.
             while let Ok(entry) = reader.next().await {
                 println!("settled {}", number(&entry));
-                a.settle(entry.position, Outcome::Delivered);
+                a.ack(entry.position, Outcome::Delivered);
             }
         }
     });
@@ -58,16 +58,16 @@ fn victim() {
     std::thread::sleep(Duration::from_secs(60));
 }
 
-/// A running victim, and what it has said.
+/// A running child process and its output.
 pub(super) struct Victim {
     child: Child,
-    said: Arc<Mutex<Tally>>,
+    said: Arc<Mutex<KillCounts>>,
     listener: Option<JoinHandle<()>>,
 }
 
-/// What victims have said so far.
+/// The numbers that child processes have reported.
 #[derive(Clone, Default)]
-pub(super) struct Tally {
+pub(super) struct KillCounts {
     acknowledged: Vec<u64>,
     settled: Vec<u64>,
 }
@@ -81,7 +81,7 @@ impl Victim {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let said: Arc<Mutex<Tally>> = Arc::default();
+        let said: Arc<Mutex<KillCounts>> = Arc::default();
         let listener = std::thread::spawn({
             let said = said.clone();
             move || {
@@ -102,13 +102,13 @@ impl Victim {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// What was acknowledged until now.
+    /// The commits acknowledged so far.
     pub(super) fn acknowledged(&self) -> Vec<u64> {
         self.said.lock().unwrap().acknowledged.clone()
     }
 
-    /// Kills it, if it is still there; gives what it had said.
-    pub(super) fn kill(mut self) -> Tally {
+    /// Kills the process if it is still running, and returns what it reported.
+    pub(super) fn kill(mut self) -> KillCounts {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.listener.take().unwrap().join().unwrap();
@@ -118,13 +118,13 @@ impl Victim {
 
 impl Drop for Victim {
     fn drop(&mut self) {
-        // A test that failed before the kill leaves nobody behind.
+        // Do not leak the process if the test fails before the kill.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-impl Tally {
+impl KillCounts {
     fn hear(&mut self, line: &str) {
         if let Some(number) = line.strip_prefix("acknowledged ") {
             self.acknowledged.extend(number.parse::<u64>());
@@ -138,14 +138,14 @@ impl Tally {
         self.settled.extend(life.settled);
     }
 
-    /// Every acknowledged number is still owed, or was settled.
+    /// Checks that every acknowledged commit is still pending or was consumed.
     pub(super) async fn check(&self, path: &Path) {
         assert!(
             self.acknowledged.len() > 20,
             "only {} commits",
             self.acknowledged.len()
         );
-        let log = Log::open(options(path)).unwrap();
+        let log = Wal::open(options(path)).unwrap();
         assert!(
             !log.recovery().clean && !log.recovery().is_damaged(),
             "{:?}",
@@ -171,13 +171,13 @@ impl Tally {
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_to_a_kill() {
+async fn kill_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
-    let mut tally = Tally::default();
+    let mut tally = KillCounts::default();
     for life in 0..6u64 {
         let mut victim = Victim::start(folder.path());
         std::thread::sleep(Duration::from_millis(150 + 90 * life));
-        assert!(victim.is_running(), "it ended by itself");
+        assert!(victim.is_running(), "the child exited early");
         let life = victim.kill();
         tally.add(life.acknowledged.clone(), life);
     }

@@ -1,13 +1,13 @@
-//! What a log holds in memory that takes little.
+//! Memory use of a WAL under light load.
 
 use super::*;
 
 #[tokio::test]
-async fn what_is_settled_leaves_the_memtables_before_they_are_full() {
+async fn acked_records_leave_the_memtables_before_they_are_full() {
     let folder = folder();
     let mut options = options(folder.path());
     options.memtable_bytes = 64 << 20;
-    let log = Log::open(options.clone()).unwrap();
+    let log = Wal::open(options.clone()).unwrap();
     let (quick, away) = (queue(&log, "quick"), queue(&log, "away"));
     fill(&log, &[&away], 0..3, 100).await;
     fill(&log, &[&quick], 3..4, 3 << 20).await;
@@ -24,10 +24,13 @@ async fn what_is_settled_leaves_the_memtables_before_they_are_full() {
     shrunk.expect("the memtables should have been flushed");
     let sizes = store_files(folder.path(), "sst").into_iter();
     let written: u64 = sizes.map(|file| fs::metadata(file).unwrap().len()).sum();
-    assert!(written < 100 << 10, "{written} bytes of what is settled");
+    assert!(
+        written < 100 << 10,
+        "{written} bytes of acknowledged records were flushed"
+    );
 
     log.close();
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     assert_eq!(drain(&queue(&log, "away")).await, [0, 1, 2]);
     assert_eq!(queue(&log, "quick").stats().unwrap().records, 0);
 }

@@ -1,4 +1,4 @@
-//! Stories about the whole log, by what they are about.
+//! Tests of the whole WAL, by topic, and their helpers.
 
 mod basics;
 mod behind;
@@ -25,17 +25,16 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::{Append, Entry, Log, Options, Outcome, Queue, QueueLimits, QueueSet, Reader, Record};
+use crate::{Append, Entry, Options, Outcome, Queue, QueueLimits, QueueSet, Reader, Record, Wal};
 
-/// A directory in memory where there is one: these tests ask what is in the files, and not whether
-/// the disk keeps them.
+/// A temporary directory, in memory if possible: these tests check file contents, not durability.
 fn folder() -> TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())
         .unwrap()
 }
 
-/// Settings small enough that a test meets every limit, on a disk that may be nearly full.
+/// Small limits that tests can reach, and no disk reserve.
 fn options(path: &Path) -> Options {
     let mut options = Options::new(path);
     options.disk_reserve_bytes = 0;
@@ -44,15 +43,15 @@ fn options(path: &Path) -> Options {
     options
 }
 
-fn open(path: &Path) -> Log {
-    Log::open(options(path)).unwrap()
+fn open(path: &Path) -> Wal {
+    Wal::open(options(path)).unwrap()
 }
 
-fn queue(log: &Log, name: &str) -> Queue {
+fn queue(log: &Wal, name: &str) -> Queue {
     log.queue(name, QueueLimits::default()).unwrap()
 }
 
-/// A record whose contents follow from its number.
+/// A record whose contents are derived from its number.
 fn record(number: u64, size: usize) -> Record {
     let mut payload = number.to_le_bytes().to_vec();
     payload.resize(size.max(8), number as u8);
@@ -72,7 +71,7 @@ fn append(queues: &[&Queue], number: u64, size: usize) -> Append {
     }
 }
 
-/// The number of an entry, after a check that its contents are the ones that follow from it.
+/// Verifies an entry's contents and returns its number.
 fn number(entry: &Entry) -> u64 {
     let number = u64::from_le_bytes(entry.record.payload[..8].try_into().unwrap());
     let expected = record(number, entry.record.payload.len());
@@ -82,36 +81,37 @@ fn number(entry: &Entry) -> u64 {
     number
 }
 
-/// The next entry, which must come soon.
+/// The next entry, with a timeout.
 async fn next(reader: &mut Reader) -> Entry {
     let next = tokio::time::timeout(Duration::from_secs(10), reader.next());
-    next.await.expect("a record should have come").unwrap()
+    next.await.expect("expected a record").unwrap()
 }
 
-/// Nothing comes, and nothing is on its way.
+/// Asserts that no record arrives.
 async fn nothing(reader: &mut Reader) {
     let next = tokio::time::timeout(Duration::from_millis(50), reader.next());
-    assert!(next.await.is_err(), "a record came that nobody owes");
+    assert!(next.await.is_err(), "unexpected record");
 }
 
-/// Everything a queue still hands out, by number; settled on the way.
+/// Reads and acknowledges all pending records, and returns their numbers.
 async fn drain(queue: &Queue) -> Vec<u64> {
     let mut numbers = Vec::new();
     let mut reader = queue.reader().unwrap();
     let mut patience = 100;
     while queue.stats().unwrap().records > 0 {
-        // The end of what is owed may be damage, which is accounted for while waiting for more.
+        // The last pending records may be corrupt; they are counted as dropped while the reader
+        // waits.
         let next = tokio::time::timeout(Duration::from_millis(100), reader.next());
         if let Ok(entry) = next.await {
             let entry = entry.unwrap();
             numbers.push(number(&entry));
-            queue.settle(entry.position, Outcome::Delivered);
+            queue.ack(entry.position, Outcome::Delivered);
             patience = 100;
         } else {
             patience -= 1;
             assert!(
                 patience > 0,
-                "{:?} and nothing is handed out",
+                "{:?}, but nothing is dispatched",
                 queue.stats()
             );
         }
@@ -119,17 +119,17 @@ async fn drain(queue: &Queue) -> Vec<u64> {
     numbers
 }
 
-/// Commits the numbers one after the other.
-async fn fill(log: &Log, queues: &[&Queue], numbers: std::ops::Range<u64>, size: usize) {
+/// Commits one record per number, in order.
+async fn fill(log: &Wal, queues: &[&Queue], numbers: std::ops::Range<u64>, size: usize) {
     for n in numbers {
         log.commit(vec![append(queues, n, size)]).await.unwrap();
     }
 }
 
-/// Where a log has files.
+/// The directories of a WAL that contain files.
 const FOLDERS: [&str; 3] = ["", "segments", "store"];
 
-/// The files a log would leave if its process was killed now; for a log that is at rest.
+/// Copies the files of an idle WAL, as a kill would leave them.
 fn copy(from: &Path, to: &Path) {
     let list = || {
         let folders = FOLDERS.map(|folder| fs::read_dir(from.join(folder)).into_iter().flatten());
@@ -145,7 +145,7 @@ fn copy(from: &Path, to: &Path) {
             .map(|file| file.path())
             .collect::<Vec<_>>()
     };
-    // RocksDB may be deleting old files in the background: only a quiet moment counts.
+    // RocksDB may delete files in the background, so retry until the listing is stable.
     loop {
         for folder in FOLDERS.iter().filter(|folder| from.join(folder).exists()) {
             fs::create_dir_all(to.join(folder)).unwrap();
@@ -162,7 +162,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// RocksDB's files with this extension, in the order in which they were made.
+/// RocksDB's files with this extension, in order of creation.
 fn store_files(path: &Path, extension: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(path.join("store")).unwrap();
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();

@@ -1,5 +1,5 @@
-//! Random histories of commits, reads, settlements, restarts, kills and power cuts, compared with
-//! what a list would do.
+//! Model test: random sequences of commits, reads, acknowledgements, restarts, kills and power
+//! cuts, compared with a list.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,34 +11,34 @@ use tokio::runtime::Runtime;
 
 use super::segments::frames;
 use super::{append, copy, drain, folder, number, open, options, queue};
-use crate::{Entry, Log, Outcome, Queue, Reader};
+use crate::{Entry, Outcome, Queue, Reader, Wal};
 
-/// Queues in a history.
+/// The number of queues.
 const QUEUES: usize = 3;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// One record for each set of queues, of so many bytes.
+    /// One record per pair of queue set and size.
     Commit(Vec<(u8, u16)>),
     Read(usize),
-    /// Settles one of the open records; the last number chooses the outcome.
+    /// Acknowledges one dispatched record. The last field selects the outcome.
     Settle(usize, prop::sample::Index, u8),
     NewReader(usize),
     Flush,
     Restart,
     Kill,
-    /// So far from the end of what was not synced a frame was torn like this.
+    /// A power cut that tears an unsynced frame, chosen by the fraction, in the given way.
     PowerCut(f64, Torn),
 }
 
-/// What stands in a file where it was written to and not synced.
+/// What an unsynced write leaves in a file.
 #[derive(Clone, Copy, Debug)]
 enum Torn {
-    /// The file ends before it.
+    /// The file is truncated.
     Cut,
-    /// The file has its new length, and the blocks were never written.
+    /// The file has its new length, but the blocks were never written.
     Zeros,
-    /// Blocks of something that the disk held before.
+    /// The blocks hold stale data.
     Old,
 }
 
@@ -61,13 +61,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a queue should be: every record it was ever given, and which of them are settled.
+/// The model of a queue: all records committed to it, and which of them are acknowledged.
 #[derive(Default)]
 struct Expected {
     given: Vec<u64>,
     settled: Vec<u64>,
     open: Vec<(u64, Entry)>,
-    /// The last number handed out by the present reader.
+    /// The last number dispatched by the current reader.
     last: Option<u64>,
 }
 
@@ -75,19 +75,19 @@ struct History {
     runtime: Runtime,
     folder: tempfile::TempDir,
     lives: usize,
-    log: Option<Log>,
+    log: Option<Wal>,
     queues: Vec<Queue>,
     readers: Vec<Option<Reader>>,
     expected: Vec<Expected>,
     numbers: u64,
-    /// The last frame at the last acknowledgement.
+    /// The last frame of the last acknowledged commit.
     acknowledged: u64,
-    /// The files that are not synced with a group, as they were at some moment of this life: a power cut
-    /// takes them back to then. Nothing for a file that was not there.
+    /// An earlier snapshot of the files that are not synced with each group, to which a power cut
+    /// reverts them. `None` if the file did not exist.
     older: BTreeMap<&'static str, Option<Vec<u8>>>,
 }
 
-/// Files that are written beside RocksDB and synced now and then.
+/// The auxiliary files, which are synced only periodically.
 const BESIDE: [&str; 3] = ["mark", "handed", "notes"];
 
 impl History {
@@ -119,9 +119,9 @@ impl History {
     fn start(&mut self) {
         let mut options = options(&self.path());
         (options.bulk_bytes_min, options.behind_bytes) = (15_000, 60_000);
-        // Segments that are full after a few steps.
+        // Segments fill up after a few steps.
         options.memtable_bytes = 128 << 10;
-        let log = Log::open(options).unwrap();
+        let log = Wal::open(options).unwrap();
         assert!(!log.recovery().is_damaged(), "{:?}", log.recovery());
         self.queues = (0..QUEUES)
             .map(|n| queue(&log, &format!("queue {n}")))
@@ -135,12 +135,12 @@ impl History {
             (expected.open, expected.last) = (Vec::new(), None);
         }
         self.log = Some(log);
-        // Opening a log syncs the mark.
+        // Opening syncs the high watermark.
         self.age();
         self.acknowledge();
     }
 
-    /// Takes the files beside RocksDB as they are now for those of which the disk is sure.
+    /// Snapshots the auxiliary files as their durable state.
     fn age(&mut self) {
         let read = |name| (name, fs::read(self.path().join(name)).ok());
         self.older = BESIDE.map(read).into_iter().collect();
@@ -150,7 +150,7 @@ impl History {
         self.acknowledged = frames(&self.path()).last().map_or(0, |last| last.number);
     }
 
-    /// Ends this life as a kill would, or a power cut.
+    /// Simulates a kill or a power cut, and restarts.
     fn crash(&mut self, power: Option<(f64, Torn)>) {
         let old = self.path();
         self.lives += 1;
@@ -164,14 +164,14 @@ impl History {
     }
 
     fn cut_power(&self, kept: f64, torn: Torn) {
-        // A full segment is synced, and so is a frame with trims.
+        // Full segments and frames with trims are synced.
         let frames = frames(&self.path());
         let unsynced = frames.iter().rev().take_while(|spot| {
             let is_last = frames.last().is_some_and(|last| last.file == spot.file);
             is_last && spot.number > self.acknowledged && !spot.has_trims
         });
         let unsynced: Vec<_> = unsynced.collect();
-        // Those behind the one that is torn have reached the disk before it.
+        // Frames after the torn one may have reached the disk first.
         if let Some(spot) = unsynced.get((unsynced.len() as f64 * kept) as usize) {
             let file = File::options().write(true).open(&spot.file).unwrap();
             match torn {
@@ -182,8 +182,8 @@ impl History {
         }
         for (name, bytes) in &self.older {
             let file = self.path().join(name);
-            // Each went its own way: with a small share kept all are old, with a large one the first
-            // are new.
+            // The files are synced independently: with a small fraction all are stale, with a large
+            // one only some.
             match bytes {
                 Some(bytes) if kept < 0.7 || *name == "notes" => fs::write(file, bytes).unwrap(),
                 None if kept < 0.3 && *name != "mark" => drop(fs::remove_file(file)),
@@ -201,7 +201,7 @@ impl History {
         match step {
             Step::Commit(appends) => self.commit(&appends),
             Step::Read(index) => self.read(index),
-            Step::Settle(index, which, how) => self.settle(index, which, how),
+            Step::Settle(index, which, how) => self.ack(index, which, how),
             Step::NewReader(index) => {
                 self.readers[index] = None;
                 self.readers[index] = Some(self.queues[index].reader().unwrap());
@@ -243,7 +243,7 @@ impl History {
         let reader = self.readers[index].as_mut().unwrap();
         let next = match expected.last {
             Some(last) => expected.given.iter().find(|given| **given > last),
-            // After a start, anything up to the first one that is not settled.
+            // After a start, any record up to the first unacknowledged one.
             None => expected
                 .given
                 .iter()
@@ -256,7 +256,7 @@ impl History {
         let entry = self
             .runtime
             .block_on(async { tokio::time::timeout(wait, reader.next()).await });
-        let entry = entry.expect("a record is owed").unwrap();
+        let entry = entry.expect("a record is pending").unwrap();
         let found = number(&entry);
         assert!(
             found <= next,
@@ -278,7 +278,7 @@ impl History {
         expected.open.push((found, entry));
     }
 
-    fn settle(&mut self, index: usize, which: prop::sample::Index, how: u8) {
+    fn ack(&mut self, index: usize, which: prop::sample::Index, how: u8) {
         let expected = &mut self.expected[index];
         if expected.open.is_empty() {
             return;
@@ -293,7 +293,7 @@ impl History {
                 reason: "part",
             },
         };
-        assert!(self.queues[index].settle(entry.position, outcome));
+        assert!(self.queues[index].ack(entry.position, outcome));
         if !expected.settled.contains(&number) {
             expected.settled.push(number);
         }
@@ -312,7 +312,7 @@ impl History {
         }
     }
 
-    /// Everything that was not settled is there, in order; nothing is there that was not given.
+    /// Checks that all unacknowledged records remain, in order, and that there are no others.
     fn finish(mut self) {
         self.readers.clear();
         for (queue, expected) in self.queues.iter().zip(&self.expected) {
@@ -331,7 +331,7 @@ impl History {
     }
 }
 
-/// How many histories: a few in every run, and as many as `WAL_MODEL_CASES` says in a long one.
+/// The number of cases, which `WAL_MODEL_CASES` overrides.
 fn cases() -> u32 {
     std::env::var("WAL_MODEL_CASES")
         .ok()
@@ -342,7 +342,7 @@ fn cases() -> u32 {
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
     #[test]
-    fn any_history_ends_as_a_list_would(steps in prop::collection::vec(step(), 1..60)) {
+    fn any_history_matches_the_model(steps in prop::collection::vec(step(), 1..60)) {
         let mut history = History::new();
         for step in steps {
             history.run(step);
@@ -352,7 +352,7 @@ proptest! {
 }
 
 #[test]
-fn a_copy_is_what_a_kill_leaves() {
+fn copy_is_equivalent_to_a_kill() {
     let folder = folder();
     let (from, to): (&Path, &Path) = (&folder.path().join("from"), &folder.path().join("to"));
     let log = open(from);

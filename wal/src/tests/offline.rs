@@ -1,5 +1,5 @@
-//! The tools for a log that nobody has open: what they say is exact, they change nothing, and they
-//! keep away from a log in use.
+//! The offline tools: they report exactly, inspect without modifying, and refuse a WAL that is in
+//! use.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::{append, copy, drain, fill, folder, next, number, open, queue, store_
 use crate::offline::{self, OfflineError};
 use crate::{OpenError, Outcome};
 
-/// A log with two queues, of which one has come half way, closed.
+/// Creates a closed WAL with two queues, one of them half consumed.
 async fn closed(path: &Path) {
     let log = open(path);
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -21,7 +21,7 @@ async fn closed(path: &Path) {
     let mut reader = a.reader().unwrap();
     for _ in 0..10 {
         let entry = next(&mut reader).await;
-        a.settle(entry.position, Outcome::Delivered);
+        a.ack(entry.position, Outcome::Delivered);
     }
     drop(reader);
     log.flush();
@@ -29,7 +29,7 @@ async fn closed(path: &Path) {
     log.close();
 }
 
-/// Everything below a directory: names, lengths and contents.
+/// The names and contents of all files below a directory.
 pub(super) fn everything(path: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path).unwrap() {
@@ -58,7 +58,7 @@ fn exported(path: &Path, queue: &str) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_sound_log_is_listed_checked_and_exported_without_a_trace() {
+async fn list_check_and_export_do_not_modify_the_wal() {
     let folder = folder();
     closed(folder.path()).await;
     let before = everything(folder.path());
@@ -89,7 +89,7 @@ async fn a_sound_log_is_listed_checked_and_exported_without_a_trace() {
     let expected = [("a", 5, 10), ("a,b", 10, 10), ("b", 5, 5)];
     assert_eq!(
         streams,
-        expected.map(|(name, owed, total)| (name.to_owned(), owed, total))
+        expected.map(|(name, pending, total)| (name.to_owned(), pending, total))
     );
 
     let check = offline::check(folder.path()).unwrap();
@@ -111,7 +111,7 @@ async fn a_sound_log_is_listed_checked_and_exported_without_a_trace() {
 }
 
 #[tokio::test]
-async fn a_log_in_use_is_left_alone() {
+async fn wal_in_use_is_refused() {
     let folder = folder();
     let nowhere = folder.path().join("nowhere");
     for path in [nowhere.as_path(), folder.path()] {
@@ -128,15 +128,15 @@ async fn a_log_in_use_is_left_alone() {
     assert_eq!(offline::export(&path, "a", |_| Ok(())).unwrap_err(), locked);
     assert!(locked.to_string().contains("in use by another process"));
     fill(&log, &[&a], 0..3, 100).await;
-    assert_eq!(drain(&a).await, [0, 1, 2], "and goes on");
+    assert_eq!(drain(&a).await, [0, 1, 2], "the WAL keeps working");
 }
 
 #[tokio::test]
-async fn a_check_names_what_is_damaged_and_counts_what_is_lost() {
+async fn check_locates_corruption_and_counts_losses() {
     let folder = folder();
     let path = folder.path();
     closed(path).await;
-    // Inside the records of stream 2, which is {a}: the file is in the order of streams.
+    // Inside the records of stream 2, which is {a}; the file is sorted by stream.
     let file = largest(path);
     let length = fs::metadata(&file).unwrap().len();
     flip(&file, length - 100_000);
@@ -164,14 +164,11 @@ async fn a_check_names_what_is_damaged_and_counts_what_is_lost() {
         .unwrap();
     assert!(from <= to && to <= 20, "{check:?}");
     let drained = drain(&queue(&open(path), "a")).await;
-    assert_eq!(
-        drained.len(),
-        9,
-        "a log that is opened says the same: {drained:?}"
-    );
+    assert_eq!(drained.len(), 9, "the opened WAL agrees: {drained:?}");
 }
 
-/// A log that was killed, with 40 records in RocksDB's log file, and the lengths of that after each.
+/// Creates a killed WAL with 40 records in RocksDB's log file. Returns that file's length after
+/// each record.
 async fn killed(path: &Path) -> Vec<u64> {
     let folder = folder();
     let log = open(folder.path());
@@ -189,21 +186,21 @@ async fn killed(path: &Path) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_repair_puts_back_what_is_whole_behind_the_damage() {
+async fn repair_restores_intact_records_after_a_corruption() {
     let folder = folder();
     let path = folder.path().join("log");
     let lengths = killed(&path).await;
-    // In record 10. The damage takes the rest of its block of 32 KiB with it.
+    // In record 10. The rest of its 32 KiB block is lost too.
     flip(&store_files(&path, "log").pop().unwrap(), lengths[9] + 500);
     let check = offline::check(&path).unwrap();
-    // It reads on behind the damage, so it knows what will be left after a repair.
+    // The check reads past the corruption, so it predicts the result of a repair.
     let lost = check.lost.records;
     assert!((1..30).contains(&lost) && check.missing == 0, "{check:?}");
     assert!(!check.is_sound());
     let text: Vec<String> = check.damage.iter().map(ToString::to_string).collect();
     assert!(text[0].contains(".log at byte"), "{text:?}");
 
-    // The gateway may have run meanwhile.
+    // The gateway may run between the check and the repair.
     let log = open(&path);
     assert_eq!(log.recovery().missing, 30);
     let named = log
@@ -239,13 +236,13 @@ async fn a_repair_puts_back_what_is_whole_behind_the_damage() {
 }
 
 #[tokio::test]
-async fn a_torn_end_is_named_and_is_no_damage() {
+async fn torn_tail_is_reported_but_is_not_corruption() {
     let folder = folder();
     let path = folder.path().join("log");
     killed(&path).await;
     let newest = store_files(&path, "log").pop().unwrap();
     let length = fs::metadata(&newest).unwrap().len();
-    // Bytes of a checkpoint that was not finished.
+    // Bytes of an unfinished checkpoint.
     let file = File::options().append(true).open(&newest).unwrap();
     std::io::Write::write_all(&mut &file, &[0x5a; 300]).unwrap();
     let check = offline::check(&path).unwrap();
@@ -258,7 +255,7 @@ async fn a_torn_end_is_named_and_is_no_damage() {
 }
 
 #[tokio::test]
-async fn a_log_that_cannot_be_opened_is_checked_and_repaired() {
+async fn unopenable_wal_is_checked_and_repaired() {
     let folder = folder();
     let path = folder.path();
     closed(path).await;
@@ -277,11 +274,11 @@ async fn a_log_that_cannot_be_opened_is_checked_and_repaired() {
 }
 
 #[tokio::test]
-async fn a_log_is_taken_over_once_however_often_it_is_tried() {
+async fn repeated_adoption_copies_each_record_once() {
     let folder = folder();
     let [here, there, before] = ["here", "there", "before"].map(|name| folder.path().join(name));
     closed(&there).await;
-    // An adoption that was interrupted has left it with a number that tells it from others, and full.
+    // An interrupted adoption leaves the source with an identity and all its records.
     let log = open(&there);
     log.tally("identity").unwrap().add(7);
     log.close();
@@ -298,7 +295,7 @@ async fn a_log_is_taken_over_once_however_often_it_is_tried() {
     let adopted = offline::adopt(&here, &before).unwrap();
     assert_eq!((adopted.taken.records, adopted.damage.len()), (20, 0));
 
-    // The gateway has delivered some of it when the adoption is done again.
+    // The gateway delivers some records before the adoption is repeated.
     let log = open(&here);
     assert_eq!(drain(&queue(&log, "a")).await, (10..20).collect::<Vec<_>>());
     log.close();
@@ -344,7 +341,7 @@ async fn adoption_merges_ordered_queues_by_time_of_acceptance() {
 }
 
 #[tokio::test]
-async fn a_log_that_another_process_has_open_is_not_taken_over() {
+async fn adoption_refuses_a_wal_in_use() {
     let folder = folder();
     let (here, there) = (folder.path().join("here"), folder.path().join("there"));
     let nowhere = offline::adopt(&here, &there).unwrap_err();

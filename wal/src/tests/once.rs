@@ -1,13 +1,13 @@
-//! Requests that a client repeats: recognised within the window, also after a crash, and appended
-//! again beyond it.
+//! Request deduplication: retries are recognised within the window, also after a crash, and
+//! appended again beyond it.
 
 use std::time::Duration;
 
 use super::{append, copy, drain, folder, open, options, queue};
-use crate::{CommitError, Committed, Log, QueueLimits, RequestKey};
+use crate::{CommitError, Committed, QueueLimits, RequestKey, Wal};
 
-/// Commits a record under a key.
-async fn once(log: &Log, queue: &crate::Queue, key: u128, number: u64) -> Committed {
+/// Commits a record with a deduplication key.
+async fn once(log: &Wal, queue: &crate::Queue, key: u128, number: u64) -> Committed {
     let commit = log.commit_once(
         RequestKey(key),
         vec![append(&[queue], number, 100)],
@@ -17,7 +17,7 @@ async fn once(log: &Log, queue: &crate::Queue, key: u128, number: u64) -> Commit
 }
 
 #[tokio::test]
-async fn a_repeated_request_is_recognised_also_after_a_restart_and_a_kill() {
+async fn duplicate_is_recognised_after_a_restart_and_a_kill() {
     let folder = folder();
     let log = open(folder.path());
     let (a, taken) = (queue(&log, "a"), log.tally("taken").unwrap());
@@ -57,7 +57,7 @@ async fn a_repeated_request_is_recognised_also_after_a_restart_and_a_kill() {
 }
 
 #[tokio::test]
-async fn repetitions_that_come_together_are_appended_once() {
+async fn concurrent_duplicates_are_appended_once() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -76,7 +76,7 @@ async fn repetitions_that_come_together_are_appended_once() {
 }
 
 #[tokio::test]
-async fn what_was_refused_was_not_seen() {
+async fn key_of_a_refused_commit_is_not_stored() {
     let folder = folder();
     let log = open(folder.path());
     let limits = QueueLimits {
@@ -91,7 +91,7 @@ async fn what_was_refused_was_not_seen() {
     }
     assert_eq!(drain(&a).await, [1]);
     assert_eq!(once(&log, &a, 2, 2).await, Committed::Appended);
-    // With nobody to have it there is nothing to write, and nothing is remembered.
+    // A commit without queues writes nothing and stores no key.
     for _ in 0..2 {
         let nobody = log.commit_once(RequestKey(3), vec![append(&[], 3, 10)], Vec::new());
         assert_eq!(nobody.await, Ok(Committed::Appended));
@@ -99,12 +99,12 @@ async fn what_was_refused_was_not_seen() {
 }
 
 #[tokio::test]
-async fn the_window_ends_by_age_and_by_count_on_the_disk_too() {
+async fn keys_expire_by_age_and_count_also_on_disk() {
     let folder = folder();
     let mut options = options(folder.path());
     options.request_keys_max = 2000;
     options.request_age = Duration::from_secs(3600);
-    let log = Log::open(options.clone()).unwrap();
+    let log = Wal::open(options.clone()).unwrap();
     let a = queue(&log, "a");
     let mut commits = Vec::new();
     for key in 0..6000u64 {
@@ -128,15 +128,15 @@ async fn the_window_ends_by_age_and_by_count_on_the_disk_too() {
     log.close();
 
     options.request_age = Duration::from_millis(1);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     std::thread::sleep(Duration::from_millis(5));
     let a = queue(&log, "a");
     assert_eq!(once(&log, &a, 5999, 0).await, Committed::Appended);
-    assert_eq!(log.stats().request_keys, 1, "none is as young as that");
+    assert_eq!(log.stats().request_keys, 1, "all older keys have expired");
 }
 
 #[tokio::test]
-async fn whoever_uses_no_keys_pays_nothing() {
+async fn deduplication_costs_nothing_when_unused() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -147,10 +147,10 @@ async fn whoever_uses_no_keys_pays_nothing() {
     log.close();
     let mut options = options(folder.path());
     options.request_age = Duration::ZERO;
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let a = queue(&log, "a");
     for _ in 0..2 {
         assert_eq!(once(&log, &a, 1, 20).await, Committed::Appended);
     }
-    assert_eq!(log.written_request_keys(), 0, "nobody wants them");
+    assert_eq!(log.written_request_keys(), 0, "deduplication is disabled");
 }

@@ -1,17 +1,17 @@
-//! Power cuts: a file system of its own is shut down under a process that commits. What was synced
-//! stays, what was not is gone.
+//! Power cuts: a dedicated file system is shut down while a process commits, which discards all
+//! unsynced data.
 //!
-//! Needs root, loop devices and perl, and says so when it cannot run. `WAL_POWER_CUTS` sets the
-//! number of cuts, `WAL_POWER_SEED` the moments at which they come.
+//! Requires root, loop devices and perl, and prints a message if it cannot run. `WAL_POWER_CUTS`
+//! sets the number of cuts and `WAL_POWER_SEED` seeds their timing.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::kill::{Tally, Victim};
+use super::kill::{KillCounts, Victim};
 
-/// On any file of it: FS_IOC_SHUTDOWN without a flush of the journal: the file system stops where it stands.
+/// Calls FS_IOC_SHUTDOWN, without a journal flush, on the file system that contains a file.
 const SHUT_DOWN: &str =
     r#"$how = pack("I", 2); open(F, "<", $ARGV[0]) && ioctl(F, 0x8004587D, $how) or die $!"#;
 
@@ -21,7 +21,7 @@ struct Device {
     mount: PathBuf,
 }
 
-/// Whether the command succeeds.
+/// Runs a command and returns whether it succeeded.
 fn run(program: &str, arguments: &[&Path]) -> bool {
     let output = Command::new(program).args(arguments).output();
     output.is_ok_and(|output| output.status.success())
@@ -50,7 +50,7 @@ impl Device {
     }
 
     fn umount(&self) {
-        // A process that was just killed may hold it for a moment.
+        // A process that was just killed may still hold the mount.
         for _ in 0..100 {
             if run("umount", &[&self.mount]) {
                 return;
@@ -75,7 +75,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_to_a_power_cut() {
+async fn power_cut_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
     let Some(device) = Device::new(folder.path()) else {
         println!("cannot mount a loop device; power cuts are not tested");
@@ -84,22 +84,23 @@ async fn nothing_acknowledged_is_lost_to_a_power_cut() {
     let log = device.mount.join("log");
     let (cuts, mut seed) = (setting("WAL_POWER_CUTS", 3), setting("WAL_POWER_SEED", 1));
     println!("{cuts} power cuts from seed {seed}");
-    let mut tally = Tally::default();
+    let mut tally = KillCounts::default();
     for cut in 0..cuts {
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
         let victim = Victim::start(&log);
-        // From the moments of a first start on.
+        // The earliest cuts hit the first start.
         std::thread::sleep(Duration::from_millis(20 + (seed >> 33) % 780));
         let unsynced = device.mount.join(format!("unsynced-{cut}"));
         fs::write(&unsynced, b"gone").unwrap();
-        // Only what was heard before the cut is owed: a sync may succeed while power fails.
+        // Only commits acknowledged before the cut must survive: a sync may report success during
+        // the shutdown.
         let acknowledged = victim.acknowledged();
         Device::cut_power(&unsynced);
         tally.add(acknowledged, victim.kill());
         device.umount();
-        assert!(device.mount(), "the file system does not come back");
+        assert!(device.mount(), "failed to remount the file system");
         assert!(
             fs::read(&unsynced).unwrap_or_default().is_empty(),
             "the power was not cut"

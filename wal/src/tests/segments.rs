@@ -1,4 +1,4 @@
-//! Segments and checkpoints: what is written how often, what a crash leaves, and what damage costs.
+//! Segments and checkpoints: write amplification, crash recovery and corruption.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,30 +7,30 @@ use std::path::{Path, PathBuf};
 use super::damage::flip;
 use super::{append, copy, drain, fill, folder, next, number, open, options, queue, store_files};
 use crate::format::frame::{BLOCK, Header, Layout};
-use crate::format::metadata::{Key, Progress};
+use crate::format::metadata::{MetadataKey, Progress};
 use crate::format::segment::{self, Segment, Written};
-use crate::store::{Care, Changes, Store};
-use crate::{Log, Outcome, offline, recovery, replay};
+use crate::store::{Changes, RecoveryMode, Store};
+use crate::{Outcome, Wal, offline, recovery, recovery::replay};
 
-/// What the segments of [`options`] take on the disk at most.
+/// The maximum size of the segments with [`options`].
 const SEGMENTS_BYTES: u64 = 4 << 20;
 
-/// A frame as a test sees it.
+/// The location and properties of a frame.
 pub(super) struct Spot {
     pub(super) file: PathBuf,
     pub(super) at: u64,
     pub(super) length: u64,
     pub(super) number: u64,
     pub(super) has_trims: bool,
-    /// Where in the file its records are, and their lengths.
+    /// The file offsets and lengths of its records.
     pub(super) records: Vec<(u64, u64)>,
 }
 
-/// The whole frames of a log, in order.
+/// The intact frames of a WAL, in order.
 pub(super) fn frames(path: &Path) -> Vec<Spot> {
     let mut spots = Vec::new();
     for name in segment::list(path).unwrap() {
-        // A checkpoint has just given it another name.
+        // A checkpoint has just renamed it.
         let Ok(segment) = Written::open(path, name) else {
             continue;
         };
@@ -52,7 +52,7 @@ pub(super) fn frames(path: &Path) -> Vec<Spot> {
     spots
 }
 
-/// Those of them that have records.
+/// The frames that contain records.
 fn groups(path: &Path) -> Vec<Spot> {
     let frames = frames(path).into_iter();
     frames.filter(|spot| !spot.records.is_empty()).collect()
@@ -62,7 +62,7 @@ fn writable(path: &Path) -> File {
     File::options().write(true).open(path).unwrap()
 }
 
-/// A log that was killed after ten groups of two records each.
+/// Creates a WAL that was killed after ten groups of two records.
 async fn killed(path: &Path) {
     let folder = folder();
     let log = open(folder.path());
@@ -74,9 +74,9 @@ async fn killed(path: &Path) {
     copy(folder.path(), path);
 }
 
-/// Drains a damaged log, sees that it goes on, and that it has nothing to report the next time. Gives what it had, and
-/// the items that it has counted as lost.
-async fn live_on(path: &Path, log: Log) -> (Vec<u64>, u64) {
+/// Drains a corrupt WAL, and checks that it accepts new data and reports nothing on the next open.
+/// Returns the drained numbers and the count of dropped items.
+async fn live_on(path: &Path, log: Wal) -> (Vec<u64>, u64) {
     let a = queue(&log, "a");
     fill(&log, &[&a], 1000..1001, 200).await;
     let mut drained = drain(&a).await;
@@ -94,7 +94,7 @@ fn items(numbers: &[u64]) -> u64 {
 }
 
 #[tokio::test]
-async fn what_is_delivered_in_time_never_reaches_rocksdb() {
+async fn promptly_delivered_records_never_reach_rocksdb() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -103,7 +103,7 @@ async fn what_is_delivered_in_time_never_reaches_rocksdb() {
         fill(&log, &[&a], n..n + 1, 100_000).await;
         let entry = next(&mut reader).await;
         assert_eq!(number(&entry), n);
-        a.settle(entry.position, Outcome::Delivered);
+        a.ack(entry.position, Outcome::Delivered);
     }
     let stats = log.stats();
     assert!(stats.disk_bytes < SEGMENTS_BYTES + 200_000, "{stats:?}");
@@ -116,13 +116,13 @@ async fn what_is_delivered_in_time_never_reaches_rocksdb() {
 }
 
 #[tokio::test]
-async fn a_reader_that_is_behind_gets_each_record_once_while_checkpoints_move_them() {
+async fn lagging_reader_gets_each_record_once_during_checkpoints() {
     for bulk_bytes_min in [100_000, u64::MAX] {
         let folder = folder();
         let mut options = options(folder.path());
         (options.tail_bytes, options.bulk_bytes_min) = (0, bulk_bytes_min);
         options.behind_bytes = 5 << 20;
-        let log = Log::open(options).unwrap();
+        let log = Wal::open(options).unwrap();
         let (a, b) = (queue(&log, "a"), queue(&log, "b"));
         let mut reader = a.reader().unwrap();
         let write = async {
@@ -137,7 +137,7 @@ async fn a_reader_that_is_behind_gets_each_record_once_while_checkpoints_move_th
             for n in 0..600 {
                 let entry = next(&mut reader).await;
                 assert_eq!(number(&entry), n);
-                a.settle(entry.position, Outcome::Delivered);
+                a.ack(entry.position, Outcome::Delivered);
             }
         };
         tokio::join!(write, read);
@@ -150,13 +150,13 @@ async fn a_reader_that_is_behind_gets_each_record_once_while_checkpoints_move_th
 }
 
 #[tokio::test]
-async fn the_buffer_is_read_in_chunks_without_a_gap() {
+async fn buffer_is_read_in_chunks_without_gaps() {
     let folder = folder();
     let mut options = options(folder.path());
     (options.tail_bytes, options.memtable_bytes) = (0, 64 << 20);
-    let log = Log::open(options).unwrap();
+    let log = Wal::open(options).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
-    // More records than a chunk takes, then more bytes; and one of another stream behind both.
+    // Exceed a chunk's record limit, then its byte limit, then add a record of another stream.
     let appends = (0..9000).map(|n| append(&[&a], n, 8)).collect();
     log.commit(appends).await.unwrap();
     fill(&log, &[&a], 9000..9050, 100_000).await;
@@ -165,7 +165,7 @@ async fn the_buffer_is_read_in_chunks_without_a_gap() {
 }
 
 #[tokio::test]
-async fn a_commit_larger_than_a_segment_does_not_keep_its_space() {
+async fn space_of_an_oversized_commit_is_reclaimed() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -178,7 +178,7 @@ async fn a_commit_larger_than_a_segment_does_not_keep_its_space() {
 }
 
 #[tokio::test]
-async fn a_group_that_is_torn_anywhere_is_gone_as_a_whole_and_is_no_damage() {
+async fn torn_group_is_discarded_whole_and_is_not_corruption() {
     let folder = folder();
     let (base, before) = (folder.path().join("base"), folder.path().join("before"));
     let log = open(&folder.path().join("running"));
@@ -188,7 +188,7 @@ async fn a_group_that_is_torn_anywhere_is_gone_as_a_whole_and_is_no_damage() {
     let appends = vec![append(&[&a], 3, 3000), append(&[&a], 4, 3000)];
     log.commit(appends).await.unwrap();
     copy(&folder.path().join("running"), &base);
-    // Nobody was answered for it.
+    // The group was never acknowledged.
     fs::copy(recovery::mark_path(&before), recovery::mark_path(&base)).unwrap();
     let last = groups(&base).pop().unwrap();
     let end = last.records[1].0 + last.records[1].1;
@@ -220,7 +220,7 @@ async fn a_group_that_is_torn_anywhere_is_gone_as_a_whole_and_is_no_damage() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_costs_its_record_or_in_an_index_its_group() {
+async fn bit_flip_loses_its_record_or_in_a_frame_index_its_group() {
     let folder = folder();
     let base = folder.path().join("base");
     killed(&base).await;
@@ -253,7 +253,7 @@ async fn a_flipped_bit_costs_its_record_or_in_an_index_its_group() {
             let kept = log.recovery().quarantined.as_ref().unwrap();
             assert!(kept.join(file.file_name().unwrap()).exists());
             let rest: Vec<u64> = (0..20).filter(|n| !lost.contains(n)).collect();
-            // The first group says whose its stream is, and the copy of the notes may not have been made yet.
+            // The first group defines its stream, and the metadata backup may not exist yet.
             match log.find_queue("recovered") {
                 Some(recovered) => assert_eq!((lost, drain(&recovered).await), (vec![0, 1], rest)),
                 None => assert_eq!(
@@ -268,7 +268,7 @@ async fn a_flipped_bit_costs_its_record_or_in_an_index_its_group() {
 }
 
 #[tokio::test]
-async fn damage_in_the_last_group_is_told_from_a_torn_end_by_the_mark() {
+async fn high_watermark_distinguishes_corruption_from_a_torn_tail() {
     let folder = folder();
     let base = folder.path().join("base");
     killed(&base).await;
@@ -289,7 +289,7 @@ async fn damage_in_the_last_group_is_told_from_a_torn_end_by_the_mark() {
 }
 
 #[tokio::test]
-async fn records_whose_queue_is_not_known_any_more_are_kept() {
+async fn records_of_an_unknown_queue_are_kept() {
     let folder = folder();
     let path = folder.path().join("log");
     killed(&path).await;
@@ -302,7 +302,7 @@ async fn records_whose_queue_is_not_known_any_more_are_kept() {
 }
 
 #[tokio::test]
-async fn new_records_are_not_numbered_below_a_cursor_that_outlived_its_group() {
+async fn sequences_stay_above_a_cursor_whose_group_was_lost() {
     let folder = folder();
     let (path, before) = (folder.path().join("log"), folder.path().join("before"));
     let log = open(&path);
@@ -312,7 +312,7 @@ async fn new_records_are_not_numbered_below_a_cursor_that_outlived_its_group() {
     fill(&log, &[&a], 1..2, 200).await;
     assert_eq!(drain(&a).await, [0, 1]);
     log.close();
-    // A power cut has left an old mark, which does not show that anything is missing.
+    // A power cut has left a stale high watermark, which does not reveal the loss.
     fs::copy(recovery::mark_path(&before), recovery::mark_path(&path)).unwrap();
     let last = groups(&path).pop().unwrap();
     flip(&last.file, last.at + 70);
@@ -322,7 +322,7 @@ async fn new_records_are_not_numbered_below_a_cursor_that_outlived_its_group() {
 }
 
 #[tokio::test]
-async fn a_segment_that_is_gone_costs_what_it_held() {
+async fn missing_segment_loses_only_its_own_records() {
     let folder = folder();
     let log = open(folder.path());
     fill(&log, &[&queue(&log, "a")], 0..25, 100_000).await;
@@ -342,7 +342,7 @@ async fn a_segment_that_is_gone_costs_what_it_held() {
 }
 
 #[tokio::test]
-async fn checkpoints_behind_damage_in_rocksdbs_log_are_put_back_by_a_repair() {
+async fn repair_restores_checkpoints_after_corruption_in_rocksdbs_log() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -362,13 +362,13 @@ async fn checkpoints_behind_damage_in_rocksdbs_log_are_put_back_by_a_repair() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_was_cut_short_leaves_nothing_twice() {
+async fn interrupted_checkpoint_leaves_no_duplicates() {
     let folder = folder();
     let path = folder.path().join("log");
     killed(&path).await;
     let mut options = options(&path);
     options.bulk_bytes_min = 10_000;
-    let store = Store::open(&recovery::store_path(&path), &options, Care::Strict).unwrap();
+    let store = Store::open(&recovery::store_path(&path), &options, RecoveryMode::Strict).unwrap();
     replay::replay(&path, &store, 20).unwrap();
     store.buffer().seal();
     let records = store.buffer().oldest().records;
@@ -377,13 +377,13 @@ async fn a_checkpoint_that_was_cut_short_leaves_nothing_twice() {
     for _ in 0..2 {
         let check = offline::check(&path).unwrap();
         assert!(check.is_sound() && check.whole.records == 20, "{check:?}");
-        Log::open(options.clone()).unwrap().checkpoint();
+        Wal::open(options.clone()).unwrap().checkpoint();
     }
     assert_eq!(live_on(&path, open(&path)).await, ((0..20).collect(), 0));
 }
 
 #[tokio::test]
-async fn a_frame_in_a_clients_payload_is_never_taken_for_one() {
+async fn frame_forged_in_a_payload_is_ignored() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
@@ -391,7 +391,7 @@ async fn a_frame_in_a_clients_payload_is_never_taken_for_one() {
     log.close();
     let last = frames(folder.path()).pop().unwrap();
     let forged = Changes {
-        forgotten: vec![Key::Queue(1)],
+        forgotten: vec![MetadataKey::Queue(1)],
         ..Changes::default()
     };
     let header = Header {
@@ -399,7 +399,7 @@ async fn a_frame_in_a_clients_payload_is_never_taken_for_one() {
         synced: last.number,
         sequences: 0..0,
     };
-    // As it would stand behind the last frame of a file that is used again; all is right but the salt.
+    // Place it as stale data after the last frame of a reused file. Only the salt is wrong.
     let (layout, mut staging) = (Layout::new(&forged), Vec::new());
     let block = &layout.slices(1, &header, &mut staging)[0][..BLOCK];
     writable(&last.file)
@@ -412,16 +412,16 @@ async fn a_frame_in_a_clients_payload_is_never_taken_for_one() {
 }
 
 #[tokio::test]
-async fn a_frame_behind_a_torn_one_does_not_come_back_in_a_later_life() {
+async fn frame_after_a_torn_frame_is_never_replayed() {
     let folder = folder();
     let path = folder.path().join("log");
     killed(&path).await;
-    // Of two frames that were not synced, the second has reached the disk.
+    // Of two unsynced frames, only the second reached the disk.
     let last = frames(&path).pop().unwrap();
     let name = segment::list(&path).unwrap()[0];
     let at = last.at + last.length + BLOCK as u64;
     let changes = Changes {
-        forgotten: vec![Key::Queue(1)],
+        forgotten: vec![MetadataKey::Queue(1)],
         ..Changes::default()
     };
     let header = Header {
@@ -442,7 +442,7 @@ async fn a_frame_behind_a_torn_one_does_not_come_back_in_a_later_life() {
 }
 
 #[tokio::test]
-async fn a_record_of_an_earlier_torn_group_does_not_make_a_later_one_whole() {
+async fn stale_record_does_not_complete_a_later_torn_group() {
     let folder = folder();
     let [base, first, second] = ["base", "first", "second"].map(|name| folder.path().join(name));
     killed(&base).await;
@@ -453,7 +453,7 @@ async fn a_record_of_an_earlier_torn_group_does_not_make_a_later_one_whole() {
         let mark = fs::read(recovery::mark_path(&running)).unwrap();
         fill(&log, &[&queue(&log, "a")], number..number + 1, 3000).await;
         copy(&running, path);
-        // Nobody was answered for it.
+        // The group was never acknowledged.
         fs::write(recovery::mark_path(path), mark).unwrap();
         groups(path).pop().unwrap()
     };
@@ -468,7 +468,7 @@ async fn a_record_of_an_earlier_torn_group_does_not_make_a_later_one_whole() {
 }
 
 #[tokio::test]
-async fn new_records_are_not_numbered_below_a_cursor_that_is_ahead_of_the_clock() {
+async fn sequences_stay_above_a_cursor_ahead_of_the_clock() {
     let folder = folder();
     let log = open(folder.path());
     queue(&log, "a");
@@ -478,7 +478,7 @@ async fn new_records_are_not_numbered_below_a_cursor_that_is_ahead_of_the_clock(
         ..Progress::default()
     };
     let changes = Changes {
-        notes: vec![(Key::Progress(1), progress.encode())],
+        notes: vec![(MetadataKey::Progress(1), progress.encode())],
         ..Changes::default()
     };
     let last = frames(folder.path()).pop().unwrap();
@@ -497,7 +497,7 @@ async fn new_records_are_not_numbered_below_a_cursor_that_is_ahead_of_the_clock(
 }
 
 #[tokio::test]
-async fn restarts_keep_four_segments_and_everything_in_order() {
+async fn restarts_keep_four_segments_and_record_order() {
     let folder = folder();
     for life in 0..12 {
         let log = open(folder.path());

@@ -1,9 +1,9 @@
-//! Counters that go with commits and outlive the process.
+//! Persistent counters that are updated atomically with commits.
 
 use super::*;
 
 #[tokio::test]
-async fn a_count_goes_with_its_commit_and_survives() {
+async fn counters_are_committed_and_survive_a_restart() {
     let folder = folder();
     let log = open(folder.path());
     let (taken, refused) = (log.tally("taken").unwrap(), log.tally("refused").unwrap());
@@ -29,7 +29,7 @@ async fn a_count_goes_with_its_commit_and_survives() {
 }
 
 #[tokio::test]
-async fn what_was_committed_when_the_process_died_was_counted() {
+async fn counter_matches_committed_records_after_a_kill() {
     let folder = folder();
     let log = open(folder.path());
     let (taken, a) = (log.tally("taken").unwrap(), queue(&log, "a"));
@@ -50,7 +50,7 @@ async fn what_was_committed_when_the_process_died_was_counted() {
 }
 
 #[tokio::test]
-async fn a_refused_commit_counts_nothing() {
+async fn refused_commit_counts_nothing() {
     let folder = folder();
     let log = open(folder.path());
     let limits = QueueLimits {
@@ -68,7 +68,7 @@ async fn a_refused_commit_counts_nothing() {
 }
 
 #[tokio::test]
-async fn a_count_without_a_commit_reaches_the_disk_by_itself() {
+async fn increment_without_a_commit_is_persisted() {
     let folder = folder();
     let log = open(folder.path());
     let refused = log.tally("refused").unwrap();
