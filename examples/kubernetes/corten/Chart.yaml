@@ -1,6 +1,6 @@
 apiVersion: v2
 name: corten
-description: A tier of Corten gateways that share out scrape targets and OTLP streams
+description: Corten as a clustered telemetry gateway or a per-node agent
 type: application
-version: 0.1.0
+version: 0.2.0
 appVersion: 0.1.0

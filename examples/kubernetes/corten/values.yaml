@@ -1,23 +1,41 @@
-# Nodes of the tier. Each has a volume of its own, which holds what it has acknowledged and not yet
-# delivered.
+# statefulset: a clustered gateway tier with one volume per pod.
+# daemonset: one agent per Kubernetes node, with its storage on the host.
+mode: statefulset
+
+# Number of pods in statefulset mode, unless autoscaling is enabled.
 replicas: 3
+
+# Replaces the name of the chart's resources. Changing it on an existing release creates new, empty volumes.
+fullnameOverride: ""
 
 image:
   repository: corten
+  # Defaults to the chart's appVersion.
   tag: ""
+  # Takes precedence over the tag. Example: sha256:0123...
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The configuration, the same for every node.
+# The configuration of every pod. The default logs a summary of the OTLP data that it receives and discards it.
+# The variables POD_NAME, POD_IP, NODE_NAME and LISTEN_HOST (0.0.0.0 or [::]) are available with sys.env.
 config: |
   otelcol.receiver.otlp "default" {
   	grpc {
-  		endpoint         = "0.0.0.0:4317"
+  		endpoint         = sys.env("LISTEN_HOST") + ":4317"
   		include_metadata = true
+
+  		// Clients reconnect periodically, so new pods get their share of the load.
+  		keepalive {
+  			server_parameters {
+  				max_connection_age       = "2m"
+  				max_connection_age_grace = "30s"
+  			}
+  		}
   	}
 
   	http {
-  		endpoint         = "0.0.0.0:4318"
+  		endpoint         = sys.env("LISTEN_HOST") + ":4318"
   		include_metadata = true
   	}
 
@@ -34,32 +52,78 @@ config: |
 
   otelcol.exporter.debug "default" { }
 
-# The secret with the cluster's keys, under the name `key`: `corten cluster key` makes one.
+# The Secret that holds the cluster key, in its entry `key`:
 #   kubectl create secret generic corten-key --from-file=key=<(corten cluster key)
 clusterKeySecret: corten-key
 
-# Targets are not asked until so many nodes are there; 0 waits for nobody. OTLP is taken at once.
+# Do not scrape until the cluster has this many nodes, or waitTimeout expires. OTLP is accepted immediately.
 waitForSize: 0
 waitTimeout: 5m
 
-# More arguments of `corten run`.
+# Set this if the pods' primary address is IPv6.
+ipv6: false
+
+admin:
+  # Set to HTTPS if your configuration enables TLS in an `http` block. The probe and the ServiceMonitor use it.
+  scheme: HTTP
+  auth:
+    # Require the user `admin` and a token as its password, by appending an `http` block to the configuration.
+    # This is skipped if the configuration has its own `http` block or uses --config.format.
+    enabled: true
+    # A Secret with the token in its entry `token`. By default, the chart generates one. Set this if you render
+    # the chart without cluster access, as Argo CD does, or the token changes on every render.
+    existingSecret: ""
+    # Path prefixes that need no authentication. The readiness probe needs /-/ready.
+    publicPaths: [/-/ready, /-/healthy, /metrics]
+
+# Additional arguments for `corten run`.
 extraArgs: []
 
-# Variables that the configuration reads with sys.env.
+# Additional environment variables, for use with sys.env.
 env: []
 envFrom: []
 
-# Ports of the service, beside those of the cluster and the admin server.
+# Additional volumes and mounts, for example for TLS certificates or token files.
+extraVolumes: []
+extraVolumeMounts: []
+
+# The ports of your receivers. If there are none, the chart creates no Service for clients.
 ports:
   - name: otlp-grpc
     port: 4317
   - name: otlp-http
     port: 4318
 
+service:
+  type: ClusterIP
+  annotations: {}
+  # For example, PreferDualStack.
+  ipFamilyPolicy: ""
+
+# The write-ahead log's volume in statefulset mode.
 storage:
   size: 50Gi
-  # Empty is the default class. It must be a local or block device: a sync is in every answer.
+  # Empty selects the default class. Use local or block storage, because every acknowledgement waits for an fsync.
   className: ""
+  # The value of --storage.budget. By default, Corten uses the whole volume except for a reserve.
+  budget: ""
+
+# Settings for daemonset mode.
+daemonSet:
+  # The host directory of the write-ahead log. Defaults to /var/lib/corten/NAMESPACE/NAME.
+  storagePath: ""
+  # The value of --storage.budget. It keeps a backlog from filling the node's disk.
+  storageBudget: 5GiB
+  # The kubelet creates the host directory as root, and only root can read pod logs.
+  runAsRoot: true
+  # Mount the host's /var/log read-only at /var/log.
+  mountLogs: true
+  # Mount the host's /, /proc and /sys read-only at /host/root, /host/proc and /host/sys.
+  mountHost: false
+  hostNetwork: false
+  hostPID: false
+  # Agents collect only local data, so they do not form a cluster by default.
+  clustering: false
 
 resources:
   requests:
@@ -68,21 +132,55 @@ resources:
   limits:
     memory: 1Gi
 
-# How long a node that is taken down goes on sending what it owes to backends; what is left then waits on
-# its volume. Set it before you scale down for good.
-drainTimeout: 0s
+# How long a terminating pod keeps delivering queued data. The rest stays on its volume. Empty uses Corten's default.
+# Raise it before you scale down permanently.
+drainTimeout: ""
 
-# How long a node may take to end: more than drainTimeout. It leaves the cluster first, and hands over its
-# targets.
+# The minimum grace period. The chart extends it if necessary to drainTimeout plus 15 seconds.
 terminationGracePeriodSeconds: 60
 
-# At most so many nodes are taken down at a time by what can wait.
+# A HorizontalPodAutoscaler, for statefulset mode.
+autoscaling:
+  enabled: false
+  minReplicas: 3
+  maxReplicas: 10
+  targetCPUUtilizationPercentage: 60
+  extraMetrics: []
+  behavior:
+    # A pod that is removed during a backend outage leaves its backlog on its volume. To allow automatic
+    # scale-down anyway, set selectPolicy to Max and raise drainTimeout.
+    scaleDown:
+      selectPolicy: Disabled
+      stabilizationWindowSeconds: 900
+      policies:
+        - type: Pods
+          value: 1
+          periodSeconds: 300
+
+# For statefulset mode.
 podDisruptionBudget:
   maxUnavailable: 1
 
-# Whether discovery.kubernetes may look at the cluster, and sources read the logs of its pods and its events.
+# Restricts ingress. The cluster ports are then open only to this release's pods.
+networkPolicy:
+  enabled: false
+  # NetworkPolicy peers that may connect to `ports`. Empty allows all sources.
+  clientsFrom: []
+  # NetworkPolicy peers that may connect to the admin port. Empty allows the pods of this namespace.
+  adminFrom: []
+
 rbac:
+  # Grant read access for discovery, k8sattributes, events and Prometheus Operator resources.
   create: true
+  # Grant that access only in these namespaces. Nodes and kubelets are then inaccessible.
+  namespaces: []
+  # Allow reading pod logs through the API server.
+  podLogs: true
+  # Allow scraping kubelet and cAdvisor metrics, and discovery.kubelet.
+  kubelet: true
+  # Allow reading Secrets and ConfigMaps in these namespaces, for remote.kubernetes.* and for monitors with credentials.
+  secretNamespaces: []
+  extraRules: []
 
 serviceAccount:
   annotations: {}
@@ -91,8 +189,38 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
+  tlsConfig: {}
+
+# On OpenShift, set runAsUser and fsGroup to null, so that the platform assigns them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Do not use /-/healthy in these probes: it fails on backend errors, which a restart does not fix.
+livenessProbe: {}
+startupProbe: {}
 
 podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+
+# In statefulset mode, the default prefers one pod per node.
 affinity: {}
+
+# For statefulset mode. A constraint without a labelSelector selects this release's pods.
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: topology.kubernetes.io/zone
+    whenUnsatisfiable: ScheduleAnyway

@@ -1,5 +1,6 @@
 {{- define "corten.name" -}}
-{{- printf "%s-%s" .Release.Name .Chart.Name | trimPrefix (printf "%s-" .Chart.Name) | trunc 50 | trimSuffix "-" -}}
+{{- $default := printf "%s-%s" .Release.Name .Chart.Name | trimPrefix (printf "%s-" .Chart.Name) -}}
+{{- .Values.fullnameOverride | default $default | trunc 50 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "corten.selector" -}}
@@ -12,4 +13,57 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- end -}}
+
+{{/* Non-empty if the pods form a cluster. */}}
+{{- define "corten.clustered" -}}
+{{- if or (eq .Values.mode "statefulset") .Values.daemonSet.clustering }}true{{ end -}}
+{{- end -}}
+
+{{/* Non-empty if the chart adds authentication. A configuration can have only one `http` block, in Alloy's syntax. */}}
+{{- define "corten.adminAuth" -}}
+{{- $converted := false -}}
+{{- range .Values.extraArgs -}}
+{{- if and (hasPrefix "--config.format" .) (ne . "--config.format=alloy") }}{{ $converted = true }}{{ end -}}
+{{- end -}}
+{{- $hasBlock := regexMatch `(?m)^http\s*\{` .Values.config -}}
+{{- if and .Values.admin.auth.enabled (not $converted) (not $hasBlock) }}true{{ end -}}
+{{- end -}}
+
+{{- define "corten.adminSecret" -}}
+{{- .Values.admin.auth.existingSecret | default (printf "%s-admin" (include "corten.name" .)) -}}
+{{- end -}}
+
+{{- define "corten.config" -}}
+{{ .Values.config | trimSuffix "\n" }}
+{{- if include "corten.adminAuth" . }}
+
+// Added by the Helm chart. See admin.auth in its values.
+http {
+	auth {
+		basic {
+			username = "admin"
+			password = sys.env("CORTEN_ADMIN_TOKEN")
+		}
+
+		filter {
+			paths                       = {{ append .Values.admin.auth.publicPaths "/-/ready" | uniq | toJson }}
+			authenticate_matching_paths = false
+		}
+	}
+}
+{{- end }}
+{{- end -}}
+
+{{/*
+The grace period covers the drain (20 seconds by default), plus 15 seconds for the preStop delay, leaving the
+cluster and closing the write-ahead log.
+*/}}
+{{- define "corten.gracePeriod" -}}
+{{- $units := dict "h" 3600 "m" 60 "s" 1 "ms" 0.001 -}}
+{{- $seconds := 15.0 -}}
+{{- range regexFindAll "[0-9.]+[a-z]+" (.Values.drainTimeout | default "20s") -1 -}}
+{{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) (get $units (regexFind "[a-z]+" .))) -}}
+{{- end -}}
+{{- max .Values.terminationGracePeriodSeconds (ceil $seconds) -}}
 {{- end -}}

@@ -4,4 +4,5 @@ metadata:
   name: {{ include "corten.name" . }}
   labels: {{- include "corten.labels" . | nindent 4 }}
 data:
-  config.alloy: {{ .Values.config | toYaml | nindent 4 }}
+  config.alloy: |2
+    {{- include "corten.config" . | nindent 4 }}

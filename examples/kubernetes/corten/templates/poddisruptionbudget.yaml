@@ -1,3 +1,4 @@
+{{- if eq .Values.mode "statefulset" }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -7,3 +8,4 @@ spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
   selector:
     matchLabels: {{- include "corten.selector" . | nindent 6 }}
+{{- end }}

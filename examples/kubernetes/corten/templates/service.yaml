@@ -1,9 +1,21 @@
+{{- if .Values.ports }}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "corten.name" . }}
   labels: {{- include "corten.labels" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
+  {{- if eq .Values.mode "daemonset" }}
+  # Clients connect to the agent on their own node.
+  internalTrafficPolicy: Local
+  {{- end }}
   selector: {{- include "corten.selector" . | nindent 4 }}
   ports:
     {{- range .Values.ports }}
@@ -13,7 +25,8 @@ spec:
       protocol: {{ .protocol | default "TCP" }}
     {{- end }}
 ---
-# The members of the cluster: also those that are not ready, for a node joins before it is.
+{{- end }}
+# Lists all pods, including unready ones, because a node joins the cluster before it becomes ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,6 +37,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "corten.selector" . | nindent 4 }}
   ports:
+    {{- if include "corten.clustered" . }}
     - name: gossip
       port: 12345
       targetPort: gossip
@@ -31,6 +45,7 @@ spec:
     - name: peer
       port: 12346
       targetPort: peer
+    {{- end }}
     - name: admin
       port: 12345
       targetPort: admin

@@ -14,4 +14,11 @@ spec:
   endpoints:
     - port: admin
       interval: {{ .Values.serviceMonitor.interval }}
+      scheme: {{ lower .Values.admin.scheme }}
+      {{- with .Values.serviceMonitor.tlsConfig }}
+      tlsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- if and (include "corten.adminAuth" .) (not (has "/metrics" .Values.admin.auth.publicPaths)) }}
+      {{- fail "serviceMonitor.enabled requires /metrics in admin.auth.publicPaths" }}
+      {{- end }}
 {{- end }}

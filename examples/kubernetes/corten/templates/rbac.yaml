@@ -1,0 +1,108 @@
+{{- define "corten.subjects" -}}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "corten.name" . }}
+    namespace: {{ .Release.Namespace }}
+{{- end -}}
+
+{{- if .Values.rbac.create }}
+{{- $name := printf "%s-%s" .Release.Namespace (include "corten.name" .) }}
+# Read access for discovery, Kubernetes log sources, k8sattributes, prometheus.operator.* and the ruler components.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels: {{- include "corten.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: ["endpoints", "events", "namespaces", "nodes", "pods", "services"]
+    verbs: ["get", "list", "watch"]
+  {{- if .Values.rbac.podLogs }}
+  - apiGroups: [""]
+    resources: ["pods/log"]
+    verbs: ["get"]
+  {{- end }}
+  {{- if .Values.rbac.kubelet }}
+  - apiGroups: [""]
+    resources: ["nodes/metrics", "nodes/pods"]
+    verbs: ["get"]
+  {{- end }}
+  - apiGroups: ["apps"]
+    resources: ["daemonsets", "deployments", "replicasets", "statefulsets"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["batch"]
+    resources: ["jobs"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["discovery.k8s.io"]
+    resources: ["endpointslices"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["networking.k8s.io"]
+    resources: ["ingresses"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["monitoring.grafana.com"]
+    resources: ["podlogs"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["monitoring.coreos.com"]
+    resources: ["alertmanagerconfigs", "podmonitors", "probes", "prometheusrules", "scrapeconfigs", "servicemonitors"]
+    verbs: ["get", "list", "watch"]
+  # To report invalid resources.
+  - apiGroups: ["events.k8s.io"]
+    resources: ["events"]
+    verbs: ["create", "patch"]
+  - nonResourceURLs: ["/metrics"]
+    verbs: ["get"]
+  {{- with .Values.rbac.extraRules }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- range .Values.rbac.namespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  namespace: {{ . | quote }}
+  labels: {{- include "corten.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $name }}
+{{ include "corten.subjects" $ }}
+{{- else }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "corten.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $name }}
+{{ include "corten.subjects" $ }}
+{{- end }}
+{{- range .Values.rbac.secretNamespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-secrets
+  namespace: {{ . | quote }}
+  labels: {{- include "corten.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: ["configmaps", "secrets"]
+    verbs: ["get", "list", "watch"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-secrets
+  namespace: {{ . | quote }}
+  labels: {{- include "corten.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}-secrets
+{{ include "corten.subjects" $ }}
+{{- end }}
+{{- end }}
