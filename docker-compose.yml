@@ -1,19 +1,18 @@
-# Three gateways that are one cluster, the backends they feed, and some load to look at.
+# A three-node Corten cluster, its backends and a load generator.
 #
 #   docker compose up --build
 #
-# Grafana is at http://127.0.0.1:3000, the gateways' admin interfaces are on ports 12345 to 12347,
-# and the first gateway takes OTLP from this machine on 4317 and 4318. docs/install/README.md says what to
-# try.
+# Grafana is at http://127.0.0.1:3000. The web UIs of the gateways are on ports 12345 to 12347 (user admin,
+# password corten). The first gateway receives OTLP on 4317 and 4318. See docs/install/docker.md.
 
+# Only one service builds each image, because parallel builds of the same tag collide.
 x-gateway: &gateway
-  build: &build
-    context: .
-    dockerfile: gateway/Dockerfile
-    target: corten
   image: corten:local
+  pull_policy: never
+  environment:
+    CORTEN_ADMIN_PASSWORD: ${CORTEN_ADMIN_PASSWORD:-corten}
   restart: unless-stopped
-  # Shutting down drains, which a backend that is slow to answer may hold up.
+  # Allow time to drain the queues at shutdown.
   stop_grace_period: 1m
   command:
     - run
@@ -28,12 +27,10 @@ x-gateway: &gateway
       condition: service_completed_successfully
 
 x-load: &load
-  build:
-    <<: *build
-    target: load
   image: corten-load:local
+  pull_policy: never
   restart: unless-stopped
-  # The load ends by an interrupt, as on a terminal.
+  # The load generator stops on an interrupt.
   stop_signal: SIGINT
   depends_on:
     - corten-1
@@ -41,9 +38,13 @@ x-load: &load
     - corten-3
 
 services:
-  # Makes the key that the members of the cluster share, once.
+  # Builds the gateway image, and generates the cluster key on the first run.
   key:
-    build: *build
+    build: &build
+      context: .
+      dockerfile: gateway/Dockerfile
+      target: corten
+    pull_policy: build
     image: corten:local
     user: "0:0"
     entrypoint: ["sh", "-c"]
@@ -51,7 +52,7 @@ services:
     volumes:
       - key:/run/corten
 
-  # The gateways wait for no backend: what one does not take yet stays in their log.
+  # The gateways do not wait for the backends, because they queue data in the WAL.
   corten-1:
     <<: *gateway
     hostname: corten-1
@@ -86,6 +87,10 @@ services:
 
   load:
     <<: *load
+    build:
+      <<: *build
+      target: load
+    pull_policy: build
     command:
       - send
       - --grpc=corten-1:4317
@@ -95,7 +100,7 @@ services:
       - --signals=logs,traces
       - --rate=200
 
-  # Slower: each data point of the load is a series of its own, which Mimir keeps in memory.
+  # A lower rate, because each data point is a new series that Mimir keeps in memory.
   load-metrics:
     <<: *load
     command:
@@ -111,7 +116,7 @@ services:
   mimir:
     image: grafana/mimir:3.1.1
     restart: unless-stopped
-    # The image has no data directory of its own, so that a new volume belongs to root.
+    # The image has no data directory, so a new volume is owned by root.
     user: "0:0"
     command: ["-config.file=/etc/mimir.yaml"]
     volumes:
@@ -135,7 +140,7 @@ services:
       - ./examples/compose/tempo.yaml:/etc/tempo.yaml:ro
       - tempo:/var/tempo
 
-  # Gets the profiles of all backends through the gateways.
+  # Receives the backends' profiles through the gateways.
   pyroscope:
     image: grafana/pyroscope:2.2.1
     restart: unless-stopped

@@ -1,4 +1,4 @@
-# Loki as one process on one disk: to look at, not to keep data in.
+# Loki as a single process without replication, for demonstration only.
 
 auth_enabled: true
 

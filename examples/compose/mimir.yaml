@@ -1,4 +1,4 @@
-# Mimir as one process on one disk: to look at, not to keep data in.
+# Mimir as a single process without replication, for demonstration only.
 
 target: all
 multitenancy_enabled: true
@@ -42,18 +42,18 @@ store_gateway:
 ruler:
   rule_path: /data/ruler
 
-# A folder for each tenant.
+# One directory per tenant.
 ruler_storage:
   backend: local
   local:
     directory: /etc/rules
 
 limits:
-  # Every data point of the load has a number, and so a series, of its own.
+  # The load generator creates a new series for each data point.
   max_global_series_per_user: 0
   ingestion_rate: 1000000
   ingestion_burst_size: 5000000
-  # Three gateways send beside each other, and a backlog is sent beside what is new.
+  # Three gateways send concurrently, so samples can arrive out of order after an outage.
   out_of_order_time_window: 1h
 
 usage_stats:

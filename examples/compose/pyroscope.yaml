@@ -1,4 +1,4 @@
-# Pyroscope as one process on one disk: to look at, not to keep data in.
+# Pyroscope as a single process without replication, for demonstration only.
 
 multitenancy_enabled: false
 

@@ -1,4 +1,4 @@
-# Tempo as one process on one disk: to look at, not to keep data in.
+# Tempo as a single process without replication, for demonstration only.
 
 multitenancy_enabled: true
 stream_over_http_enabled: true
@@ -26,7 +26,7 @@ storage:
 overrides:
   defaults:
     ingestion:
-      # Every span of the load has a number, and so a trace, of its own.
+      # The load generator creates a new trace for each span.
       max_traces_per_user: 0
 
 usage_report:

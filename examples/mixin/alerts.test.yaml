@@ -3,7 +3,7 @@
 rule_files: [alerts.yaml]
 
 tests:
-  - name: what a filter drops is no alert, and the first item that a destination drops is one
+  - name: the first item dropped by a destination fires an alert, and filtered items do not
     interval: 1m
     input_series:
       - series: corten_ledger_items_total{instance="a", component="filter", signal="logs", outcome="dropped", reason="filtered"}
@@ -24,11 +24,11 @@ tests:
         eval_time: 29m
         exp_samples: []
 
-  - name: a queue that falls behind is an alert unless it was paused, and one that fills up in any case
+  - name: a paused queue fires an alert when it fills up, but not when it falls behind
     interval: 1m
     input_series:
-      - { series: 'corten_queue_oldest_seconds{instance="a", component="away"}', values: 0+60x30 }
-      - { series: 'corten_queue_paused{instance="a", component="away"}', values: 0x30 }
+      - { series: 'corten_queue_oldest_seconds{instance="a", component="down"}', values: 0+60x30 }
+      - { series: 'corten_queue_paused{instance="a", component="down"}', values: 0x30 }
       - { series: 'corten_queue_oldest_seconds{instance="a", component="paused"}', values: 0+60x30 }
       - { series: 'corten_queue_paused{instance="a", component="paused"}', values: 1x30 }
       - { series: 'corten_queue_time_to_full_seconds{instance="a", component="paused"}', values: 3000x30 }
@@ -36,5 +36,5 @@ tests:
       - expr: count by (alertname, component) (ALERTS{alertstate="firing"})
         eval_time: 25m
         exp_samples:
-          - { labels: '{alertname="CortenQueueBehind", component="away"}', value: 1 }
+          - { labels: '{alertname="CortenQueueBehind", component="down"}', value: 1 }
           - { labels: '{alertname="CortenQueueFillingUp", component="paused"}', value: 1 }

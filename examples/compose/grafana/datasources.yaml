@@ -1,4 +1,4 @@
-# What Grafana shows: the tenant "demo" of each backend behind the gateways.
+# Data sources for the tenant "demo" of each backend.
 
 apiVersion: 1
 
@@ -23,7 +23,7 @@ datasources:
     url: http://loki:3100
     jsonData:
       httpHeaderName1: X-Scope-OrgID
-      # OTLP log records carry their trace as structured metadata.
+      # OTLP log records have their trace ID in structured metadata.
       derivedFields:
         - name: trace
           datasourceUid: tempo
