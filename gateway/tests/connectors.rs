@@ -1,6 +1,6 @@
-//! Metrics of spans, counted by a gateway that is killed again and again.
+//! Span metrics from a gateway that is killed repeatedly.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     collections::HashMap,
@@ -19,10 +19,10 @@ use serde_json::json;
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// Kills, each while spans come.
+/// The number of kills, each while spans are arriving.
 const KILLS: u32 = 6;
 
-/// The highest count of each series, by its labels and when it began.
+/// The highest count of each series, by labels and start time.
 type Counts = Arc<Mutex<HashMap<String, i64>>>;
 
 async fn take(State(counts): State<Counts>, body: Bytes) {
@@ -32,11 +32,11 @@ async fn take(State(counts): State<Counts>, body: Bytes) {
         let metrics = resource.scope_metrics.into_iter().flat_map(|it| it.metrics);
         for metric in metrics.filter(|metric| metric.name.ends_with("calls")) {
             let Some(Data::Sum(sum)) = metric.data else {
-                panic!("calls are a sum: {metric:?}");
+                panic!("calls must be a sum: {metric:?}");
             };
             for point in sum.data_points {
                 let Some(Value::AsInt(count)) = point.value else {
-                    panic!("calls are whole: {point:?}");
+                    panic!("calls must be an integer: {point:?}");
                 };
                 let series = format!("{:?} {}", point.attributes, point.start_time_unix_nano);
                 let highest = counts.entry(series).or_default();
@@ -59,7 +59,7 @@ fn spans(count: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn spans_that_were_acknowledged_are_counted_once_whatever_is_killed() {
+async fn acknowledged_spans_are_counted_once_across_kills() {
     let counts = Counts::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = listener.local_addr().unwrap();
@@ -98,7 +98,7 @@ async fn spans_that_were_acknowledged_are_counted_once_whatever_is_killed() {
                 let sent = testkit::ask(&receiver, Method::POST, "/v1/traces", &json, spans(count));
                 match sent.await {
                     Ok((200, _)) => acknowledged += count,
-                    // It was killed, and may have taken them.
+                    // The gateway was killed, and may have accepted the spans.
                     _ => return open += count,
                 }
             }
@@ -120,7 +120,10 @@ async fn spans_that_were_acknowledged_are_counted_once_whatever_is_killed() {
     }
     gateway.end().await.unwrap();
     let most = acknowledged + i64::try_from(open).unwrap();
-    assert!(acknowledged > 100, "too little was sent: {acknowledged}");
+    assert!(
+        acknowledged > 100,
+        "too few spans were acknowledged: {acknowledged}"
+    );
     assert!(
         (acknowledged..=most).contains(&total()),
         "{acknowledged} <= {} <= {most}",

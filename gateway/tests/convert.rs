@@ -1,4 +1,4 @@
-//! What `corten convert` makes of other programs' configurations, against the components that there are.
+//! Checks the output of `corten convert` against the real components.
 
 use std::{collections::BTreeSet, fs};
 
@@ -10,7 +10,7 @@ use corten::{
 };
 use syntax::{Severity, SourceFile};
 
-/// The configurations that the converter itself is tested with.
+/// The converter's own test inputs.
 const FILES: &[(Format, &str)] = &[
     (Format::Fluentbit, "fluentbit.conf"),
     (Format::Fluentbit, "fluentbit.yaml"),
@@ -25,7 +25,7 @@ const FILES: &[(Format, &str)] = &[
     (Format::Vector, "vector.toml"),
 ];
 
-/// Families of components that other programs have, too.
+/// Component families that have equivalents in other collectors.
 const FAMILIES: [&str; 4] = [
     "discovery.",
     "loki.source.",
@@ -33,7 +33,7 @@ const FAMILIES: [&str; 4] = [
     "prometheus.exporter.",
 ];
 
-/// Those that no other program has, or only in a form that is a text for people.
+/// Components with no equivalent, or no convertible one, in other collectors.
 const OWN: &[&str] = &[
     "discovery.kubelet",
     "discovery.process",
@@ -46,7 +46,7 @@ const OWN: &[&str] = &[
     "prometheus.exporter.static",
 ];
 
-/// Those that others have in the same form, and that the converter names as left out.
+/// Components with an equivalent that the converter reports as not converted.
 const NOT_CONVERTED: &[&str] = &[
     "otelcol.auth.google",
     "otelcol.auth.sigv4",
@@ -67,7 +67,7 @@ fn converted() -> impl Iterator<Item = (&'static str, Conversion)> {
 }
 
 #[test]
-fn what_comes_out_is_a_configuration() {
+fn converted_configurations_are_valid() {
     for (name, conversion) in converted() {
         let text = conversion.accepted(true).unwrap_or_default();
         assert!(!text.is_empty(), "{name}: {}", conversion.report(true));
@@ -88,9 +88,9 @@ fn what_comes_out_is_a_configuration() {
     }
 }
 
-/// A component that is new becomes a row of the converter's tables, and a part of one of its files.
+/// A new component must be added to the converter's tables and to one of its test inputs.
 #[test]
-fn no_component_is_forgotten() {
+fn converter_covers_every_shared_component() {
     let mut used = BTreeSet::new();
     for (_, conversion) in converted() {
         let text = conversion.text.unwrap_or_default();
@@ -109,5 +109,5 @@ fn no_component_is_forgotten() {
         }
     }
     let forgotten = used.iter().find(|component| !VOCABULARY.has(component));
-    assert_eq!(forgotten, None, "there is no such component");
+    assert_eq!(forgotten, None, "the converter emits an unknown component");
 }

@@ -1,11 +1,12 @@
-//! The failure matrix of docs/contributing/failure-tests.md: every cell names its test, and every named test exists.
+//! Checks that every row of the failure matrix in docs/contributing/failure-tests.md names tests
+//! that exist.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-/// Where the workspace is.
+/// The workspace root.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The crates whose tests are named.
+/// The crates that contain those tests.
 const CRATES: [&str; 4] = ["wal", "gateway", "loadtest", "protos"];
 
 /// The heading of the column that names tests.
@@ -15,9 +16,9 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).expect("the file can be read")
 }
 
-/// The names of all functions that are tests: those behind an attribute that ends so.
+/// Collects the names of all test functions under a directory.
 fn tests(folder: &Path, found: &mut BTreeSet<String>) {
-    for entry in fs::read_dir(folder).expect("the sources are there") {
+    for entry in fs::read_dir(folder).expect("the source directory exists") {
         let path = entry.expect("the sources can be listed").path();
         if path.is_dir() {
             tests(&path, found);
@@ -39,7 +40,7 @@ fn tests(folder: &Path, found: &mut BTreeSet<String>) {
     }
 }
 
-/// What can be made.
+/// The Makefile's targets.
 fn targets() -> BTreeSet<String> {
     let makefile = read(&Path::new(ROOT).join("Makefile"));
     let mut found = BTreeSet::new();
@@ -54,12 +55,12 @@ fn targets() -> BTreeSet<String> {
     found
 }
 
-/// What stands between backquotes.
+/// The strings between backticks.
 fn quoted(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
-/// The rows of all tables that have a column of tests: the first cell and that of the tests.
+/// The first cell and the tests cell of each row, in all tables that have a tests column.
 fn rows(text: &str) -> Vec<(String, String)> {
     let (mut rows, mut column) = (Vec::new(), None);
     for line in text.lines() {
@@ -78,7 +79,7 @@ fn rows(text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn every_cell_of_the_failure_matrix_names_tests_that_exist() {
+fn failure_matrix_names_existing_tests() {
     let mut known = BTreeSet::new();
     for name in CRATES {
         tests(&Path::new(ROOT).join(name), &mut known);
@@ -100,7 +101,7 @@ fn every_cell_of_the_failure_matrix_names_tests_that_exist() {
                 None => known.contains(name),
             };
             if !exists {
-                wrong.push(format!("{event}: there is no {name:?}"));
+                wrong.push(format!("{event}: {name:?} does not exist"));
             }
         }
     }
@@ -108,10 +109,10 @@ fn every_cell_of_the_failure_matrix_names_tests_that_exist() {
 }
 
 #[test]
-fn a_name_that_is_no_test_is_told_from_one_that_is() {
+fn parsers_find_only_tests_and_matrix_rows() {
     let mut known = BTreeSet::new();
     tests(&Path::new(ROOT).join("gateway/tests"), &mut known);
-    assert!(known.contains("a_name_that_is_no_test_is_told_from_one_that_is"));
+    assert!(known.contains("parsers_find_only_tests_and_matrix_rows"));
     assert!(!known.contains("quoted"));
     let table = "| Event | Tests |\n|---|---|\n| a | `x`, `make y` |\n\n| b | `z` |\n";
     let cell = ("a".to_owned(), "`x`, `make y`".to_owned());

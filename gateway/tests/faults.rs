@@ -1,11 +1,11 @@
-//! The faults of docs/contributing/failure-tests.md against the real program, each for some seconds. The long versions
-//! are the same scenarios by `make`: kills, power-cuts-gateway, full-disk, lost-disk, slow-disk, outage,
-//! storm, soak, tier, rolls.
+//! Runs the scenarios of docs/contributing/failure-tests.md against the `corten` binary, for a few
+//! seconds each. The `make` targets kills, power-cuts-gateway, full-disk, lost-disk, slow-disk,
+//! outage, storm, soak, tier and rolls are the long versions.
 //!
-//! `CORTEN_FAULTS_SEED` changes the random moments. Those that need a disk or a network of their own need root, and
-//! say so on standard error where they cannot run; with `CORTEN_FAULTS=all` that is a failure.
+//! `CORTEN_FAULTS_SEED` changes the random timing. Scenarios with their own disk or network need
+//! root. Without it they print `SKIPPED`, or fail if `CORTEN_FAULTS=all` is set.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{io::Write, time::Duration};
 
@@ -13,10 +13,10 @@ use loadtest::faults::{self, Fault};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// Items a second of each signal: what a test machine with other tests on it does not notice.
+/// Items per second for each signal, low enough for a host that is running other tests.
 const RATE: f64 = 500.0;
 
-/// The moments of this seed come to every kind of blow within a few.
+/// A seed that covers every kind of crash within a few rounds.
 const SEED: u64 = 7;
 
 async fn play(fault: Fault, count: u64, duration: Duration) {
@@ -30,7 +30,7 @@ async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
     (options.count, options.duration, options.rate) = (count, duration, rate);
     let mut told = Vec::new();
     let outcome = faults::run(fault, &options, &mut told).await.unwrap();
-    // Past the test's capture: whoever runs the tests shall know.
+    // Write directly to bypass the test harness's output capture.
     let mut out = std::io::stderr();
     if let Some(reason) = &outcome.skipped {
         writeln!(out, "SKIPPED {reason}").unwrap();
@@ -46,17 +46,17 @@ async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_to_kills_at_any_moment() {
+async fn acknowledged_data_survives_kills() {
     play(Fault::Kills, 20, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_to_power_cuts_at_any_moment() {
+async fn acknowledged_data_survives_power_cuts() {
     play(Fault::PowerCuts, 20, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_drains_and_goes_on() {
+async fn full_disk_refuses_drains_and_recovers() {
     play(Fault::FullDisk, 2, Duration::ZERO).await;
 }
 
@@ -66,27 +66,27 @@ async fn nothing_is_acknowledged_without_a_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_disk_shows_as_latency_and_refusals() {
-    // More than memory holds while the disk stands still.
+async fn slow_disk_causes_latency_and_backpressure() {
+    // Send more than fits in memory while the disk is stalled.
     play_at(4.0 * RATE, Fault::SlowDisk, 1, Duration::from_secs(4)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outage_with_kills_loses_nothing_and_bothers_nobody() {
+async fn outage_with_kills_loses_nothing_and_is_isolated() {
     play(Fault::Outage, 1, Duration::from_secs(6)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backends_that_send_us_away_are_left_alone_for_as_long_as_they_say() {
+async fn exporter_honours_retry_after() {
     play(Fault::Storm, 1, Duration::from_secs(2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_faults_leave_memory_files_and_threads_as_they_were() {
+async fn mixed_faults_leak_no_memory_files_or_threads() {
     play(Fault::Soak, 1, Duration::from_secs(12)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tier_agrees_and_loses_nothing_whatever_happens_to_its_nodes_and_ways() {
+async fn cluster_converges_without_loss_after_node_and_network_faults() {
     play(Fault::Tier, 2, Duration::from_secs(5)).await;
 }

@@ -1,9 +1,8 @@
-//! Who may use whom inside the gateway. A module that reaches to its left is a design mistake
-//! before it is anything else.
+//! Checks the dependencies between the modules of the gateway and the engine.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-/// Each module with the modules that it may name.
+/// Each module, with the modules that it may depend on.
 const LAYERS: &[(&str, &[&str])] = &[
     ("batch", &[]),
     ("discovery", &[]),
@@ -112,7 +111,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn modules_use_only_what_is_below_them() {
+fn modules_depend_only_on_lower_layers() {
     let crates = ["src", "engine/src"].map(|root| Path::new(env!("CARGO_MANIFEST_DIR")).join(root));
     let mut wrong = Vec::new();
     for (module, allowed) in LAYERS {
@@ -124,9 +123,9 @@ fn modules_use_only_what_is_below_them() {
             }
             read(&root.join(module), &mut text);
         }
-        assert!(!text.is_empty(), "{module} is nowhere");
+        assert!(!text.is_empty(), "{module} does not exist");
         for used in named(&text) {
-            // An attribute for functions, and no module.
+            // `boxed` is an attribute macro, not a module.
             let is_module = used != "boxed";
             if is_module && used != *module && !allowed.contains(&used.as_str()) {
                 wrong.push(format!("{module} uses {used}"));
@@ -170,7 +169,7 @@ fn read(folder: &Path, text: &mut String) {
     }
 }
 
-/// The first segments behind every `crate::`, also inside braces.
+/// The first path segment after each `crate::`, including inside braces.
 fn named(text: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for rest in text.split("crate::").skip(1) {

@@ -1,4 +1,4 @@
-//! The pages under `docs/reference` are what the program would write, and that of its metrics has them all.
+//! Checks that `docs/reference` is up to date, and that the monitoring page lists all metrics.
 
 #![cfg(test)]
 
@@ -12,7 +12,7 @@ use corten::{components::TABLE, reference};
 use syntax::{FieldKind, Schema, SourceFile};
 
 #[test]
-fn the_reference_is_fresh() {
+fn reference_is_up_to_date() {
     let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
     let files = fs::read_dir(folder).expect("docs/reference is missing: run `make docs`");
     let found: BTreeMap<String, String> = files
@@ -44,7 +44,7 @@ fn the_reference_is_fresh() {
 }
 
 #[test]
-fn every_page_says_what_its_component_does_and_shows_it() {
+fn every_page_has_summary_usage_and_arguments() {
     for definition in TABLE.iter() {
         let (name, page) = (definition.name, reference::component(definition));
         let mut lines = page.lines();
@@ -65,7 +65,11 @@ fn every_page_says_what_its_component_does_and_shows_it() {
         assert!(diagnostics.is_empty(), "{}", diagnostics.render());
         assert_eq!(syntax::print(&file), usage, "{name}");
         for field in &(definition.arguments)().fields {
-            assert!(!field.doc.is_empty(), "{name}: {} says nothing", field.name);
+            assert!(
+                !field.doc.is_empty(),
+                "{name}: {} has no description",
+                field.name
+            );
             assert!(
                 page.contains(&format!("`{}`", field.name)),
                 "{name}: {}",
@@ -79,16 +83,17 @@ fn every_page_says_what_its_component_does_and_shows_it() {
     }
 }
 
-/// Arguments that name files which need not be there: they are written, or may have been left.
+/// File arguments whose file may be absent, because Corten writes it or it is left over from
+/// another collector.
 const OPTIONAL: &[&str] = &[
     "loki.source.docker > legacy_positions_file",
     "loki.source.file > legacy_positions_file",
     "prometheus.scrape > scrape_failure_log_file",
 ];
 
-/// What `corten validate` says of a file that another machine has depends on this.
+/// `corten validate` uses this attribute to report a missing file as a warning.
 #[test]
-fn arguments_that_name_files_say_so() {
+fn file_arguments_are_marked() {
     for definition in TABLE.iter() {
         check_files(definition.name, (definition.arguments)(), 0);
     }
@@ -111,14 +116,15 @@ fn check_files(path: &str, schema: &Schema, depth: usize) {
     }
 }
 
-/// The words of a text that begin so.
+/// The words in `text` that have this prefix.
 fn words(text: &str, beginning: &str) -> BTreeSet<String> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let words = words.filter(|word| word.starts_with(beginning));
     words.map(str::to_owned).collect()
 }
 
-/// The texts in the sources below a folder that are one word, without those of tests and old names.
+/// Collects the single-word string literals under a directory, excluding tests and deprecated
+/// metric names.
 fn literals(folder: &Path, found: &mut BTreeSet<String>) {
     for path in fs::read_dir(folder)
         .unwrap()
@@ -144,9 +150,9 @@ fn literals(folder: &Path, found: &mut BTreeSet<String>) {
     }
 }
 
-/// The compliance test sees to it that no metric of a component is missing.
+/// The compliance test checks that all component metrics are listed.
 #[test]
-fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
+fn monitoring_page_and_mixin_match_the_metrics() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: &str| fs::read_to_string(root.join("..").join(path)).unwrap();
     let mut named = BTreeSet::new();
@@ -166,7 +172,10 @@ fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
         })
         .collect();
     let gone: Vec<_> = listed.difference(&named).collect();
-    assert!(gone.is_empty(), "docs/operate/monitoring.md has {gone:?}");
+    assert!(
+        gone.is_empty(),
+        "docs/operate/monitoring.md lists unknown metrics: {gone:?}"
+    );
     let own = named.iter().filter(|name| name.starts_with("corten_"));
     let missing: Vec<_> = own.filter(|name| !listed.contains(*name)).collect();
     assert!(
@@ -180,7 +189,10 @@ fn the_page_of_metrics_and_the_mixin_have_those_that_there_are() {
     ] {
         for name in words(&read(&format!("examples/mixin/{file}")), "corten_") {
             let family = name.trim_end_matches("_total").trim_end_matches("_bucket");
-            assert!(listed.contains(family), "{file} asks for {name}");
+            assert!(
+                listed.contains(family),
+                "{file} uses the unknown metric {name}"
+            );
         }
     }
 }

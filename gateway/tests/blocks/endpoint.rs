@@ -1,4 +1,4 @@
-//! The endpoint that the environment names for Corten's own spans, and a sampler that asks a server.
+//! Exporting Corten's own spans to the OTLP endpoint in the environment, with remote sampling.
 
 use std::process::Stdio;
 
@@ -12,7 +12,7 @@ use crate::{
     own::{backend, until},
 };
 
-/// A gateway in a process of its own, which ends with it.
+/// Starts a gateway process that is killed when the handle is dropped.
 async fn start(text: &str, folder: &std::path::Path, environment: &[(&str, &str)]) -> Child {
     let admin = loadtest::ports::free(1).unwrap()[0].to_string();
     let path = folder.join("config.alloy");
@@ -43,9 +43,9 @@ async fn start(text: &str, folder: &std::path::Path, environment: &[(&str, &str)
 }
 
 #[tokio::test]
-async fn spans_go_where_the_environment_says() {
+async fn spans_go_to_otlp_endpoint_from_environment() {
     let (backend, mut bodies) = backend().await;
-    // Nothing is kept by the fraction; the server says that all is.
+    // The fraction samples nothing, and the remote strategy samples everything.
     let strategies = Router::new().route(
         "/sampling",
         routing::get(|| async {
@@ -74,7 +74,7 @@ async fn spans_go_where_the_environment_says() {
     ];
     let text = pipeline(&tracing, receiver);
     let _gateway = start(&text, folder.path(), &environment).await;
-    // The server may not have been asked yet when the first request comes.
+    // The strategy may not have been fetched before the first request.
     let sends = async {
         loop {
             send_log(receiver, "hello").await;
@@ -98,7 +98,7 @@ async fn spans_go_where_the_environment_says() {
 }
 
 #[tokio::test]
-async fn another_protocol_is_refused_by_name() {
+async fn unsupported_otlp_protocol_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),

@@ -1,4 +1,4 @@
-//! A gateway in this process with its admin server, and a client that speaks HTTP by hand.
+//! An in-process gateway with its admin server, and a minimal HTTP client.
 
 use std::{
     net::SocketAddr,
@@ -27,7 +27,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
-/// How long anything may take: far more than it needs.
+/// A generous timeout for every operation.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running gateway.
@@ -39,7 +39,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// One that has not loaded anything yet.
+    /// Starts a gateway without loading a configuration.
     pub(crate) async fn unconfigured() -> Self {
         Self::unconfigured_in(tempfile::tempdir().unwrap()).await
     }
@@ -93,7 +93,7 @@ impl Gateway {
         gateway
     }
 
-    /// Ends it, and starts another with its files.
+    /// Stops the gateway and starts a new one on the same storage directory.
     pub(crate) async fn restart(self, text: &str) -> Self {
         self.app.drain().await;
         let gateway = Self::unconfigured_in(self.folder).await;
@@ -101,24 +101,24 @@ impl Gateway {
         gateway
     }
 
-    /// Where it keeps what is to survive it.
+    /// The storage directory.
     pub(crate) fn folder(&self) -> &std::path::Path {
         self.folder.path()
     }
 
-    /// Runs another configuration in place of the present one.
+    /// Reloads with this configuration.
     pub(crate) async fn load(&self, text: &str) -> Result<(), String> {
         *self.text.lock().unwrap() = text.to_owned();
         self.app.load().await.map_err(|error| error.to_string())
     }
 
-    /// The status and the text of an answer to a GET with these header lines.
+    /// Sends a GET with these header lines, and returns the status and the response text.
     pub(crate) async fn get(&self, path: &str, headers: &[&str]) -> (u16, String) {
         let stream = TcpStream::connect(self.admin).await.unwrap();
         ask(stream, path, headers).await.unwrap()
     }
 
-    /// The same over TLS; an error is one of the handshake or of the connection.
+    /// Sends a GET over TLS. Fails if the handshake or the connection fails.
     pub(crate) async fn get_over(
         &self,
         tls: &ClientTls,

@@ -1,4 +1,4 @@
-//! The `http` block: who may ask the admin server, and over what.
+//! The `http` block: authentication and TLS for the admin server.
 
 use std::{fs, sync::Arc};
 
@@ -13,7 +13,7 @@ fn authorization(user: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_user_is_asked_for_and_no_reload_opens_the_door() {
+async fn authentication_is_enforced_across_reloads() {
     let locked = "http {
         auth {
             basic {
@@ -39,7 +39,7 @@ async fn a_user_is_asked_for_and_no_reload_opens_the_door() {
     assert_eq!(gateway.get("/metrics", &[&ann]).await.0, 200);
     assert_eq!(gateway.get("/metrics", &[&bob]).await.0, 401);
 
-    // A configuration that is refused changes nothing, one with another user does.
+    // An invalid configuration changes nothing. A valid one replaces the user.
     gateway.load("http {\ntls { }\n}").await.unwrap_err();
     assert_eq!(gateway.get("/metrics", &[]).await.0, 401);
     gateway.load(&locked.replace("ann", "bob")).await.unwrap();
@@ -57,12 +57,12 @@ async fn a_user_is_asked_for_and_no_reload_opens_the_door() {
     assert_eq!(
         gateway.get("/metrics", &[]).await.0,
         401,
-        "locked to the end"
+        "authentication is enforced during shutdown"
     );
 }
 
 #[tokio::test]
-async fn without_its_block_the_door_is_open_again() {
+async fn removing_the_block_disables_authentication() {
     let gateway =
         Gateway::start("http {\nauth {\nbasic {\nusername = \"a\"\npassword = \"b\"\n}\n}\n}")
             .await;
@@ -90,7 +90,7 @@ impl Authority {
         self.0.as_ref().pem()
     }
 
-    /// A certificate for a name, and its key.
+    /// Issues a certificate and key for a name.
     fn issue(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
@@ -98,7 +98,7 @@ impl Authority {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// A client that trusts this authority and shows that certificate.
+    /// A client that trusts this CA and presents the given certificate.
     fn client(&self, identity: Option<(String, String)>) -> ClientTls {
         let (certificate, key) = identity.unzip();
         let settings = Settings {
@@ -111,13 +111,14 @@ impl Authority {
     }
 }
 
-/// Whether a client gets an answer. Under TLS 1.3 it learns only then that it was refused.
+/// Whether the client gets a response. With TLS 1.3, a rejected certificate is detected only after
+/// the handshake.
 async fn is_answered(gateway: &Gateway, client: &ClientTls) -> bool {
     matches!(gateway.get_over(client, "/-/ready").await, Ok((200, _)))
 }
 
 #[tokio::test]
-async fn each_kind_of_client_certificate_lets_its_clients_in() {
+async fn each_client_auth_type_admits_the_right_clients() {
     let (ours, others) = (Arc::new(Authority::new()), Authority::new());
     let (certificate, key) = ours.issue("localhost");
     let ca = ours.pem();
@@ -135,7 +136,7 @@ async fn each_kind_of_client_certificate_lets_its_clients_in() {
     assert!(is_answered(&gateway, &nobody).await);
     assert!(
         !is_answered(&gateway, &others.client(None)).await,
-        "not our authority"
+        "the client trusts a different CA"
     );
     for (kind, ca, answered) in [
         ("RequestClientCert", "", [true, true, true]),
@@ -152,7 +153,7 @@ async fn each_kind_of_client_certificate_lets_its_clients_in() {
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_shown_without_a_reload() {
+async fn renewed_certificate_is_served_without_reload() {
     let (first, second) = (Authority::new(), Authority::new());
     let folder = tempfile::tempdir().unwrap();
     let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));

@@ -1,4 +1,4 @@
-//! The `livedebugging` block: what flows is shown to those who ask, if it may be.
+//! The `livedebugging` block: streaming a component's data when it is enabled.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use tokio::{
 
 use crate::gateway::{Gateway, PATIENCE};
 
-/// An onlooker of one component.
+/// A client of one component's live stream.
 struct Onlooker {
     stream: TcpStream,
     seen: String,
@@ -34,7 +34,7 @@ impl Onlooker {
         onlooker
     }
 
-    /// Reads until this was seen; true if the answer ended before.
+    /// Reads until `text` appears. Returns true if the response ended first.
     async fn until(&mut self, text: &str) -> bool {
         let mut buffer = [0; 4096];
         while !self.seen.contains(text) {
@@ -67,7 +67,7 @@ pub(crate) async fn send_log(receiver: SocketAddr, text: &str) {
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 
-/// A receiver, a processor and an exporter in a row, behind this block.
+/// A configuration with this block, a receiver, a processor and an exporter.
 pub(crate) fn pipeline(block: &str, receiver: SocketAddr) -> String {
     format!(
         "{block}
@@ -93,7 +93,7 @@ pub(crate) fn pipeline(block: &str, receiver: SocketAddr) -> String {
 }
 
 #[tokio::test]
-async fn what_flows_is_shown_where_it_may_be() {
+async fn data_is_streamed_only_while_enabled() {
     let receiver = loadtest::ports::free(1).unwrap()[0];
     let debug = |component: &str| format!("/api/v0/web/debug/{component}");
     let gateway = Gateway::start(&pipeline("", receiver)).await;
@@ -131,7 +131,7 @@ async fn what_flows_is_shown_where_it_may_be() {
             onlooker.seen
         );
     }
-    // Once it is no longer allowed, nobody sees more.
+    // Disabling the block ends open streams.
     gateway
         .load(&pipeline("livedebugging { }", receiver))
         .await

@@ -1,6 +1,6 @@
-//! The configuration blocks, as the admin server and the pipelines show them.
+//! Tests of the configuration blocks, through the admin server and pipelines.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod endpoint;
 mod gateway;

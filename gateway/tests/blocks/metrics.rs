@@ -1,8 +1,8 @@
-//! What Corten says of its configuration and its components, under Alloy's names.
+//! Configuration and component metrics with Alloy's names.
 
 use crate::gateway::Gateway;
 
-/// Whether there is a sample that begins so and has this value.
+/// Whether there is a sample with this prefix and value.
 fn has(metrics: &str, begins: &str, value: &str) -> bool {
     metrics
         .lines()
@@ -10,7 +10,7 @@ fn has(metrics: &str, begins: &str, value: &str) -> bool {
 }
 
 #[tokio::test]
-async fn loads_and_components_are_counted_under_alloys_names() {
+async fn load_and_component_metrics_use_alloy_names() {
     let gateway = Gateway::start(
         "livedebugging { }
         otelcol.exporter.debug \"a\" { }

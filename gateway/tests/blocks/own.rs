@@ -1,5 +1,4 @@
-//! The `logging` and `tracing` blocks: Corten's own telemetry goes where it is told, and never round
-//! in circles.
+//! The `logging` and `tracing` blocks: forwarding Corten's own telemetry without feedback loops.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +18,7 @@ use crate::{
 
 type Bodies = mpsc::UnboundedSender<Bytes>;
 
-/// A backend that takes every OTLP request, and what it got.
+/// Starts a backend that accepts all OTLP requests, and returns its URL and the request bodies.
 pub(crate) async fn backend() -> (String, mpsc::UnboundedReceiver<Bytes>) {
     let (sender, bodies) = mpsc::unbounded_channel();
     async fn take(State(bodies): State<Arc<Bodies>>, body: Bytes) {
@@ -53,7 +52,7 @@ fn attribute<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
     }
 }
 
-/// The records of a request, which may be several that were merged.
+/// The log records in a request, which may be merged from several.
 fn records(body: &[u8]) -> Vec<LogRecord> {
     let request = ExportLogsServiceRequest::decode(body).unwrap();
     let resources = request.resource_logs.into_iter();
@@ -61,7 +60,7 @@ fn records(body: &[u8]) -> Vec<LogRecord> {
     scopes.flat_map(|scope| scope.log_records).collect()
 }
 
-/// The next requests until one satisfies this.
+/// Receives requests until `wanted` returns a value.
 pub(crate) async fn until<T>(
     bodies: &mut mpsc::UnboundedReceiver<Bytes>,
     mut wanted: impl FnMut(&[u8]) -> Option<T>,
@@ -77,7 +76,7 @@ pub(crate) async fn until<T>(
 }
 
 #[tokio::test]
-async fn own_lines_become_logs_with_labels() {
+async fn own_logs_are_forwarded_with_labels() {
     let (backend, mut bodies) = backend().await;
     let text = format!(
         "logging {{
@@ -113,7 +112,7 @@ async fn own_lines_become_logs_with_labels() {
         "component"
     );
     let Some(Value::StringValue(line)) = record.body.unwrap().value else {
-        panic!("the body is no text")
+        panic!("the body is not a string")
     };
     let line: serde_json::Value = serde_json::from_str(&line).unwrap();
     assert_eq!(
@@ -122,7 +121,8 @@ async fn own_lines_become_logs_with_labels() {
     );
     assert!(record.time_unix_nano > 1_600_000_000_000_000_000);
 
-    // Two exporters show each line in the same log; if that came back, it would never end.
+    // Two exporters print each line to the same log. Forwarding their output would loop
+    // indefinitely.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     while let Ok(body) = bodies.try_recv() {
         let records = records(&body);
@@ -145,7 +145,7 @@ async fn own_lines_become_logs_with_labels() {
 }
 
 #[tokio::test]
-async fn own_spans_become_traces_and_make_no_more_spans() {
+async fn own_spans_are_forwarded_without_creating_more() {
     let (backend, mut bodies) = backend().await;
     let receiver = loadtest::ports::free(1).unwrap()[0];
     let text = format!(
@@ -172,7 +172,7 @@ async fn own_spans_become_traces_and_make_no_more_spans() {
     );
     let gateway = Gateway::start(&text).await;
     send_log(receiver, "hello").await;
-    // Other tests of this process have traces, too.
+    // Other tests in this process also create spans.
     let spans = until(&mut bodies, |body| {
         let request = ExportTraceServiceRequest::decode(body).unwrap();
         let resource = request.resource_spans[0].resource.as_ref().unwrap();
@@ -198,7 +198,7 @@ async fn own_spans_become_traces_and_make_no_more_spans() {
         exporter.name
     );
     assert_eq!(attribute(&exporter.attributes, "signal"), "logs");
-    // What carries them is not traced itself.
+    // Forwarding the spans is not traced.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     while let Ok(body) = bodies.try_recv() {
         let request = ExportTraceServiceRequest::decode(&*body).unwrap();
@@ -214,7 +214,7 @@ async fn own_spans_become_traces_and_make_no_more_spans() {
 }
 
 #[tokio::test]
-async fn what_tracing_cannot_do_is_refused_by_name() {
+async fn invalid_tracing_arguments_are_rejected() {
     let gateway = Gateway::start("").await;
     for (text, expected) in [
         (

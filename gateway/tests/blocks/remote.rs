@@ -1,4 +1,4 @@
-//! The `remotecfg` block against a stand-in server of its API.
+//! The `remotecfg` block against a mock server.
 
 use std::sync::{Arc, Mutex};
 
@@ -22,23 +22,23 @@ use crate::{
     live::send_log,
 };
 
-/// How the server answers when it is asked for a configuration.
+/// How the server responds to a request for the configuration.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Mood {
-    /// As the API has it.
+    /// A valid response.
     #[default]
     Good,
-    /// Never.
+    /// No response.
     Silent,
-    /// With more than anybody reads.
+    /// A body above the size limit.
     Endless,
-    /// With what is no message.
+    /// Invalid protobuf.
     Garbled,
-    /// As a server of files does.
+    /// An HTML page.
     Page,
 }
 
-/// What the server says, and what it heard.
+/// The server's configuration and the requests it has received.
 #[derive(Default)]
 struct Said {
     mood: Mood,
@@ -83,7 +83,7 @@ impl Server {
         said.asked.clear();
     }
 
-    /// Waits until it was told that a configuration has this status; gives back why.
+    /// Waits until the gateway reports this status, and returns the error message.
     async fn told(&self, status: Status) -> String {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -96,7 +96,7 @@ impl Server {
             }
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "not told {status:?}"
+                "status {status:?} was not reported"
             );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -195,7 +195,7 @@ async fn remote_components(gateway: &Gateway) -> String {
     gateway.get(COMPONENTS, &[]).await.1
 }
 
-/// Waits until the answer of the admin server has these words.
+/// Waits until the admin server's response contains `words`.
 async fn shows(gateway: &Gateway, path: &str, words: &str) {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -213,7 +213,7 @@ const COMPONENTS: &str = "/api/v0/web/remotecfg/components";
 const BLOCK: &str = "/api/v0/web/components/remotecfg";
 
 #[tokio::test]
-async fn a_server_says_what_runs_beside_the_local_configuration() {
+async fn remote_configuration_runs_alongside_local_one() {
     let receiver = loadtest::ports::free(1).unwrap()[0];
     let good = remote(receiver);
     let server = Server::start(&good).await;
@@ -267,7 +267,7 @@ async fn a_server_says_what_runs_beside_the_local_configuration() {
         );
     }
 
-    // A mistake is reported, and takes nothing away.
+    // An invalid configuration is reported, and the previous one keeps running.
     server.say("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
     gateway
         .load(&block(&server.url, "second", "secret"))
@@ -284,7 +284,7 @@ async fn a_server_says_what_runs_beside_the_local_configuration() {
     let (status, healthy) = gateway.get("/-/healthy", &[]).await;
     assert!(status == 500 && healthy.contains("remotecfg"), "{healthy}");
 
-    // Neither does a server that turns the gateway away.
+    // It also keeps running if the server rejects the credentials.
     gateway
         .load(&block(&server.url, "second", "wrong"))
         .await
@@ -292,9 +292,9 @@ async fn a_server_says_what_runs_beside_the_local_configuration() {
     shows(&gateway, BLOCK, "who are you?").await;
     send_log(receiver, "still there").await;
     let left = server.said.lock().unwrap().left.clone();
-    assert!(left.is_empty(), "a reload is no leave");
+    assert!(left.is_empty(), "a reload must not unregister");
 
-    // Without the block all that it brought ends.
+    // Removing the block stops the remote components.
     gateway.load("").await.unwrap();
     tokio::time::timeout(PATIENCE, async {
         while remote_components(&gateway).await.contains("otelcol") {
@@ -308,7 +308,7 @@ async fn a_server_says_what_runs_beside_the_local_configuration() {
 }
 
 #[tokio::test]
-async fn a_gateway_takes_leave_when_the_block_goes_and_when_it_ends() {
+async fn unregisters_on_block_removal_and_shutdown() {
     let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
@@ -319,7 +319,10 @@ async fn a_gateway_takes_leave_when_the_block_goes_and_when_it_ends() {
         async move {
             let deadline = tokio::time::Instant::now() + PATIENCE;
             while said.lock().unwrap().left.len() < times {
-                assert!(tokio::time::Instant::now() < deadline, "no leave was taken");
+                assert!(
+                    tokio::time::Instant::now() < deadline,
+                    "the gateway did not unregister"
+                );
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
@@ -334,7 +337,7 @@ async fn a_gateway_takes_leave_when_the_block_goes_and_when_it_ends() {
 }
 
 #[tokio::test]
-async fn the_last_good_configuration_runs_while_the_server_is_away() {
+async fn cached_configuration_runs_while_server_is_down() {
     let receiver = loadtest::ports::free(1).unwrap()[0];
     let server = Server::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
@@ -352,7 +355,7 @@ async fn the_last_good_configuration_runs_while_the_server_is_away() {
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_or_talks_nonsense_takes_nothing_away() {
+async fn hanging_or_invalid_server_keeps_configuration_running() {
     let receiver = loadtest::ports::free(1).unwrap()[0];
     let server = Server::start(&remote(receiver)).await;
     let text = block(&server.url, "first", "secret");
@@ -370,7 +373,7 @@ async fn a_server_that_hangs_or_talks_nonsense_takes_nothing_away() {
         assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
         send_log(receiver, "still there").await;
     }
-    // What was kept does not wait for a server that only listens.
+    // The cached configuration starts without waiting for an unresponsive server.
     server.mood(Mood::Silent);
     let gateway = gateway.restart(&text).await;
     shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
@@ -378,12 +381,12 @@ async fn a_server_that_hangs_or_talks_nonsense_takes_nothing_away() {
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(
         metrics.contains("remotecfg_load_attempts_total 0"),
-        "it still waits: {metrics}"
+        "the first poll should still be pending: {metrics}"
     );
 }
 
 #[tokio::test]
-async fn a_broken_cache_takes_nothing_away() {
+async fn corrupt_cache_does_not_prevent_startup() {
     let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
@@ -403,7 +406,7 @@ async fn a_broken_cache_takes_nothing_away() {
 }
 
 #[tokio::test]
-async fn polling_sees_what_is_new_and_what_is_not() {
+async fn polling_detects_changed_and_unchanged_configuration() {
     let server = Server::start("otelcol.exporter.debug \"d\" { }").await;
     let text = block(&server.url, "first", "secret")
         .replace("remotecfg {", "remotecfg {\npoll_frequency = \"10s\"");
@@ -421,7 +424,7 @@ async fn polling_sees_what_is_new_and_what_is_not() {
     server.say("otelcol.exporter.debug \"d\" { }");
     server.told(Status::Applied).await;
     shows(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
-    // What was missing elsewhere is looked for again, though the server says nothing new.
+    // A missing module is retried even if the remote configuration is unchanged.
     let module = gateway.folder().join("module.alloy");
     let import = format!(
         "import.file \"m\" {{ filename = \"{}\" }}",
@@ -435,7 +438,7 @@ async fn polling_sees_what_is_new_and_what_is_not() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_meant_is_refused() {
+async fn invalid_remotecfg_arguments_are_rejected() {
     let gateway = Gateway::start("remotecfg { }").await;
     for (text, expected) in [
         ("poll_frequency = \"5s\"", "must be at least \\\"10s\\\""),

@@ -1,4 +1,5 @@
-//! Components that take batches: the ledger explains each difference between what goes in and what comes out.
+//! For components that consume batches, the ledger explains every difference between input and
+//! output.
 
 use std::{
     mem::{Discriminant, discriminant},
@@ -30,12 +31,12 @@ use crate::{
     sandbox,
 };
 
-/// Stands in for all that the component hands on to.
+/// A mock for all of the component's outputs.
 #[derive(Default)]
 struct Sink {
     items: AtomicU64,
     refuses: AtomicBool,
-    /// Of what came last.
+    /// The payload family of the last batch.
     family: Mutex<Option<Discriminant<Payload>>>,
 }
 
@@ -53,7 +54,7 @@ impl Consumer for Sink {
 }
 
 #[test]
-fn the_ledger_explains_what_does_not_come_out() {
+fn ledger_accounts_for_all_items_not_forwarded() {
     sandbox::run(async |folder| {
         let (mut taken, mut dropped) = (0, 0);
         let faults = each(folder, async |node, example| {
@@ -80,7 +81,8 @@ fn the_ledger_explains_what_does_not_come_out() {
                 takes_any |= submit(node, example, &sink, payload).await?;
             }
             require(takes_any, || "it refuses every batch".into())?;
-            // No configuration brings these about. They may be refused, and must do no harm.
+            // No valid configuration produces these batches. The component may refuse them, but
+            // must not fail.
             for (_, payload) in others {
                 submit(node, example, &sink, payload).await?;
             }
@@ -101,14 +103,14 @@ fn the_ledger_explains_what_does_not_come_out() {
     });
 }
 
-/// Hands the component a batch as a source does. Whether it was taken.
+/// Submits a batch as a source would, and returns whether it was accepted.
 async fn submit(
     node: &Node,
     example: &Example,
     sink: &Sink,
     payload: Payload,
 ) -> Result<bool, String> {
-    // What a component drops, queues or delivers, it has accepted.
+    // Dropped, queued and delivered items all count as accepted.
     let accepted = || -> u64 {
         let accounts = node.services.ledger().accounts().into_iter();
         let own =
@@ -128,22 +130,23 @@ async fn submit(
     let came = sink.family.lock().unwrap().take();
     let is_right = match (&answer, came) {
         (Err(_), _) => counted == 0,
-        // A connector makes other telemetry of what it sees, in any amount.
+        // A connector can produce any number of items.
         _ if example.definition.name.contains(".connector.") => true,
-        // In another form there may be more of it, such as `target_info`.
+        // Conversion can add items, such as `target_info`.
         (Ok(_), Some(other)) if other != family => counted + out >= items,
-        // What it keeps in a queue of its own may come out at any time.
+        // Items in the component's own queue can be forwarded at any time.
         (Ok(_), _) => counted == items || counted + out == items,
     };
     require(is_right, || {
         format!(
-            "of {items} items of {signal} {out} came out and {counted} are in its account: {answer:?}"
+            "of {items} {signal} items, {out} were forwarded and {counted} are in the ledger: \
+             {answer:?}"
         )
     })?;
     Ok(answer.is_ok())
 }
 
-/// Batches, each with the handle that takes it. Of each the examples drop a part.
+/// Sample batches with the handle type that accepts each. The examples drop part of every batch.
 fn samples() -> Vec<(&'static str, Payload)> {
     let now = clock::nanoseconds();
     let labels = |env| -> Labels {

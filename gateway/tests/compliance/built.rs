@@ -1,4 +1,4 @@
-//! Components that are only built, as `corten validate` does it.
+//! Checks of components that are built but not run, as in `corten validate`.
 
 use std::fs;
 
@@ -23,7 +23,7 @@ fn messages(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_secret_is_shown() {
+fn diagnostics_contain_no_secrets() {
     let mut tried = 0;
     for definition in TABLE.iter() {
         let schema = (definition.arguments)();
@@ -64,7 +64,7 @@ fn pages_hide_every_secret() {
 }
 
 #[test]
-fn a_component_does_nothing_before_it_runs() {
+fn build_has_no_side_effects() {
     sandbox::run(async |folder| {
         let effects = || {
             let tasks = Handle::current().metrics().num_alive_tasks();
@@ -78,7 +78,8 @@ fn a_component_does_nothing_before_it_runs() {
             let (name, after) = (example.definition.name, effects());
             if after != before {
                 faults.push(format!(
-                    "{name}: tasks, sockets, files and threads were {before:?}, and are {after:?}"
+                    "{name}: tasks, sockets, files and threads changed from {before:?} to \
+                     {after:?}"
                 ));
             }
         }

@@ -1,4 +1,4 @@
-//! The example of a component, as its reference page shows it, and variations of it.
+//! The example from a component's reference page, and variations of it.
 
 use std::{fs, path::Path};
 
@@ -12,15 +12,15 @@ use syntax::{Field, FieldKind, Schema, SourceFile, ast::Body};
 
 use crate::generated::{body, value, ways};
 
-/// Where examples have their files.
+/// The directory that examples use for their files.
 const FILES: &str = "/etc/corten";
 
 #[derive(Clone)]
 pub(crate) struct Example {
     pub(crate) definition: &'static Definition,
-    /// A whole configuration.
+    /// A complete configuration.
     pub(crate) text: String,
-    /// The id of the component in it.
+    /// The ID of the component under test.
     pub(crate) id: String,
 }
 
@@ -30,18 +30,18 @@ impl Example {
         let (head, _) = page.split_once("\n## Usage\n").unwrap();
         let text = head.split("```alloy\n").nth(1);
         let text = text.and_then(|text| text.split("```").next());
-        let text = text.ok_or("there is no example at the head of its file")?;
+        let text = text.ok_or("its module comment has no example")?;
         let (file, _) = syntax::parse(&SourceFile::new("example", text));
         let mut blocks = file.body.blocks();
         let own = blocks.find(|block| block.name.dotted() == definition.name);
         Ok(Self {
             definition,
-            id: own.ok_or("its example does not have it")?.id(),
+            id: own.ok_or("its example does not use the component")?.id(),
             text: text.to_owned(),
         })
     }
 
-    /// Those of all components, with their files in this folder.
+    /// The examples of all components, with their files moved to this directory.
     pub(crate) fn all(folder: &Path) -> Vec<Self> {
         fs::create_dir(folder.join("modules")).unwrap();
         for (file, text) in [
@@ -63,7 +63,7 @@ impl Example {
         [SourceFile::new("example.alloy", &self.text)]
     }
 
-    /// What `corten validate` finds wrong with it.
+    /// Validates the example as `corten validate` does.
     pub(crate) fn check(&self) -> Result<(), String> {
         let found = app::check(Stability::Experimental, &self.files());
         match found.has_errors() {
@@ -72,7 +72,7 @@ impl Example {
         }
     }
 
-    /// Each way in which it is valid with this text in one of the arguments that satisfy a condition.
+    /// All valid variations that set one argument matching `wanted` to `text`.
     pub(crate) fn with(
         &self,
         wanted: fn(&Field) -> bool,
@@ -97,7 +97,7 @@ impl Example {
     }
 }
 
-/// Sets the argument that a way leads to in a block, which ends at an offset.
+/// Sets the argument at the path `way` in a block, given as its body and end offset.
 fn set(source: &mut String, block: (&Body, u32), schema: &Schema, way: &[String], text: &str) {
     let (content, end) = block;
     let field = schema.field(&way[0]).unwrap();
@@ -135,7 +135,7 @@ fn each_component_has_a_complete_example_in_canonical_form() {
             let canonical = syntax::print(&syntax::parse(&example.files()[0]).0);
             match canonical == example.text {
                 true => Ok(()),
-                false => Err(format!("`corten fmt` writes its example as\n{canonical}")),
+                false => Err(format!("`corten fmt` formats its example as\n{canonical}")),
             }
         });
         faults.extend(

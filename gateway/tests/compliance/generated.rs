@@ -1,15 +1,15 @@
-//! Blocks that are written from the description of their arguments alone.
+//! Generates blocks from their argument schemas.
 
 use syntax::{Field, FieldKind, Schema};
 
-/// Levels of blocks that are gone through; no component has more, but some blocks contain themselves.
+/// The maximum block depth. No component is deeper, but some blocks are recursive.
 pub(crate) const DEPTH_MAX: usize = 6;
 
 pub(crate) fn is_secret(field: &Field) -> bool {
     field.type_name.contains("secret")
 }
 
-/// The ways to all attributes of a block that satisfy a condition.
+/// The paths to all attributes of a block that match `wanted`.
 pub(crate) fn ways(schema: &Schema, wanted: fn(&Field) -> bool, depth: usize) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for field in &schema.fields {
@@ -27,7 +27,7 @@ pub(crate) fn ways(schema: &Schema, wanted: fn(&Field) -> bool, depth: usize) ->
     found
 }
 
-/// Something that an attribute can be and is not by default; a text is `text`.
+/// A valid, non-default value for an attribute. Strings are set to `text`.
 pub(crate) fn value(field: &Field, text: &str) -> String {
     match (&*field.type_name, field.default.as_deref()) {
         ("bool", default) if default == Some("true") || text == "false" => "false".to_owned(),
@@ -58,7 +58,7 @@ fn of_type(type_name: &str, name: &str, text: &str) -> String {
     }
 }
 
-/// The content of a block: what must be there, and `text` where the way leads to.
+/// Writes a block body with its required fields, and `text` at the path `way`.
 pub(crate) fn body(schema: &Schema, way: &[String], text: &str, out: &mut String) {
     out.push_str("{\n");
     for field in &schema.fields {

@@ -1,5 +1,5 @@
-//! What every component keeps to. None is named here, so a new one is tried from its first day, with the example
-//! at the head of its file.
+//! Requirements for all components. The tests use the component tables and each module's example,
+//! so new components are covered automatically.
 
 #![cfg(test)]
 
@@ -11,5 +11,5 @@ mod node;
 mod running;
 mod sandbox;
 
-/// What no message, page, metric or line of the log may show.
+/// A secret that must not appear in any message, page, metric or log line.
 const SECRET: &str = "hunter2-canary";

@@ -1,4 +1,4 @@
-//! A graph in this process, with a log of its own.
+//! An in-process graph with its own WAL.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::example::Example;
 
-/// How long a stop may take when nobody answers: far more than it needs.
+/// A generous limit for stopping while remote services do not respond.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct Node {
@@ -25,7 +25,7 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new() -> Self {
-        // In memory: a sync for each of some thousand logs would be most of the time.
+        // Use tmpfs, because fsyncs for thousands of WALs would dominate the run time.
         let folder = tempfile::tempdir_in("/run").unwrap();
         let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
         let log = wal::Options::new(folder.path().join("log"));
@@ -42,7 +42,7 @@ impl Node {
     pub(crate) async fn load(&self, example: &Example) -> Result<Reloaded, String> {
         let loaded = self.engine.load(&example.files()).await;
         let loaded = loaded.map_err(|found| {
-            // Without the lines of the file, in which a secret may stand.
+            // Omit the source lines, which may contain a secret.
             let messages = found
                 .iter()
                 .flat_map(|one| [&one.message].into_iter().chain(&one.notes));
@@ -58,11 +58,11 @@ impl Node {
 
     pub(crate) async fn stop(self) -> Result<(), String> {
         let stopped = timeout(STOP_MAX, self.engine.stop()).await;
-        stopped.map_err(|_| format!("it does not stop within {STOP_MAX:?}"))
+        stopped.map_err(|_| format!("it did not stop within {STOP_MAX:?}"))
     }
 }
 
-/// Sockets that this process has open.
+/// The number of open sockets in this process.
 pub(crate) fn sockets() -> usize {
     let handles = fs::read_dir("/proc/self/fd").unwrap().flatten();
     let targets = handles.filter_map(|handle| fs::read_link(handle.path()).ok());
@@ -70,7 +70,7 @@ pub(crate) fn sockets() -> usize {
     sockets.count()
 }
 
-/// Tries each component's example; what was wrong with which.
+/// Runs `test` on each component's example, and returns the failures.
 pub(crate) async fn each(
     folder: &Path,
     mut test: impl AsyncFnMut(&Node, &Example) -> Result<(), String>,
@@ -85,7 +85,7 @@ pub(crate) async fn each(
     faults
 }
 
-/// An error unless it is so.
+/// Returns an error if the condition is false.
 pub(crate) fn require(is_so: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     is_so.then_some(()).ok_or_else(otherwise)
 }

@@ -1,4 +1,4 @@
-//! Components that run while nobody answers them: what they show, and what reloads do to them.
+//! Health, metrics and reloads of running components whose remote services do not respond.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -17,27 +17,28 @@ use crate::{
     sandbox,
 };
 
-/// Reloads in a row. What each of them leaves behind shows as so many more than there were.
+/// Consecutive reloads. A leak in each reload shows up as an increase of at least this much.
 const RELOADS: usize = 6;
 
-/// Where metrics are listed, by their names and by older ones.
+/// The pages that list current and deprecated metric names.
 const PAGES: [&str; 2] = [
     include_str!("../../../docs/operate/monitoring.md"),
     include_str!("../../../docs/operate/renamed.md"),
 ];
 
-/// Whether the example runs. One that fetches its exports from elsewhere cannot, and its load is refused.
+/// Starts the example. Returns false if it cannot load because it fetches its exports from a remote
+/// service.
 async fn start(node: &Node, example: &Example) -> Result<bool, String> {
     match node.load(example).await {
         Ok(_) => Ok(true),
-        Err(why) if why.contains(SECRET) => Err(format!("the load shows a secret: {why}")),
+        Err(why) if why.contains(SECRET) => Err(format!("the load error contains a secret: {why}")),
         Err(_) if example.definition.fetches() => Ok(false),
         Err(why) => Err(why),
     }
 }
 
 #[test]
-fn each_says_how_it_is_and_has_metrics_of_its_own() {
+fn each_component_reports_health_and_own_metrics() {
     sandbox::run(async |folder| {
         let mut labels_by_name = BTreeMap::new();
         each(folder, async |node, example| {
@@ -52,7 +53,7 @@ fn each_says_how_it_is_and_has_metrics_of_its_own() {
             let is_sound =
                 health.state != HealthState::Exited && !health.message.contains("panicked");
             require(is_sound, || format!("{health:?}"))?;
-            // Of a block without a label there is one in the process.
+            // A block without a label is a singleton, so its metrics need no component label.
             let page = node.metrics();
             let before = if example.definition.label == Label::None {
                 &page
@@ -65,7 +66,8 @@ fn each_says_how_it_is_and_has_metrics_of_its_own() {
     });
 }
 
-/// Metrics that were not there before are described, say whose they are, and have the labels that they have elsewhere.
+/// Checks that new metrics have help text, are documented, identify their component and have
+/// consistent labels.
 fn check_metrics(
     before: &str,
     page: &str,
@@ -88,26 +90,28 @@ fn check_metrics(
         let Some((row, _)) = line.rsplit_once(' ').filter(|_| !line.starts_with('#')) else {
             continue;
         };
-        require(rows.insert(row), || format!("{row} is shown twice"))?;
+        require(rows.insert(row), || format!("{row} is exposed twice"))?;
         let (name, labels) = row.split_once('{').unwrap_or((row, ""));
         let labels = labels.split("\",").filter_map(|pair| pair.split_once('='));
         let labels: Vec<String> = labels.map(|(name, _)| name.to_owned()).collect();
         let is_owned = labels
             .iter()
             .any(|name| name.starts_with("component") || name == "controller_id");
-        require(!is_new || is_owned, || format!("{row} names no component"))?;
+        require(!is_new || is_owned, || {
+            format!("{row} has no component label")
+        })?;
         let usual = labels_by_name
             .entry(name.to_owned())
             .or_insert(labels.clone());
         require(*usual == labels, || {
-            format!("{row} has {usual:?} elsewhere")
+            format!("{row} has the labels {usual:?} elsewhere")
         })?;
     }
     Ok(())
 }
 
 #[test]
-fn a_reload_touches_what_changed_and_leaves_nothing_behind() {
+fn reload_replaces_only_changed_components_without_leaks() {
     sandbox::run(async |folder| each(folder, reload).await);
 }
 
@@ -118,17 +122,17 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
     let same = node.load(example).await?;
     let is_untouched =
         same.replaced.is_empty() && same.started.is_empty() && same.stopped.is_empty();
-    require(is_untouched, || format!("the same arguments: {same:?}"))?;
+    require(is_untouched, || {
+        format!("a reload with the same arguments changed the graph: {same:?}")
+    })?;
 
     let port = node.engine.port(&example.id).await.unwrap();
     let Some(other) = replacement(node, example).await else {
         let has_none = (example.definition.arguments)().fields.is_empty();
-        return require(has_none, || "no other arguments replace it".into());
+        return require(has_none, || "no change of arguments replaces it".into());
     };
     let is_same = Arc::ptr_eq(&port, &node.engine.port(&example.id).await.unwrap());
-    require(is_same, || {
-        "who hands on to it has to be replaced, too".into()
-    })?;
+    require(is_same, || "replacing it also replaced its port".into())?;
 
     let held = || {
         let tasks = Handle::current().metrics().num_alive_tasks();
@@ -137,10 +141,10 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
         [
             ("tasks", tasks),
             ("sockets", sockets()),
-            ("rows of metrics", rows.count()),
+            ("metric series", rows.count()),
         ]
     };
-    // Some things appear once, such as the count of a first failure.
+    // Some resources are created only once, such as the counter for a first failure.
     node.load(example).await?;
     let before = held();
     for next in [&other, example].into_iter().cycle().take(RELOADS) {
@@ -149,11 +153,14 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
     let is_kept = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
     let stays = holds(async || before.iter().zip(held()).all(is_kept)).await;
     require(stays, || {
-        format!("{RELOADS} reloads made {:?} of {before:?}", held())
+        format!(
+            "after {RELOADS} reloads it holds {:?}, up from {before:?}",
+            held()
+        )
     })?;
     check_metrics(&node.metrics(), &node.metrics(), &mut BTreeMap::new())?;
 
-    // Its account stays in the ledger, and what it has queued is delivered first.
+    // Its ledger counts remain, and its queued data is delivered before it is removed.
     drop(port);
     let nothing = Example {
         text: String::new(),
@@ -166,7 +173,7 @@ async fn reload(node: &Node, example: &Example) -> Result<(), String> {
             || !node.engine.leaving().await.is_empty() && has_queued(node)
     };
     require(holds(is_gone).await, || {
-        "its metrics stay when it is gone".into()
+        "its metrics remain after it was removed".into()
     })
 }
 
@@ -180,7 +187,8 @@ fn has_queued(node: &Node) -> bool {
 
 /// Runs the example with one argument changed, so that its component is replaced.
 async fn replacement(node: &Node, example: &Example) -> Option<Example> {
-    // Something of each type; a sample and a module; and the words that the descriptions of arguments offer.
+    // Try a value of each type, a sample, a module, and the keywords in the arguments'
+    // descriptions.
     let fields = &(example.definition.arguments)().fields;
     let offered = fields.iter().flat_map(|field| {
         let named = field.doc.split('`').skip(1).step_by(2);
@@ -199,11 +207,11 @@ async fn replacement(node: &Node, example: &Example) -> Option<Example> {
 }
 
 #[test]
-fn no_secret_is_shown_by_one_that_runs() {
+fn running_components_expose_no_secrets() {
     sandbox::run(async |folder| {
         let mut tried = 0;
         let faults = each(folder, async |node, example| {
-            // A plain text is no secret where an argument may be either.
+            // If an argument accepts a string or a secret, a plain string is not treated as secret.
             let planted = example.with(
                 |field| is_secret(field) && !field.type_name.contains(" or "),
                 SECRET,
@@ -220,11 +228,7 @@ fn no_secret_is_shown_by_one_that_runs() {
                 };
                 let leak = shown.lines().find(|line| line.contains(SECRET));
                 require(leak.is_none(), || {
-                    format!(
-                        "{}
-shows {leak:?}",
-                        example.text
-                    )
+                    format!("{} exposes {leak:?}", example.text)
                 })?;
             }
             Ok(())

@@ -1,11 +1,11 @@
-//! Examples name real hosts, ports and sockets. So they run in namespaces of their own, in which there is loopback and
-//! no other network, no other process, and nothing in `/run`.
+//! Examples use real host names, ports and sockets, so they run in namespaces with only a loopback
+//! interface, no other processes and an empty `/run`.
 
 use std::{env, fs, io::Write, path::Path, process::Command};
 
 use crate::SECRET;
 
-/// Set for the test program in the namespaces.
+/// Set for the test process inside the namespaces.
 const INSIDE: &str = "CORTEN_SANDBOX";
 
 const NAMESPACES: [&str; 7] = [
@@ -18,11 +18,12 @@ const NAMESPACES: [&str; 7] = [
     "--kill-child",
 ];
 
-/// Brings loopback up by SIOCSIFFLAGS, as `ip` would where it is installed, and hides the machine's sockets.
+/// Brings up loopback with SIOCSIFFLAGS, because `ip` may not be installed, and hides the host's
+/// sockets.
 const PREPARE: &str = r#"perl -e 'socket(S, 2, 2, 0) && ioctl(S, 0x8914, $up = pack("a16 s x22", "lo", 0x41)) or die $!' &&
     mount -t tmpfs none /run && exec "$@""#;
 
-/// A cluster that does not answer.
+/// A kubeconfig for an unreachable cluster.
 const KUBECONFIG: &str = "
 apiVersion: v1
 kind: Config
@@ -32,8 +33,8 @@ users: [{name: none, user: {}}]
 contexts: [{name: none, context: {cluster: none, user: none}}]
 ";
 
-/// Runs the test that calls this once more in the namespaces, where it gets a folder and says what it found wrong.
-/// Nothing that it writes may have the secret.
+/// Reruns the calling test inside the namespaces, where `test` gets a directory and returns its
+/// failures. The output must not contain the secret.
 pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     if let Some(folder) = env::var_os(INSIDE) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -49,8 +50,8 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     };
     let tried = unshare().arg("true").output();
     if !tried.as_ref().is_ok_and(|tried| tried.status.success()) {
-        // Past the test's capture: whoever runs the tests shall know.
-        let why = format!("SKIPPED {name}: no namespaces can be made here: {tried:?}");
+        // Write directly to bypass the test harness's output capture.
+        let why = format!("SKIPPED {name}: cannot create namespaces: {tried:?}");
         writeln!(std::io::stderr(), "{why}").unwrap();
         return assert_ne!(env::var("CORTEN_FAULTS").as_deref(), Ok("all"), "{why}");
     }

@@ -1,5 +1,5 @@
-//! A Kubernetes API server that lists, watches, forgets, restarts and fails, and gives out the logs of
-//! containers.
+//! A mock Kubernetes API server with lists, watches, container logs, expired resource versions,
+//! restarts and failures.
 
 use std::{
     collections::BTreeMap,
@@ -22,43 +22,43 @@ use tokio::{
     task::JoinSet,
 };
 
-/// An answer to a path with its query that is not what it should be.
+/// Overrides the response for a path and query.
 pub(crate) type Instead = fn(&str) -> Option<Response<Body>>;
 
-/// What the server has, and what it was asked.
+/// The server's objects and the requests it has received.
 #[derive(Default)]
 struct State {
     version: u64,
-    /// Objects by the path of their list, and by their names.
+    /// Objects by list path and name.
     objects: BTreeMap<String, BTreeMap<String, Value>>,
-    /// What happened to the objects of a path, and at which version.
+    /// Watch events, with their resource version and list path.
     log: Vec<(u64, String, Value)>,
-    /// The changes up to this version are forgotten.
+    /// Events up to this resource version have expired.
     forgotten: u64,
-    /// What it answers instead, if not what it should.
+    /// The response override, if any.
     instead: Option<Instead>,
     asked: Vec<(String, String, String)>,
-    /// Held by each watch that is open.
+    /// Each open watch holds a reference.
     watches: Arc<()>,
-    /// What each container has written, by the path of its pod: a list for each of its instances.
+    /// Container logs by pod path, with one entry per container instance.
     logs: BTreeMap<String, Vec<Written>>,
 }
 
-/// What one instance of a container has written.
+/// The log of one container instance.
 #[derive(Default)]
 struct Written {
     lines: Vec<(Timestamp, String)>,
     has_ended: bool,
-    /// Held by each who reads it.
+    /// Each reader holds a reference.
     readers: Arc<()>,
 }
 
 /// A server on loopback. Watches end when it restarts.
 pub(crate) struct Api {
     state: Arc<Mutex<State>>,
-    /// Told of each change.
+    /// Notified of each change.
     changed: watch::Sender<u64>,
-    /// Where it is reached, and where it really listens: in between connections can be cut.
+    /// The public address. A relay to `behind` lets tests cut connections.
     pub(crate) address: SocketAddr,
     behind: SocketAddr,
     _server: JoinSet<()>,
@@ -88,12 +88,12 @@ impl Api {
         }
     }
 
-    /// The version of the last change.
+    /// The latest resource version.
     pub(crate) fn version(&self) -> u64 {
         self.state.lock().unwrap().version
     }
 
-    /// The only container of a pod begins, again if it has run before.
+    /// Starts or restarts the pod's only container.
     pub(crate) fn begin(&self, pod: &str) {
         let (path, name) = pod.rsplit_once('/').unwrap();
         let mut state = self.state.lock().unwrap();
@@ -123,7 +123,7 @@ impl Api {
         self.set(path, name, Some(pod));
     }
 
-    /// The container of a pod writes a line.
+    /// Appends a line to the pod's log.
     pub(crate) fn write(&self, pod: &str, time: Timestamp, line: &str) {
         let mut state = self.state.lock().unwrap();
         let instances = state.logs.get_mut(pod).unwrap();
@@ -133,26 +133,26 @@ impl Api {
         self.changed.send_modify(|_| {});
     }
 
-    /// How many read what the container of a pod writes.
+    /// The number of readers of the pod's log.
     pub(crate) fn readers(&self, pod: &str) -> usize {
         let state = self.state.lock().unwrap();
         let instance = state.logs[pod].last().unwrap();
         Arc::strong_count(&instance.readers) - 1
     }
 
-    /// How many watches are open.
+    /// The number of open watches.
     pub(crate) fn watches(&self) -> usize {
         Arc::strong_count(&self.state.lock().unwrap().watches) - 1
     }
 
-    /// Everything that was written is rotated away.
+    /// Discards the pod's log, as a rotation does.
     pub(crate) fn rotate(&self, pod: &str) {
         let mut state = self.state.lock().unwrap();
         let instances = state.logs.get_mut(pod).unwrap();
         instances.last_mut().unwrap().lines.clear();
     }
 
-    /// It and all its connections are gone.
+    /// Stops the server and closes all connections.
     pub(crate) async fn stop(&mut self) {
         self.relay.shutdown().await;
     }
@@ -162,7 +162,7 @@ impl Api {
         self.relay.spawn(pass_on(front, self.behind));
     }
 
-    /// Adds, changes or removes an object, and tells those who watch.
+    /// Adds, updates or deletes an object, and notifies watchers.
     pub(crate) fn set(&self, path: &str, name: &str, object: Option<Value>) {
         let mut state = self.state.lock().unwrap();
         state.version += 1;
@@ -173,7 +173,7 @@ impl Api {
             (None, Some(object)) => ("ADDED", object),
             (Some(_), Some(object)) => ("MODIFIED", object),
             (Some(object), None) => ("DELETED", object),
-            (None, None) => panic!("{name} is not there"),
+            (None, None) => panic!("{name} does not exist"),
         };
         object["metadata"]["resourceVersion"] = version.to_string().into();
         if kind != "DELETED" {
@@ -185,12 +185,12 @@ impl Api {
         self.changed.send_replace(version);
     }
 
-    /// An object that is there.
+    /// Returns an existing object.
     pub(crate) fn object(&self, path: &str, name: &str) -> Value {
         self.state.lock().unwrap().objects[path][name].clone()
     }
 
-    /// Says an event to those who watch a path; with a version of its own.
+    /// Sends an event with a new resource version to the watchers of a path.
     pub(crate) fn say(&self, path: &str, event: impl Fn(u64) -> Value) {
         let mut state = self.state.lock().unwrap();
         state.version += 1;
@@ -200,7 +200,7 @@ impl Api {
         self.changed.send_replace(version);
     }
 
-    /// Forgets the changes that there were.
+    /// Expires all events so far.
     pub(crate) fn forget(&self) {
         let mut state = self.state.lock().unwrap();
         state.forgotten = state.version;
@@ -211,7 +211,7 @@ impl Api {
         self.state.lock().unwrap().instead = answer;
     }
 
-    /// Paths and queries it was asked, with whether each was a watch.
+    /// The watch requests, or the other requests: path, query and authorization.
     pub(crate) fn asked(&self, is_watch: bool) -> Vec<(String, String, String)> {
         let asked = self.state.lock().unwrap().asked.clone();
         let fits =
@@ -220,14 +220,14 @@ impl Api {
     }
 }
 
-/// Passes connections on. They end with it.
+/// Relays connections to `behind`. Dropping the future closes them.
 async fn pass_on(front: TcpListener, behind: SocketAddr) {
     let mut connections = JoinSet::new();
     loop {
         let (mut client, _) = front.accept().await.unwrap();
         connections.spawn(async move {
             let mut server = TcpStream::connect(behind).await.unwrap();
-            // An error is an end like any other.
+            // An error just ends the connection.
             let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
         });
     }
@@ -244,7 +244,7 @@ fn answer(
     let authorization = authorization.map_or("", |value| value.to_str().unwrap());
     let is_watch = query.contains("watch=true");
     if request.method() != "GET" {
-        // Nobody may write anything, which is asked before.
+        // Deny all access reviews, which Corten requests before it writes.
         let review = json!({ "metadata": {}, "spec": {}, "status": { "allowed": false } });
         return json(review.to_string());
     }
@@ -316,7 +316,7 @@ fn answer(
     Response::new(Body::from_stream(events))
 }
 
-/// The log of a container, as a kubelet gives it out.
+/// Streams a container's log as a kubelet does.
 fn log(
     state: &Arc<Mutex<State>>,
     changed: watch::Receiver<u64>,
@@ -369,7 +369,7 @@ fn log(
     Response::new(Body::from_stream(lines))
 }
 
-/// What a server says that no longer has the changes since the last one.
+/// The event for an expired resource version.
 pub(crate) fn gone() -> Value {
     json!({ "type": "ERROR", "object": {
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",

@@ -1,4 +1,4 @@
-//! What the HTTP client sends, and to whom.
+//! The HTTP client's credentials, redirects and proxies.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use loadtest::testkit::eventually;
@@ -7,7 +7,7 @@ use crate::graph::{Asked, Graph, Server, json, redirect, status, until_given};
 
 const TARGETS: &str = r#"[{"targets": ["a:1"]}]"#;
 
-/// Runs a `discovery.http` against a URL, with these arguments, until it has found something.
+/// Runs `discovery.http` with this URL and these arguments until it has targets.
 async fn find(label: &str, url: &str, arguments: &str) -> Graph {
     let graph = Graph::run(&format!(
         "discovery.http \"{label}\" {{\n url = \"{url}\"\n refresh_interval = \"20ms\"\n {arguments}\n}}\n\
@@ -19,7 +19,7 @@ async fn find(label: &str, url: &str, arguments: &str) -> Graph {
 }
 
 #[tokio::test]
-async fn credentials_are_sent_as_the_block_says() {
+async fn sends_configured_credentials() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "s3cret\n").unwrap();
@@ -68,7 +68,7 @@ async fn credentials_are_sent_as_the_block_says() {
 }
 
 #[tokio::test]
-async fn a_changed_file_counts_at_once_and_a_missing_one_is_named() {
+async fn credential_file_is_reloaded_and_missing_file_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "one").unwrap();
@@ -88,9 +88,9 @@ async fn a_changed_file_counts_at_once_and_a_missing_one_is_named() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_without_credentials_for_others() {
+async fn redirect_to_another_host_drops_credentials() {
     let other = Server::start(|_| json(TARGETS)).await;
-    // The same machine, but another host.
+    // The same server under another host name.
     let place = format!("{}/elsewhere", other.url.replace("127.0.0.1", "localhost"));
     let server = Server::start(move |asked| match asked.path.as_str() {
         "/" => redirect("/here"),
@@ -115,7 +115,7 @@ async fn redirects_are_followed_without_credentials_for_others() {
 }
 
 #[tokio::test]
-async fn redirects_can_be_refused_and_have_an_end() {
+async fn redirects_are_limited_and_can_be_disabled() {
     let server = Server::start(|_| redirect("/again")).await;
     for (label, arguments, words) in [
         ("endless", "", "redirects more than 10 times"),
@@ -132,8 +132,8 @@ async fn redirects_can_be_refused_and_have_an_end() {
 }
 
 #[tokio::test]
-async fn a_token_is_fetched_once_and_again_when_it_is_refused() {
-    // It takes name and secret only in the form, and its first token is worth nothing.
+async fn oauth_token_is_cached_and_renewed_when_rejected() {
+    // The server accepts client credentials only in the form body, and its first token is invalid.
     let given = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let count = given.clone();
     let tokens = Server::start(move |asked| {
@@ -160,7 +160,11 @@ async fn a_token_is_fetched_once_and_again_when_it_is_refused() {
     let enough = server.asked().len() + 3;
     eventually(async || server.asked().len() >= enough).await;
     let asked = tokens.asked();
-    assert_eq!(asked.len(), 3, "by header, by form, and again: {asked:?}");
+    assert_eq!(
+        asked.len(),
+        3,
+        "expected header auth, form auth and a renewal: {asked:?}"
+    );
     assert_eq!(
         asked[2].body,
         "audience=x%26y&client_id=me&client_secret=s%203&grant_type=client_credentials&scope=a%20b"
@@ -168,7 +172,7 @@ async fn a_token_is_fetched_once_and_again_when_it_is_refused() {
 }
 
 #[tokio::test]
-async fn empty_secrets_are_none() {
+async fn empty_secrets_count_as_unset() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "s3cret\n").unwrap();
     let path = file.path().display();
@@ -204,7 +208,7 @@ async fn empty_secrets_are_none() {
 }
 
 #[tokio::test]
-async fn a_name_and_a_password_in_a_url_are_sent_and_shown_nowhere() {
+async fn url_credentials_are_sent_and_not_exposed() {
     let server = Server::start(|_| json(TARGETS)).await;
     let url = server.url.replace("http://", "http://me:p%40ss@");
     let _graph = find("account", &url, "").await;
@@ -217,8 +221,8 @@ async fn a_name_and_a_password_in_a_url_are_sent_and_shown_nowhere() {
 }
 
 #[tokio::test]
-async fn parameters_replace_what_a_token_is_asked_for_with() {
-    // This one answers 403 to the header, and 201 with a token.
+async fn endpoint_params_override_token_request_defaults() {
+    // This server returns 403 for header authentication, and 201 with the token.
     let tokens = Server::start(|asked| match asked.header("authorization") {
         "" => {
             let mut answer = json(r#"{"access_token": "t"}"#);
@@ -248,7 +252,7 @@ async fn parameters_replace_what_a_token_is_asked_for_with() {
 }
 
 #[tokio::test]
-async fn a_socks_proxy_opens_the_way() {
+async fn connects_through_socks_proxy() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 
     let server = Server::start(|_| json(TARGETS)).await;
@@ -257,7 +261,7 @@ async fn a_socks_proxy_opens_the_way() {
     let place = server.url.strip_prefix("http://").unwrap().to_owned();
     let port: u16 = place.split(':').next_back().unwrap().parse().unwrap();
     tokio::spawn(async move {
-        // RFC 1928 and 1929: a name and a password, and a host by its name.
+        // RFC 1928 and 1929: password authentication, and a destination given by host name.
         let (mut near, _) = listener.accept().await.unwrap();
         let mut greeting = [0; 3];
         near.read_exact(&mut greeting).await.unwrap();
@@ -282,7 +286,7 @@ async fn a_socks_proxy_opens_the_way() {
 }
 
 #[tokio::test]
-async fn a_proxy_is_asked_but_for_what_is_excepted() {
+async fn proxy_is_used_except_for_no_proxy_hosts() {
     let server = Server::start(|_| json(TARGETS)).await;
     let proxy = Server::start(|_| json(TARGETS)).await;
     let through = format!("proxy_url = \"{}\"", proxy.url);

@@ -1,4 +1,4 @@
-//! A Docker engine that comes late, changes, talks rubbish and vanishes.
+//! Discovery from a Docker engine that starts late, changes, returns invalid data and stops.
 
 use std::{
     path::Path,
@@ -21,7 +21,7 @@ fn container(id: &str, ip: &str) -> String {
     )
 }
 
-/// What the engine answers for its containers; its networks do not change.
+/// The engine's status and body for the container list. Its networks do not change.
 type Containers = Arc<Mutex<(u16, String)>>;
 
 fn answer(path: &str, containers: &Containers) -> Response<Body> {
@@ -45,7 +45,7 @@ fn listen(socket: &Path, containers: &Containers, tasks: &mut JoinSet<()>) {
 }
 
 #[tokio::test]
-async fn targets_follow_an_engine_on_a_socket_and_stay_while_it_is_gone() {
+async fn targets_follow_socket_engine_and_survive_its_outage() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("d.sock");
     let graph = Graph::run(&format!(
@@ -96,7 +96,7 @@ async fn targets_follow_an_engine_on_a_socket_and_stay_while_it_is_gone() {
         set(200, good);
     }
     eventually(async || is_well().await).await;
-    // It restarts with another container.
+    // The engine restarts with another container.
     tasks.shutdown().await;
     std::fs::remove_file(&socket).unwrap();
     eventually(async || !is_well().await).await;
@@ -111,7 +111,7 @@ async fn targets_follow_an_engine_on_a_socket_and_stay_while_it_is_gone() {
 }
 
 #[tokio::test]
-async fn an_engine_behind_http_is_asked_with_credentials_and_filters() {
+async fn http_engine_gets_credentials_and_filters() {
     let containers: Containers = Arc::default();
     *containers.lock().unwrap() = (200, format!("[{}]", container("a", "fd00::1")));
     let script = containers.clone();
@@ -150,7 +150,7 @@ async fn an_engine_behind_http_is_asked_with_credentials_and_filters() {
     let path = percent_encoding::percent_decode_str(&asked[0].path);
     let path = path.decode_utf8_lossy();
     assert!(path.contains(r#"{"label":["x=y","z"]}"#), "{path}");
-    // Without its own block nothing is sent to an engine behind TCP.
+    // Without credentials in its own block, a TCP engine receives none.
     let graph = Graph::run(&format!(
         "discovery.docker \"tcp\" {{\n host = \"{}\"\n refresh_interval = \"20ms\"\n}}",
         server.url.replace("http://", "tcp://")

@@ -1,4 +1,4 @@
-//! An engine with the discovery components and one that remembers the targets it is given.
+//! An engine with the discovery components and a sink that records targets.
 
 use std::{
     collections::BTreeMap,
@@ -46,10 +46,10 @@ const STABLE: Stability = Stability::GenerallyAvailable;
 
 pub(crate) type Target = BTreeMap<String, String>;
 
-/// What sinks were given last, by their ids, which no two tests share.
+/// The latest targets of each sink, by ID. Tests use distinct IDs.
 static GIVEN: Mutex<BTreeMap<String, Vec<Target>>> = Mutex::new(BTreeMap::new());
 
-/// Remembers targets.
+/// Records targets.
 struct Sink;
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -101,7 +101,7 @@ impl Graph {
         graph
     }
 
-    /// Runs another configuration from now on.
+    /// Reloads with this configuration.
     pub(crate) async fn load(&self, text: &str) {
         let files = [SourceFile::new("test.alloy", text)];
         if let Err(diagnostics) = self.engine.load(&files).await {
@@ -109,7 +109,7 @@ impl Graph {
         }
     }
 
-    /// What is wrong with a configuration.
+    /// Returns the errors of an invalid configuration.
     pub(crate) async fn refuse(text: &str) -> String {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let engine = Engine::new(TABLE, STABLE, services);
@@ -117,7 +117,7 @@ impl Graph {
         loaded.expect_err(text).render()
     }
 
-    /// Whether a component is well, and what it says.
+    /// Whether a component is healthy, and its health message.
     pub(crate) async fn health(&self, id: &str) -> (bool, String) {
         let view = self.engine.view().await;
         let node = view.into_iter().find(|node| *node.id == *id).unwrap();
@@ -134,7 +134,7 @@ impl Graph {
     }
 }
 
-/// What a sink was given last.
+/// A sink's latest targets.
 pub(crate) fn given(label: &str) -> Vec<Target> {
     let given = GIVEN.lock().unwrap();
     given
@@ -152,7 +152,7 @@ pub(crate) async fn until_given(sink: &str, label: &str, expected: &[&str]) {
     eventually(async || values() == expected).await;
 }
 
-/// What a server was asked.
+/// A request that the server received.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) path: String,
@@ -168,7 +168,7 @@ impl Asked {
     }
 }
 
-/// A web server on loopback that answers by a script and remembers what it was asked.
+/// A scripted HTTP server on loopback that records its requests.
 pub(crate) struct Server {
     pub(crate) url: String,
     asked: Arc<Mutex<Vec<Asked>>>,
@@ -210,13 +210,13 @@ impl Server {
         }
     }
 
-    /// Everything it was asked so far.
+    /// All requests so far.
     pub(crate) fn asked(&self) -> Vec<Asked> {
         self.asked.lock().unwrap().clone()
     }
 }
 
-/// An answer in JSON.
+/// A JSON response.
 pub(crate) fn json(body: impl Into<String>) -> Response<Body> {
     Response::builder()
         .header(header::CONTENT_TYPE, "application/json")
@@ -224,7 +224,7 @@ pub(crate) fn json(body: impl Into<String>) -> Response<Body> {
         .unwrap()
 }
 
-/// An answer without a body.
+/// An empty response.
 pub(crate) fn status(code: u16) -> Response<Body> {
     Response::builder()
         .status(StatusCode::from_u16(code).unwrap())

@@ -31,7 +31,7 @@ fn config(sink: &str, api: &Api, arguments: &str) -> String {
 }
 
 #[tokio::test]
-async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
+async fn targets_follow_watch_and_survive_server_outage() {
     let mut api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let graph = Graph::run(&config("k8s_watch", &api, "bearer_token = \"t\"")).await;
@@ -58,7 +58,7 @@ async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
         assert!(events.contains(&line), "{line} is not in {events}");
     }
 
-    // A bookmark says up to where nothing was missed. The server goes, and forgets what was before it.
+    // A bookmark advances the resource version from which the watch resumes.
     api.say(PODS, |version| {
         json!({ "type": "BOOKMARK", "object": {
             "kind": "Pod", "apiVersion": "v1",
@@ -66,7 +66,7 @@ async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
         } })
     });
     let bookmark = api.version();
-    // It has been read once something that came later was.
+    // Once a later event has arrived, the bookmark has been processed.
     api.set(PODS, "c", Some(pod("c", "10.0.0.3")));
     given_are(&["10.0.0.3:80", "10.0.0.9:80"]).await;
     let lists = api.asked(false).len();
@@ -74,7 +74,7 @@ async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
     eventually(async || !is_well().await).await;
     assert_eq!(given("k8s_watch").len(), 2);
     api.restart().await;
-    // Nothing changes, and yet it is seen that all is well again, without a list.
+    // Health recovers without any new event and without listing again.
     eventually(async || is_well().await).await;
     assert_eq!(api.asked(false).len(), lists);
     let resumed = api.asked(true).pop().unwrap().1;
@@ -85,7 +85,7 @@ async fn targets_follow_what_is_watched_and_stay_while_the_server_is_gone() {
 }
 
 #[tokio::test]
-async fn components_that_look_at_the_same_pods_share_a_watch() {
+async fn components_watching_the_same_pods_share_a_watch() {
     let mut api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let sinks = ["k8s_shared_a", "k8s_shared_b"];
@@ -99,7 +99,7 @@ async fn components_that_look_at_the_same_pods_share_a_watch() {
         until_given(sink, "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
     }
     assert_eq!((api.asked(false).len(), api.asked(true).len()), (1, 1));
-    // Each says for itself that the server is gone.
+    // Each component reports the outage.
     api.stop().await;
     for sink in sinks {
         let id = format!("discovery.kubernetes.{sink}");
@@ -108,13 +108,13 @@ async fn components_that_look_at_the_same_pods_share_a_watch() {
 }
 
 #[tokio::test]
-async fn what_was_missed_is_listed_anew() {
+async fn expired_resource_version_triggers_relist() {
     let mut api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
     let graph = Graph::run(&config("k8s_gone", &api, "")).await;
     until_given("k8s_gone", "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
-    // While nobody watches something changes, and is forgotten: an event says so.
+    // Changes expire while the watch is down. The server reports this with an error event.
     api.stop().await;
     api.set(PODS, "a", None);
     api.set(PODS, "c", Some(pod("c", "10.0.0.3")));
@@ -123,7 +123,7 @@ async fn what_was_missed_is_listed_anew() {
     until_given("k8s_gone", "__address__", &["10.0.0.2:80", "10.0.0.3:80"]).await;
     let is_well = async || graph.health("discovery.kubernetes.k8s_gone").await.0;
     eventually(async || is_well().await).await;
-    // The same, and a status says so.
+    // The same, reported with an HTTP status.
     api.stop().await;
     api.set(PODS, "b", None);
     api.instead(Some(|query| {
@@ -141,7 +141,7 @@ async fn what_was_missed_is_listed_anew() {
 }
 
 #[tokio::test]
-async fn changes_that_the_server_has_forgotten_are_no_failure() {
+async fn expired_resource_version_is_not_a_failure() {
     let api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let graph = Graph::run(&config("k8s_expired", &api, "")).await;
@@ -161,7 +161,7 @@ async fn changes_that_the_server_has_forgotten_are_no_failure() {
 }
 
 #[tokio::test]
-async fn rubbish_and_refusals_change_nothing() {
+async fn invalid_and_error_responses_keep_targets() {
     let api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.instead(Some(|_| {
@@ -180,7 +180,7 @@ async fn rubbish_and_refusals_change_nothing() {
     assert!(given("k8s_rubbish").is_empty());
     api.instead(None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;
-    // A line that is none does not cost what stands around it.
+    // An invalid event does not affect the events around it.
     api.say(PODS, |_| json!("rubbish"));
     api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
     until_given(
@@ -196,7 +196,7 @@ async fn rubbish_and_refusals_change_nothing() {
 }
 
 #[tokio::test]
-async fn namespaces_selectors_and_metadata_are_asked_for() {
+async fn requests_use_namespaces_selectors_and_metadata() {
     let api = Api::start().await;
     let slices = |namespace: &str| {
         format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices")
@@ -288,7 +288,7 @@ async fn namespaces_selectors_and_metadata_are_asked_for() {
     }
     assert!(query("/api/v1/nodes").contains("labelSelector=pool=b"));
     assert!(!query("/api/v1/namespaces/one/pods").contains("labelSelector"));
-    // A node that changes is seen at all targets on it.
+    // A change to a node updates all its targets.
     let mut moved = object("Node", "n1");
     moved["metadata"]["labels"]["zone"] = "b".into();
     api.set("/api/v1/nodes", "n1", Some(moved));
@@ -301,7 +301,7 @@ async fn namespaces_selectors_and_metadata_are_asked_for() {
 }
 
 #[tokio::test]
-async fn outside_of_a_pod_it_says_what_to_set() {
+async fn outside_a_pod_health_names_required_arguments() {
     let graph = Graph::run("discovery.kubernetes \"k8s_pod\" { role = \"node\" }").await;
     let id = "discovery.kubernetes.k8s_pod";
     eventually(async || {
@@ -315,7 +315,7 @@ async fn outside_of_a_pod_it_says_what_to_set() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_refused_by_name() {
+async fn invalid_kubernetes_arguments_are_rejected() {
     for (arguments, expected) in [
         ("role = \"pods\"", "should be one of"),
         ("role = \"pod\"\n api_server = \"h:1\"", "api_server"),
@@ -327,7 +327,7 @@ async fn what_is_wrong_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn what_has_no_effect_is_taken_and_the_last_selector_counts() {
+async fn ignored_arguments_are_accepted_and_last_selector_wins() {
     let api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     let arguments = "enable_http2 = false\n selectors {\n role = \"pod\"\n label = \"a=1\"\n}\n\
@@ -341,7 +341,7 @@ async fn what_has_no_effect_is_taken_and_the_last_selector_counts() {
 }
 
 #[tokio::test]
-async fn a_forbidden_namespace_costs_only_its_own_targets() {
+async fn forbidden_namespace_affects_only_its_own_targets() {
     let api = Api::start().await;
     api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
     api.instead(Some(|asked| {
@@ -358,7 +358,7 @@ async fn a_forbidden_namespace_costs_only_its_own_targets() {
     until_given("k8s_forbidden", "__address__", &["10.0.0.1:80"]).await;
     let id = "discovery.kubernetes.k8s_forbidden";
     eventually(async || graph.health(id).await.1.contains("theirs")).await;
-    // Once it may be looked at, its own come.
+    // Its targets appear once access is granted.
     let theirs = PODS.replace("shop", "theirs");
     let mut other = pod("b", "10.0.0.2");
     other["metadata"]["namespace"] = "theirs".into();

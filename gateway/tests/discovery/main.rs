@@ -1,9 +1,9 @@
-//! Discovery in a graph: what sources say becomes targets of other components, and stays while the
-//! sources fail.
+//! Service discovery in a graph: targets reach other components, and are kept while the source
+//! fails.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-#[allow(dead_code, reason = "tests of logs use the rest")]
+#[allow(dead_code, reason = "the log tests use the rest")]
 mod api;
 mod client;
 mod docker;

@@ -1,11 +1,11 @@
-//! What is found by asking Consul, Nomad and others, which a web server plays.
+//! Discovery from Consul, Nomad and other sources, against mock servers.
 
 use loadtest::testkit::eventually;
 use serde_json::json as value;
 
 use crate::graph::{Asked, Graph, Server, Target, given, json, status, until_given};
 
-/// Runs a source of targets until it has found some, and gives these.
+/// Runs a discovery component until it has these addresses, and returns its targets.
 async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
     let _graph = Graph::run(&format!(
         "discovery.{kind} \"x\" {{\n {arguments}\n}}\n\
@@ -16,7 +16,7 @@ async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec<Target> {
     given(kind)
 }
 
-/// The labels of a target that begin so, without that and in the order of their names.
+/// A target's labels with this prefix, sorted by name and with the prefix removed.
 fn labels(target: &Target, beginning: &str) -> String {
     let own = target.iter().filter_map(|(name, value)| {
         let name = name.strip_prefix(beginning)?;
@@ -26,7 +26,7 @@ fn labels(target: &Target, beginning: &str) -> String {
 }
 
 #[tokio::test]
-async fn consul_s_services_have_their_tags_and_their_health() {
+async fn consul_targets_have_tags_and_health() {
     let instance = |id: &str, address: &str, status: &str| {
         value!({
             "Node": { "Node": "n1", "Address": "10.0.0.1", "Meta": { "a-b": "c" },
@@ -74,7 +74,7 @@ async fn consul_s_services_have_their_tags_and_their_health() {
 }
 
 #[tokio::test]
-async fn nomad_s_services_are_found() {
+async fn discovers_nomad_services() {
     let server = Server::start(|asked: &Asked| match asked.path.as_str() {
         "/v1/services?namespace=default&region=global&stale=" => json(
             r#"[{"Namespace": "default", "Services": [{"ServiceName": "web", "Tags": ["a"]}]}]"#,
@@ -100,7 +100,7 @@ async fn nomad_s_services_are_found() {
 }
 
 #[tokio::test]
-async fn a_kubelet_s_pods_are_found_in_the_namespaces_that_are_wanted() {
+async fn discovers_kubelet_pods_in_selected_namespaces() {
     let pod = |name: &str, namespace: &str, address: &str| {
         value!({
             "metadata": { "name": name, "namespace": namespace, "labels": { "app": "a" } },
@@ -122,7 +122,7 @@ async fn a_kubelet_s_pods_are_found_in_the_namespaces_that_are_wanted() {
 }
 
 #[tokio::test]
-async fn marathon_s_tasks_listen_where_their_application_says() {
+async fn marathon_targets_use_application_ports() {
     let apps = value!({ "apps": [
         { "id": "/mapped", "labels": { "a.b": "c" }, "tasks": [{ "id": "t1", "host": "h1", "ports": [31000, 31001] }],
           "container": { "docker": { "image": "i" }, "portMappings": [
@@ -148,7 +148,7 @@ async fn marathon_s_tasks_listen_where_their_application_says() {
 }
 
 #[tokio::test]
-async fn puppetdb_s_resources_are_found_by_a_query() {
+async fn discovers_puppetdb_resources_by_query() {
     let resources = value!([{
         "certname": "edinburgh", "resource": "r", "type": "Class", "title": "T", "exported": false,
         "tags": ["a", "b"], "file": "f", "environment": "prod",
@@ -175,7 +175,7 @@ async fn puppetdb_s_resources_are_found_by_a_query() {
 }
 
 #[tokio::test]
-async fn eureka_s_instances_are_found_where_one_is_no_list() {
+async fn eureka_accepts_single_object_instead_of_list() {
     let apps = value!({ "applications": { "application": { "name": "APP", "instance": {
         "instanceId": "i", "hostName": "h", "ipAddr": "10.0.0.1", "status": "UP", "countryId": 1,
         "port": { "$": 8080, "@enabled": "true" },
@@ -204,7 +204,7 @@ async fn eureka_s_instances_are_found_where_one_is_no_list() {
 }
 
 #[tokio::test]
-async fn a_swarm_s_tasks_services_and_nodes_are_found() {
+async fn discovers_swarm_tasks_services_and_nodes() {
     let server = Server::start(|asked: &Asked| {
         let (path, filters) = asked.path.split_once("?filters=").unwrap();
         let answer = match path {
@@ -255,11 +255,11 @@ async fn a_swarm_s_tasks_services_and_nodes_are_found() {
     }
 }
 
-/// The keys with which Amazon Web Services are asked.
+/// The AWS credentials for these tests.
 const KEYS: &str = "access_key = \"ME\"\n secret_key = \"s3cret\"";
 
 #[tokio::test]
-async fn instances_of_ec2_are_found_page_by_page() {
+async fn ec2_discovery_follows_pagination() {
     const INSTANCES: &str = "<item><ownerId>42</ownerId><instancesSet>
         <item><instanceId>i-1</instanceId><imageId>ami-1</imageId><instanceType>m7g.large</instanceType>
           <instanceState><code>16</code><name>running</name></instanceState><architecture>arm64</architecture>
@@ -320,7 +320,7 @@ async fn instances_of_ec2_are_found_page_by_page() {
 }
 
 #[tokio::test]
-async fn instances_of_lightsail_are_found_page_by_page() {
+async fn lightsail_discovery_follows_pagination() {
     let instances = value!([{
         "name": "web", "privateIpAddress": "10.0.0.1", "publicIpAddress": "1.2.3.4", "blueprintId": "debian",
         "bundleId": "nano", "supportCode": "1/i", "ipv6Addresses": ["fd00::1"], "state": { "code": 16, "name": "running" },
@@ -355,7 +355,7 @@ async fn instances_of_lightsail_are_found_page_by_page() {
 }
 
 #[tokio::test]
-async fn own_processes_are_found() {
+async fn discovers_own_process() {
     let graph = Graph::run(
         "discovery.process \"x\" { }\ntest.sink \"process\" {\n targets = discovery.process.x.targets\n}",
     )

@@ -1,4 +1,4 @@
-//! Sources that change, fail, talk rubbish and come back.
+//! Discovery sources that change, fail, return invalid data and recover.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,7 +7,7 @@ use loadtest::testkit::eventually;
 
 use crate::graph::{Graph, Server, given, json, status, until_given};
 
-/// A server of which the answer can be changed.
+/// A server whose response can be changed.
 async fn changing(first: &str) -> (Server, Arc<Mutex<(u16, String)>>) {
     let answer = Arc::new(Mutex::new((200, first.to_owned())));
     let script = answer.clone();
@@ -21,7 +21,7 @@ async fn changing(first: &str) -> (Server, Arc<Mutex<(u16, String)>>) {
 }
 
 #[tokio::test]
-async fn a_server_s_targets_are_relabelled_and_stay_while_it_fails() {
+async fn http_targets_are_relabelled_and_survive_failures() {
     let (server, answer) =
         changing(r#"[{"targets": ["b:1", "a:1"], "labels": {"__meta_zone": "eu", "role": "db"}}]"#)
             .await;
@@ -107,7 +107,7 @@ async fn targets_outlive_a_change_of_arguments() {
 }
 
 #[tokio::test]
-async fn files_come_change_break_and_go() {
+async fn target_files_are_added_changed_corrupted_and_removed() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let write = |name: &str, text: &str| {
@@ -118,7 +118,7 @@ async fn files_come_change_break_and_go() {
         "a_1.json",
         r#"[{"targets": ["a:1"], "labels": {"job": "x"}}]"#,
     );
-    // The interval is long: what is seen, is seen because the folder is watched.
+    // The refresh interval is long, so updates can only come from watching the directory.
     let graph = Graph::run(&format!(
         r#"
         discovery.file "story" {{
@@ -143,7 +143,7 @@ async fn files_come_change_break_and_go() {
     until_given("file", "__address__", &["a:1", "o:1"]).await;
     std::fs::write(path("a_1.json"), r#"[{"targets": ["a:2"]}]"#).unwrap();
     until_given("file", "__address__", &["a:2", "o:1"]).await;
-    // A broken file keeps its targets, and costs others nothing.
+    // An invalid file keeps its targets and does not affect other files.
     write("a_1.json", "[{");
     eventually(async || !graph.health("discovery.file.story").await.0).await;
     write("other.json", r#"[{"targets": ["o:2"]}]"#);
@@ -184,7 +184,7 @@ async fn targets_are_maps_in_expressions() {
 }
 
 #[tokio::test]
-async fn arguments_without_sense_are_refused_by_name() {
+async fn invalid_discovery_arguments_are_rejected() {
     let table = [
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n refresh_interval = \"0s\"\n}",

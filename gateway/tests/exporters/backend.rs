@@ -1,4 +1,4 @@
-//! A backend that answers by a script and remembers what it was asked.
+//! A scripted backend that records its requests.
 
 use std::{
     convert::Infallible,
@@ -25,7 +25,7 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) type Body = BoxBody<Bytes, Infallible>;
 pub(crate) type Answer = Response<Body>;
 
-/// What a client sent.
+/// A request that the backend received.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) version: Version,
@@ -43,10 +43,10 @@ impl Seen {
     }
 }
 
-/// How a request is answered.
+/// Produces the response to a request.
 pub(crate) type Script = Arc<dyn Fn(&Seen) -> Answer + Send + Sync>;
 
-/// A server on loopback that ends with its value.
+/// A server on loopback that stops when dropped.
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     seen: Arc<Mutex<Vec<Seen>>>,
@@ -55,17 +55,17 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// A backend that answers by the script.
+    /// Starts a backend with this script.
     pub(crate) async fn start(script: impl Fn(&Seen) -> Answer + Send + Sync + 'static) -> Self {
         Self::listen(script, None, Duration::ZERO).await
     }
 
-    /// One that takes its time before each answer.
+    /// Starts a backend that delays each response.
     pub(crate) async fn slow(pause: Duration, script: fn(&Seen) -> Answer) -> Self {
         Self::listen(script, None, pause).await
     }
 
-    /// One that speaks TLS.
+    /// Starts a backend with TLS.
     pub(crate) async fn secure(
         tls: Arc<rustls::ServerConfig>,
         script: impl Fn(&Seen) -> Answer + Send + Sync + 'static,
@@ -119,12 +119,12 @@ impl Backend {
         }
     }
 
-    /// Everything it was asked so far.
+    /// All requests so far.
     pub(crate) fn seen(&self) -> Vec<Seen> {
         self.seen.lock().unwrap().clone()
     }
 
-    /// The only thing it was asked.
+    /// The only request. Panics if there is not exactly one.
     pub(crate) fn only(&self) -> Seen {
         let mut seen = self.seen();
         assert_eq!(seen.len(), 1, "{seen:?}");
@@ -162,7 +162,7 @@ fn service(script: Script, seen: Arc<Mutex<Vec<Seen>>>, pause: Duration) -> Serv
     Service::new(service)
 }
 
-/// An HTTP answer.
+/// An HTTP response.
 pub(crate) fn http(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Answer {
     let mut builder = Response::builder().status(status);
     for (name, value) in headers {
@@ -171,7 +171,7 @@ pub(crate) fn http(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>
     builder.body(Full::new(body.into()).boxed()).unwrap()
 }
 
-/// A gRPC answer: a framed message, if there is one, and the status behind it.
+/// A gRPC response with an optional message, followed by the status trailers.
 pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> Answer {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers).unwrap();
@@ -187,12 +187,12 @@ pub(crate) fn grpc(message: Option<Bytes>, status: &tonic::Status) -> Answer {
         .unwrap()
 }
 
-/// Success without a word more.
+/// An empty success response.
 pub(crate) fn grpc_ok(_: &Seen) -> Answer {
     grpc(Some(Bytes::from_static(&[0; 5])), &tonic::Status::ok(""))
 }
 
-/// A proxy that tunnels what `CONNECT` asks for, and what it was asked.
+/// A `CONNECT` proxy that records its request heads.
 pub(crate) struct Tunnels {
     pub(crate) address: SocketAddr,
     pub(crate) heads: Arc<Mutex<Vec<String>>>,

@@ -1,5 +1,5 @@
-//! Several backends behind one exporter: each trace always goes to the same, and what waits for one that is
-//! gone goes to the others.
+//! Load balancing: a trace always goes to the same backend, and a removed backend's backlog goes to
+//! the others.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::backend::{Backend, grpc_ok};
 
-/// How long anything may take: far more than it needs.
+/// A generous timeout for every operation.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const TRACES: u64 = 50;
@@ -66,7 +66,7 @@ fn request() -> Prepared {
         ..Span::default()
     };
     let scope_spans = vec![ScopeSpans {
-        // An id that is all zeros is none.
+        // Start above zero, because an all-zero ID is invalid.
         spans: (2..2 * TRACES + 2).map(span).collect(),
         ..ScopeSpans::default()
     }];
@@ -78,10 +78,10 @@ fn request() -> Prepared {
     Prepared::encoded(Signal::Traces, Encoding::Identity, &body).unwrap()
 }
 
-/// The spans that a backend has got, by number.
+/// The numbers of the spans that a backend has received.
 fn spans(backend: &Backend) -> BTreeSet<u64> {
     let requests = backend.seen().into_iter().map(|seen| {
-        // Behind a flag and four bytes of length.
+        // Skip the gRPC frame header: one flag byte and four length bytes.
         ExportTraceServiceRequest::decode(seen.body.slice(5..)).unwrap()
     });
     let resources = requests.flat_map(|request| request.resource_spans);
@@ -94,7 +94,7 @@ fn spans(backend: &Backend) -> BTreeSet<u64> {
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
     let holds = loadtest::testkit::holds(async || is_so());
-    assert!(holds.await, "not in time: {what}");
+    assert!(holds.await, "timed out waiting until {what}");
 }
 
 async fn start(folder: &Path, admin: &str) -> Process {
@@ -120,7 +120,7 @@ async fn start(folder: &Path, admin: &str) -> Process {
 }
 
 #[tokio::test]
-async fn traces_stay_together_and_leave_a_backend_that_is_gone() {
+async fn traces_stay_together_and_move_from_removed_backend() {
     let folder = tempfile::tempdir().unwrap();
     let free = ports::free(3).unwrap();
     let [admin, receiver, gone] = [0, 1, 2].map(|number| free[number].to_string());
@@ -135,10 +135,10 @@ async fn traces_stay_together_and_leave_a_backend_that_is_gone() {
     let client = Client::new(Target::new(Protocol::Grpc, receiver.clone()));
     let deadline = Instant::now() + PATIENCE;
     while !matches!(client.send(&request()).await, Answer::Acked { .. }) {
-        assert!(Instant::now() < deadline, "it takes nothing");
+        assert!(Instant::now() < deadline, "the gateway accepts no requests");
         sleep(Duration::from_millis(50)).await;
     }
-    until("both backends have their part", || {
+    until("both backends have their share", || {
         !spans(&one).is_empty() && !spans(&two).is_empty()
     })
     .await;
@@ -152,17 +152,17 @@ async fn traces_stay_together_and_leave_a_backend_that_is_gone() {
         );
     }
     let waiting = 2 * TRACES as usize - ones.len() - twos.len();
-    assert!(waiting > 0, "nothing waits for the third");
+    assert!(waiting > 0, "nothing is queued for the third backend");
 
     write(&[first, second]);
     process.hang_up().unwrap();
-    until("what waited is with the others", || {
+    until("the backlog has reached the other backends", || {
         spans(&one).len() + spans(&two).len() == 2 * TRACES as usize
     })
     .await;
     let (still, two) = (spans(&one), spans(&two));
     assert!(still.is_superset(&ones) && two.is_superset(&twos) && still.is_disjoint(&two));
-    // What waited is settled a moment after it has arrived.
+    // Records are acknowledged in the queue shortly after they arrive.
     let deadline = Instant::now() + PATIENCE;
     loop {
         let (_, metrics) = fetch::get(&admin, "/metrics").await.unwrap();
@@ -174,14 +174,14 @@ async fn traces_stay_together_and_leave_a_backend_that_is_gone() {
         }
         assert!(
             Instant::now() < deadline,
-            "the third queue is still there: {owed:?}"
+            "the third queue still exists: {owed:?}"
         );
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test]
-async fn the_share_of_a_backend_whose_queue_is_full_is_refused_and_not_dropped() {
+async fn full_backend_queue_refuses_instead_of_dropping() {
     let folder = tempfile::tempdir().unwrap();
     let free = ports::free(3).unwrap();
     let [admin, receiver, gone] = [0, 1, 2].map(|number| free[number].to_string());
@@ -193,7 +193,10 @@ async fn the_share_of_a_backend_whose_queue_is_full_is_refused_and_not_dropped()
     let client = Client::new(Target::new(Protocol::Grpc, receiver));
     let is_taken = async || matches!(client.send(&request()).await, Answer::Acked { .. });
     loadtest::testkit::eventually(async || is_taken().await).await;
-    until("one has its share", || !spans(&well).is_empty()).await;
+    until("the healthy backend has its share", || {
+        !spans(&well).is_empty()
+    })
+    .await;
     for _ in 0..5 {
         sleep(Duration::from_millis(100)).await;
         assert!(!is_taken().await);

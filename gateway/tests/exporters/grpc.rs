@@ -17,7 +17,7 @@ use super::{
     decode, message, request, word,
 };
 
-/// The exporter for a backend in the clear, with more in its `client` block.
+/// An exporter for a plaintext backend, with additional `client` arguments.
 fn exporter(backend: &Backend, client: &str) -> otlp::Backend {
     let address = backend.address;
     arguments(&format!(
@@ -39,7 +39,7 @@ fn framed(compressed: bool, message: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
-async fn a_frame_arrives_as_it_is() {
+async fn frame_is_sent_unchanged() {
     for (codec, encoding) in [
         (Codec::Identity, ""),
         (Codec::Gzip, "gzip"),
@@ -98,7 +98,7 @@ async fn each_signal_has_its_service() {
     assert_eq!(backend.connections(), 1);
 }
 
-/// The verdict on a status, in the trailers and without any body.
+/// The verdicts for a status sent in trailers, and in a trailers-only response.
 async fn verdicts(status: Status) -> [Verdict; 2] {
     let trailers = status.clone();
     let with_trailers = Backend::start(move |_| grpc(None, &trailers)).await;
@@ -113,7 +113,7 @@ async fn verdicts(status: Status) -> [Verdict; 2] {
 }
 
 #[tokio::test]
-async fn the_backends_status_decides() {
+async fn status_determines_verdict() {
     for (code, text, expected) in [
         (Code::Unavailable, "come back", "retry"),
         (Code::DeadlineExceeded, "", "retry"),
@@ -152,7 +152,7 @@ async fn the_backends_status_decides() {
 }
 
 #[tokio::test]
-async fn a_partial_success_is_counted_even_if_it_comes_compressed() {
+async fn partial_success_is_counted_even_if_compressed() {
     let partial = PartialSuccess {
         rejected: 2,
         message: "too old".to_owned(),
@@ -182,7 +182,7 @@ async fn a_partial_success_is_counted_even_if_it_comes_compressed() {
 }
 
 #[tokio::test]
-async fn what_is_not_a_grpc_server_is_told_from_one() {
+async fn non_grpc_response_is_classified_by_http_status() {
     for (status, expected) in [
         (503, "retry"),
         (401, "pause"),
@@ -198,7 +198,7 @@ async fn what_is_not_a_grpc_server_is_told_from_one() {
 }
 
 #[tokio::test]
-async fn without_an_answer_there_is_another_attempt() {
+async fn connection_failure_and_timeout_are_retried() {
     let backend = Backend::start(grpc_ok).await;
     let address = backend.address;
     drop(backend);
@@ -231,7 +231,7 @@ async fn without_an_answer_there_is_another_attempt() {
 }
 
 #[tokio::test]
-async fn a_call_that_waits_for_the_backend_outlives_its_absence() {
+async fn wait_for_ready_waits_for_backend_to_start() {
     let address = loadtest::ports::free(1).unwrap()[0];
     let client = format!("client {{ endpoint = \"http://{address}\"\n wait_for_ready = true }}");
     let exporter = arguments(&client).unwrap();
@@ -246,7 +246,7 @@ async fn a_call_that_waits_for_the_backend_outlives_its_absence() {
 }
 
 #[tokio::test]
-async fn a_busy_connection_gets_company() {
+async fn busy_connection_opens_a_second_one() {
     let backend = Backend::slow(Duration::from_millis(300), grpc_ok).await;
     let exporter = exporter(&backend, "");
     let attempts = (0..10).map(|_| exporter.send(request(Signal::Logs, Codec::Gzip)));
@@ -257,7 +257,7 @@ async fn a_busy_connection_gets_company() {
 }
 
 #[tokio::test]
-async fn the_authority_can_be_another_than_the_address() {
+async fn authority_can_differ_from_address() {
     let backend = Backend::start(grpc_ok).await;
     let exporter = exporter(&backend, "authority = \"tempo.internal\"");
     assert_eq!(
@@ -268,7 +268,7 @@ async fn the_authority_can_be_another_than_the_address() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused() {
+fn unsupported_grpc_arguments_are_rejected() {
     let client = |text: &str| {
         arguments(&format!("client {{ endpoint = \"a:1\"\n{text} }}"))
             .err()
@@ -345,7 +345,7 @@ fn what_cannot_be_honoured_is_refused() {
 }
 
 #[test]
-fn the_defaults_keep_what_was_acknowledged() {
+fn defaults_never_drop_acknowledged_data() {
     let text = "client { endpoint = \"a:1\" }";
     let arguments = decode::<otlp::Arguments>(text).unwrap();
     let retry = arguments.retry_on_failure.settings();
@@ -372,7 +372,7 @@ fn the_defaults_keep_what_was_acknowledged() {
 }
 
 #[test]
-fn every_argument_of_alloys_reference_is_known() {
+fn accepts_all_alloy_grpc_arguments() {
     let text = r#"
         timeout = "1s"
         client {
@@ -457,7 +457,7 @@ fn every_argument_of_alloys_reference_is_known() {
 }
 
 #[tokio::test]
-async fn no_time_limit_is_no_time_limit() {
+async fn zero_timeout_sends_no_deadline() {
     let backend = Backend::start(grpc_ok).await;
     let text = format!(
         "timeout = \"0s\"\nclient {{ endpoint = \"http://{}\" }}",

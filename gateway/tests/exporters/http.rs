@@ -22,7 +22,7 @@ fn ok(_: &Seen) -> Answer {
     http(200, &[("content-type", "application/x-protobuf")], "")
 }
 
-/// The exporter for a backend, with more in its `client` block and beside it.
+/// An exporter for a backend, with additional arguments inside and outside its `client` block.
 fn exporter(backend: &Backend, client: &str, beside: &str) -> otlphttp::Backend {
     let address = backend.address;
     arguments(&format!(
@@ -36,7 +36,7 @@ fn arguments(text: &str) -> Result<otlphttp::Backend, String> {
 }
 
 #[tokio::test]
-async fn a_frame_arrives_as_it_is() {
+async fn frame_is_sent_unchanged() {
     for (compression, codec, encoding) in [
         ("none", Codec::Identity, ""),
         ("", Codec::Identity, ""),
@@ -91,11 +91,11 @@ async fn each_signal_goes_to_its_path_or_its_own_url() {
         paths,
         ["/otlp/v1/logs", "/otlp/v1/metrics", "/elsewhere?a=b"]
     );
-    assert_eq!(backend.connections(), 1, "connections are kept");
+    assert_eq!(backend.connections(), 1, "the connection must be reused");
 }
 
 #[tokio::test]
-async fn a_common_url_that_is_none_matters_only_to_signals_without_their_own() {
+async fn invalid_endpoint_affects_only_signals_without_own_url() {
     let backend = Backend::start(ok).await;
     let own = format!("metrics_endpoint = \"http://{}/m\"", backend.address);
     assert!(arguments(&format!("client {{ endpoint = \"\" }}\n{own}")).is_ok());
@@ -103,7 +103,7 @@ async fn a_common_url_that_is_none_matters_only_to_signals_without_their_own() {
     let sent = exporter.send(request(Signal::Metrics, Codec::Gzip)).await;
     assert_eq!(sent, Verdict::Delivered);
     assert_eq!(backend.only().uri.to_string(), "/m");
-    // What has nowhere to go is not thrown away.
+    // Data without a valid URL stays queued.
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(word(&verdict), "pause");
     assert!(message(&verdict).contains("client.endpoint"), "{verdict:?}");
@@ -111,7 +111,7 @@ async fn a_common_url_that_is_none_matters_only_to_signals_without_their_own() {
 }
 
 #[tokio::test]
-async fn the_backends_status_decides() {
+async fn status_determines_verdict() {
     for (status, headers, body, expected) in [
         (200, vec![], "", "delivered"),
         (204, vec![], "", "delivered"),
@@ -173,7 +173,7 @@ async fn a_partial_success_is_counted() {
 }
 
 #[tokio::test]
-async fn a_redirect_takes_nothing_elsewhere() {
+async fn redirects_are_not_followed() {
     let elsewhere = Backend::start(ok).await;
     let location = format!("http://{}/v1/logs", elsewhere.address);
     let backend = Backend::start(move |_| http(308, &[("location", &location)], "")).await;
@@ -185,7 +185,7 @@ async fn a_redirect_takes_nothing_elsewhere() {
 }
 
 #[tokio::test]
-async fn an_endless_answer_is_cut() {
+async fn oversized_response_is_truncated() {
     let body = Bytes::from(vec![b'x'; 9 << 20]);
     let sent = body.clone();
     let backend = Backend::start(move |_| http(200, &[], sent.clone())).await;
@@ -200,7 +200,7 @@ async fn an_endless_answer_is_cut() {
     assert!(word(&verdict) == "retry" && message(&verdict).len() < 1000);
 }
 
-/// What an exporter makes of a server that reads a request and answers with these bytes.
+/// The verdict when a server reads the request and responds with these bytes.
 async fn raw(answer: &'static [u8]) -> Verdict {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -219,7 +219,7 @@ async fn raw(answer: &'static [u8]) -> Verdict {
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_is_no_answer() {
+async fn truncated_response_is_retried() {
     for answer in [
         b"".as_slice(),
         b"HTTP/1.1 200",
@@ -236,7 +236,7 @@ async fn an_answer_that_breaks_off_is_no_answer() {
 }
 
 #[tokio::test]
-async fn a_backend_that_is_not_there_is_named() {
+async fn connection_error_names_the_address() {
     let backend = Backend::start(ok).await;
     let (address, exporter) = (backend.address, exporter(&backend, "", ""));
     drop(backend);
@@ -249,7 +249,7 @@ async fn a_backend_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn a_slow_backend_costs_one_attempt() {
+async fn timeout_is_retried() {
     let backend = Backend::slow(Duration::from_secs(30), ok).await;
     let exporter = exporter(&backend, "timeout = \"50ms\"", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -260,7 +260,7 @@ async fn a_slow_backend_costs_one_attempt() {
     assert_eq!(word(&verdict), "retry");
 }
 
-/// A real request with one log record in it.
+/// A valid request with one log record.
 fn log_request(body: &str) -> Request {
     use protos::otlp::{
         ExportLogsServiceRequest,
@@ -299,8 +299,8 @@ fn log_request(body: &str) -> Request {
 }
 
 #[tokio::test]
-async fn json_is_made_from_what_is_kept() {
-    // Below and above the size at which another thread does it.
+async fn json_encoding_converts_stored_protobuf() {
+    // Below and above the size at which encoding moves to another thread.
     for length in [10, 100_000] {
         let backend = Backend::start(ok).await;
         let exporter = exporter(&backend, "", "encoding = \"json\"");
@@ -317,7 +317,7 @@ async fn json_is_made_from_what_is_kept() {
 }
 
 #[tokio::test]
-async fn a_level_is_honoured() {
+async fn compression_level_is_honoured() {
     let text: String = (0_u32..2000)
         .map(|number| (number * 7919).to_string())
         .collect();
@@ -335,7 +335,7 @@ async fn a_level_is_honoured() {
 }
 
 #[tokio::test]
-async fn cookies_come_back_if_wanted() {
+async fn cookies_are_sent_only_if_enabled() {
     for (wanted, expected) in [
         ("cookies { enabled = true }", "lb=7"),
         ("cookies { }", ""),
@@ -355,7 +355,7 @@ async fn cookies_come_back_if_wanted() {
 }
 
 #[tokio::test]
-async fn the_host_can_be_another_than_the_address() {
+async fn host_header_can_differ_from_address() {
     let backend = Backend::start(ok).await;
     let exporter = exporter(&backend, "headers = { Host = \"tempo.internal\" }", "");
     exporter.send(request(Signal::Logs, Codec::Gzip)).await;
@@ -363,7 +363,7 @@ async fn the_host_can_be_another_than_the_address() {
 }
 
 #[tokio::test]
-async fn connections_are_kept_and_bounded_as_asked() {
+async fn connection_reuse_and_limits_follow_arguments() {
     for (client, one_by_one, at_once) in [
         ("", 1, 5),
         ("disable_keep_alives = true", 3, 8),
@@ -385,7 +385,7 @@ async fn connections_are_kept_and_bounded_as_asked() {
 }
 
 #[tokio::test]
-async fn buffers_change_nothing_but_the_number_of_calls() {
+async fn buffer_sizes_do_not_change_the_body() {
     let backend = Backend::start(ok).await;
     let client =
         "read_buffer_size = \"4KiB\"\n write_buffer_size = \"64KiB\"\n compression = \"none\"";
@@ -398,7 +398,7 @@ async fn buffers_change_nothing_but_the_number_of_calls() {
 }
 
 #[tokio::test]
-async fn a_proxy_is_given_plain_requests_to_pass_on() {
+async fn plain_requests_are_sent_to_the_proxy() {
     let proxy = Backend::start(ok).await;
     let text = format!(
         "client {{ endpoint = \"http://backend.invalid:4318\"
@@ -417,7 +417,7 @@ async fn a_proxy_is_given_plain_requests_to_pass_on() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_says_no_is_named() {
+async fn proxy_error_names_the_proxy() {
     let proxy = Backend::start(|_| http(407, &[], "")).await;
     let text = format!(
         "client {{ endpoint = \"https://backend.invalid\"\n proxy_url = \"http://{}\" }}",
@@ -434,7 +434,7 @@ async fn a_proxy_that_says_no_is_named() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused() {
+fn unsupported_http_arguments_are_rejected() {
     let refusal = |text: &str| arguments(text).err().unwrap_or_default();
     for (text, expected) in [
         (
@@ -477,7 +477,7 @@ fn what_cannot_be_honoured_is_refused() {
 }
 
 #[test]
-fn every_argument_of_alloys_reference_is_known() {
+fn accepts_all_alloy_http_arguments() {
     let text = r#"
         encoding         = "json"
         logs_endpoint    = "http://a/logs"

@@ -1,7 +1,7 @@
-//! One attempt of an exporter against a backend on loopback: what arrives there, and what its
-//! answer means.
+//! Single export attempts against a backend on loopback: the request that it receives, and the
+//! verdict for its response.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod backend;
 mod balancing;
@@ -26,7 +26,7 @@ fn decode<T: syntax::Arguments>(text: &str) -> Result<T, String> {
     decode_in(text, &Object::default())
 }
 
-/// The same with names that the text may refer to.
+/// Decodes arguments that can refer to the names in `scope`.
 fn decode_in<T: syntax::Arguments>(text: &str, scope: &Object) -> Result<T, String> {
     let source = SourceFile::new("test.alloy", format!("exporter {{\n{text}\n}}\n"));
     let (file, diagnostics) = syntax::parse(&source);
@@ -38,7 +38,7 @@ fn decode_in<T: syntax::Arguments>(text: &str, scope: &Object) -> Result<T, Stri
     arguments.ok_or_else(|| diagnostics.render())
 }
 
-/// Bytes that nobody looks into on the way.
+/// An opaque payload that the exporter never decodes.
 const PAYLOAD: &[u8] = b"not a request, and nobody needs to know: \x00\x01\x02\xff, \
     long enough to be worth compressing, long enough to be worth compressing";
 
@@ -62,7 +62,7 @@ fn request(signal: Signal, codec: Codec) -> Request {
     }
 }
 
-/// A verdict in one word.
+/// A short name for a verdict.
 fn word(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Delivered => "delivered",
@@ -78,7 +78,7 @@ fn word(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// The backend's words in a verdict.
+/// The error message of a verdict.
 fn message(verdict: &Verdict) -> &str {
     match verdict {
         Verdict::Delivered => "",

@@ -38,7 +38,8 @@ impl Identity {
         }
     }
 
-    /// TLS of a server that shows this, and trusts that client if there is one.
+    /// A server configuration that presents this certificate, and requires the client's if one is
+    /// given.
     fn serve(&self, client: Option<&Self>) -> Arc<rustls::ServerConfig> {
         let settings = Settings {
             certificate: Some(Pem::Text(self.certificate.clone())),
@@ -57,7 +58,7 @@ impl Identity {
             .config()
     }
 
-    /// The arguments with which a client shows this.
+    /// The arguments that make a client present this certificate.
     fn shown(&self) -> String {
         format!(
             "cert_pem = `{}`\n key_pem = `{}`",
@@ -66,7 +67,7 @@ impl Identity {
     }
 }
 
-/// The arguments with which a client trusts a server.
+/// The arguments that make a client trust a server.
 fn trusting(server: &Identity) -> String {
     format!("ca_pem = `{}`", server.certificate)
 }
@@ -89,7 +90,7 @@ async fn send_http(endpoint: &str, client: &str, tls: &str) -> Verdict {
 }
 
 #[tokio::test]
-async fn a_trusted_server_gets_the_data_and_no_other() {
+async fn only_trusted_servers_receive_data() {
     let (server, other) = (Identity::of("127.0.0.1"), Identity::of("127.0.0.1"));
     let grpc = Backend::secure(server.serve(None), grpc_ok).await;
     let plain = Backend::secure(server.serve(None), ok).await;
@@ -128,7 +129,7 @@ async fn a_trusted_server_gets_the_data_and_no_other() {
 }
 
 #[tokio::test]
-async fn the_certificates_name_is_that_of_the_endpoint_unless_another_is_set() {
+async fn server_name_defaults_to_endpoint_host() {
     let server = Identity::of("tempo.example");
     let backend = Backend::secure(server.serve(None), grpc_ok).await;
     let address = backend.address.to_string();
@@ -139,7 +140,7 @@ async fn the_certificates_name_is_that_of_the_endpoint_unless_another_is_set() {
 }
 
 #[tokio::test]
-async fn a_client_shows_its_certificate() {
+async fn client_presents_its_certificate() {
     let (server, client) = (Identity::of("127.0.0.1"), Identity::of("client"));
     let backend = Backend::secure(server.serve(Some(&client)), grpc_ok).await;
     let address = backend.address.to_string();
@@ -152,7 +153,7 @@ async fn a_client_shows_its_certificate() {
 }
 
 #[tokio::test]
-async fn http_2_is_used_where_it_is_offered_and_wanted() {
+async fn http2_is_used_if_offered_and_enabled() {
     let server = Identity::of("127.0.0.1");
     for (client, version) in [
         ("", Version::HTTP_2),
@@ -167,7 +168,7 @@ async fn http_2_is_used_where_it_is_offered_and_wanted() {
 }
 
 #[tokio::test]
-async fn tls_goes_through_a_proxys_tunnel() {
+async fn tls_is_tunnelled_through_proxy() {
     let server = Identity::of("127.0.0.1");
     let backend = Backend::secure(server.serve(None), ok).await;
     let proxy = Tunnels::start().await;
@@ -185,11 +186,11 @@ async fn tls_goes_through_a_proxys_tunnel() {
         heads[0].contains("Proxy-Authorization: Basic bWU6cGFzcw=="),
         "{heads:?}"
     );
-    // The proxy's password is for the proxy.
+    // The proxy's credentials must not reach the backend.
     assert_eq!(backend.only().header("proxy-authorization"), "");
 }
 
-/// Passes a header of the client on.
+/// Forwards a client header as the authorization.
 struct Passing {
     is_secret: bool,
 }
@@ -259,11 +260,15 @@ async fn credentials_come_from_the_handler_for_each_request() {
         (word(&unknown), message(&unknown)),
         ("unready", "nobody is known")
     );
-    assert_eq!(grpc.seen().len(), 2, "nothing is sent without credentials");
+    assert_eq!(
+        grpc.seen().len(),
+        2,
+        "nothing may be sent without credentials"
+    );
 }
 
 #[tokio::test]
-async fn grpc_sends_no_secret_unencrypted_and_says_so() {
+async fn grpc_refuses_to_send_secrets_in_plaintext() {
     let grpc = Backend::start(grpc_ok).await;
     let text = format!(
         "client {{ endpoint = \"{}\"\n auth = creds\n tls {{ insecure = true }} }}",
@@ -280,7 +285,7 @@ async fn grpc_sends_no_secret_unencrypted_and_says_so() {
 }
 
 #[test]
-fn a_storage_is_not_a_credential_and_the_other_way_round() {
+fn storage_and_auth_handlers_are_not_interchangeable() {
     let mut scope = scope(false);
     scope.insert(
         "disk".to_owned(),

@@ -1,4 +1,4 @@
-//! `foreach`: its template once for each item.
+//! `foreach` instantiates its template once per item.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ const ITEMS: &str = "
 ";
 
 #[tokio::test]
-async fn each_item_has_components_of_its_own_that_stay_with_it() {
+async fn each_item_keeps_its_own_components() {
     let engine = Arc::new(experimental());
     let loaded = load(&engine, &ITEMS.replace("NAME", "f1")).await;
     assert_eq!(loaded.started.len(), 6);
@@ -48,7 +48,7 @@ async fn each_item_has_components_of_its_own_that_stay_with_it() {
 }
 
 #[tokio::test]
-async fn a_list_of_which_nothing_can_be_made_leaves_what_is_there() {
+async fn invalid_collection_keeps_current_items() {
     let engine = Arc::new(experimental());
     let text = "
         test.text \"f2\" { value = \"false\" }
@@ -92,7 +92,7 @@ async fn a_list_of_which_nothing_can_be_made_leaves_what_is_there() {
 }
 
 #[tokio::test]
-async fn templates_nest_and_know_what_is_around_them() {
+async fn nested_templates_see_enclosing_scopes() {
     let engine = experimental();
     let text = "
         declare \"pair\" {
@@ -129,7 +129,7 @@ async fn templates_nest_and_know_what_is_around_them() {
 }
 
 #[tokio::test]
-async fn metrics_of_items_are_shown_only_if_asked_for() {
+async fn item_metrics_are_exposed_only_if_enabled() {
     let text = |shown: bool| {
         format!(
             "foreach \"f4\" {{
@@ -163,7 +163,7 @@ async fn metrics_of_items_are_shown_only_if_asked_for() {
 }
 
 #[test]
-fn what_is_wrong_with_a_foreach_is_said() {
+fn foreach_errors_are_reported() {
     let check = |text: &str| {
         let library = standard_library();
         let found =
@@ -207,7 +207,7 @@ fn what_is_wrong_with_a_foreach_is_said() {
             format!("foreach \"x\" {{ {list}\n template {{ argument \"a\" {{ }} }} }}"),
             "only allowed inside a declare block",
         ),
-        // Of a list that is not known yet, too.
+        // The template is checked even if the collection is not known yet.
         (
             "test.text \"t\" { value = \"\" }\n\
              foreach \"x\" { collection = string.split(test.text.t.value, \",\")\n var = \"v\"\n\

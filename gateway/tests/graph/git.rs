@@ -14,7 +14,7 @@ use crate::{
 
 const FILE: &str = "modules/lib.alloy";
 
-/// An engine that keeps what it fetches in this folder.
+/// An engine that stores fetched files in this directory.
 fn keeping(folder: &Path) -> Arc<Engine> {
     let services = services();
     services.keep_in(folder.join("data"));
@@ -22,7 +22,7 @@ fn keeping(folder: &Path) -> Arc<Engine> {
     Arc::new(engine)
 }
 
-/// An import of a repository, and a custom component of it.
+/// A configuration that imports a repository and uses one of its components.
 fn text(repository: &str, revision: &str, path: &str, instance: &str, more: &str) -> String {
     format!(
         "import.git \"lib\" {{
@@ -37,7 +37,7 @@ fn text(repository: &str, revision: &str, path: &str, instance: &str, more: &str
 }
 
 #[tokio::test]
-async fn a_repository_of_this_machine_is_followed() {
+async fn follows_local_repository() {
     let folder = tempfile::tempdir().unwrap();
     let repository = Repository::new(&folder.path().join("repo"));
     let place = repository.path.display().to_string();
@@ -55,12 +55,12 @@ async fn a_repository_of_this_machine_is_followed() {
     let import = "import.git.lib";
     let ill = HealthState::Unhealthy;
     becomes(&engine, import, ill, "@main:modules/lib.alloy:1").await;
-    // A file that is gone is no reason to stop, either.
+    // A deleted file does not stop the running module either.
     repository.commit("main", &[("other", "")]);
     becomes(&engine, import, ill, "cannot read").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen(id).stopped, 1);
-    // A tag and a commit stay what they are; a folder is a module.
+    // Tags and commits are fixed revisions, and a directory is a module.
     let number = first.to_string();
     for revision in ["v1", "refs/tags/v1", &number, &number[..7]] {
         load(&engine, &text(revision, "modules")).await;
@@ -79,7 +79,7 @@ async fn a_repository_of_this_machine_is_followed() {
 }
 
 #[tokio::test]
-async fn a_repository_behind_a_web_server_is_fetched_with_our_name() {
+async fn fetches_http_repository_with_credentials() {
     let folder = tempfile::tempdir().unwrap();
     let repository = Repository::new(&folder.path().join("repo"));
     let nested = "import.file \"deep\" { filename = file.path_join(module_path, \"deep.alloy\") }
@@ -104,12 +104,15 @@ async fn a_repository_behind_a_web_server_is_fetched_with_our_name() {
     let found = refused(&engine, &text("main", "wrong")).await;
     assert!(found.contains("check basic_auth"), "{found}");
     let cause = found.lines().next().unwrap();
-    assert!(!cause.contains("wrong"), "a password is not shown: {cause}");
+    assert!(
+        !cause.contains("wrong"),
+        "the error contains the password: {cause}"
+    );
     load(&engine, &text("main", "p")).await;
     let following = Following::of(&engine);
     let id = "lib.pipe.g2/deep.pipe.d/test.sink.s";
     assert_eq!(seen(id).notes, ["deep"]);
-    // What is nested is read from the files beside it, and they are replaced.
+    // Nested imports are read from the same commit, and are updated with it.
     commit("main", "deeper");
     eventually(async || seen(id).running == 2).await;
     assert_eq!(seen(id).notes, ["deep", "deeper"]);
@@ -134,7 +137,7 @@ async fn a_repository_behind_a_web_server_is_fetched_with_our_name() {
 }
 
 #[tokio::test]
-async fn a_server_that_goes_away_takes_nothing_with_it() {
+async fn unreachable_repository_keeps_cached_module() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("repo");
     let repository = Repository::new(&path);
@@ -157,7 +160,7 @@ async fn a_server_that_goes_away_takes_nothing_with_it() {
     assert_eq!(seen("lib.pipe.g3/test.sink.s").stopped, 0);
     drop(following);
     engine.stop().await;
-    // The files that were pulled last are there for the next run.
+    // The last pulled files are available after a restart.
     let services = services();
     services.keep_in(folder.path().join("data"));
     let engine = Arc::new(Engine::new(TABLE, Stability::GenerallyAvailable, services));
@@ -180,7 +183,7 @@ async fn a_server_that_goes_away_takes_nothing_with_it() {
 }
 
 #[tokio::test]
-async fn a_server_that_says_too_much_or_nonsense_is_named() {
+async fn oversized_or_invalid_git_response_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let kind = (
         "Content-Type",
@@ -208,7 +211,7 @@ async fn a_server_that_says_too_much_or_nonsense_is_named() {
 }
 
 #[test]
-fn what_is_wrong_with_a_repository_is_said() {
+fn invalid_git_arguments_are_reported() {
     for (text, expected) in [
         ("repository = \"https://h/a.git\"", ""),
         ("repository = \"git@h:a.git\"", ""),

@@ -1,4 +1,4 @@
-//! Imports: modules of files and texts, and what happens when they change.
+//! Importing modules from files and strings, and updating them.
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use loadtest::testkit::eventually;
 
 use crate::parts::*;
 
-/// A module of a custom component with a sink of this note.
+/// A module with one custom component, whose sink has this note.
 fn module(note: &str) -> String {
     format!(
         "declare \"pipe\" {{
@@ -43,7 +43,7 @@ async fn becomes(engine: &Engine, id: &str, state: HealthState) -> String {
 }
 
 #[tokio::test]
-async fn a_changed_file_changes_what_is_made_of_it_while_traffic_flows() {
+async fn file_change_updates_module_under_traffic() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("lib.alloy");
     fs::write(&path, module("one")).unwrap();
@@ -70,11 +70,7 @@ async fn a_changed_file_changes_what_is_made_of_it_while_traffic_flows() {
     });
     fs::write(&path, module("two")).unwrap();
     let taken = traffic.await.unwrap();
-    assert_eq!(
-        seen(id).items,
-        taken,
-        "no batch was refused and none is missing"
-    );
+    assert_eq!(seen(id).items, taken, "no batch may be refused or lost");
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen("lib.pipe.i1/test.sink.t").built, 1);
     assert_eq!(seen("test.sink.i1").built, 1);
@@ -82,7 +78,7 @@ async fn a_changed_file_changes_what_is_made_of_it_while_traffic_flows() {
 }
 
 #[tokio::test]
-async fn a_bad_file_changes_nothing_and_is_named() {
+async fn invalid_module_is_reported_and_not_applied() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("lib.alloy");
     fs::write(&path, module("one")).unwrap();
@@ -118,7 +114,7 @@ async fn a_bad_file_changes_nothing_and_is_named() {
         let sink = seen("lib.pipe.i2/test.sink.s");
         assert_eq!((sink.notes.len(), sink.stopped), (1, 0), "{bad}");
     }
-    // A reload meanwhile goes on with the last good module.
+    // A reload in the meantime uses the last valid module.
     let loaded = load(&engine, &text).await;
     assert_eq!(loaded.kept, 3);
     fs::remove_file(&path).unwrap();
@@ -132,11 +128,11 @@ async fn a_bad_file_changes_nothing_and_is_named() {
 }
 
 #[tokio::test]
-async fn modules_import_modules_beside_them() {
+async fn modules_import_sibling_modules() {
     let folder = tempfile::tempdir().unwrap();
     let inside = folder.path().join("lib");
     fs::create_dir(&inside).unwrap();
-    // A folder is one module: its files know each other.
+    // All files in a directory form one module and can use each other.
     let a = "import.file \"deep\" { filename = file.path_join(module_path, \"deep\", \"x.alloy\") }
         declare \"a\" { argument \"n\" { }\n b \"b\" { n = argument.n.value } }";
     let b = "declare \"b\" { argument \"n\" { }\n deep.c \"c\" { n = argument.n.value } }";
@@ -172,7 +168,7 @@ async fn modules_import_modules_beside_them() {
 }
 
 #[tokio::test]
-async fn a_text_is_imported_and_follows_what_it_is_made_of() {
+async fn string_import_follows_its_content() {
     let engine = Arc::new(engine());
     let text = format!(
         "test.text \"i4\" {{ value = {:?} }}
@@ -195,7 +191,7 @@ async fn a_text_is_imported_and_follows_what_it_is_made_of() {
 }
 
 #[tokio::test]
-async fn a_module_that_cannot_be_read_keeps_the_configuration_from_running() {
+async fn unreadable_module_fails_the_load() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("absent.alloy");
     let engine = engine();
@@ -210,13 +206,13 @@ async fn a_module_that_cannot_be_read_keeps_the_configuration_from_running() {
     );
     assert!(
         found.contains("component name \"test.snk\""),
-        "all is said at once: {found}"
+        "all errors must be reported together: {found}"
     );
     assert!(engine.view().await.is_empty());
 }
 
 #[tokio::test]
-async fn modules_that_import_themselves_and_too_many_files_are_refused() {
+async fn recursive_imports_and_too_many_files_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("self.alloy");
     let own = format!("import.file \"own\" {{ filename = {:?} }}", path.display());
@@ -226,7 +222,7 @@ async fn modules_that_import_themselves_and_too_many_files_are_refused() {
         found.contains("more than 16 modules import each other"),
         "{found}"
     );
-    // The same through an instance.
+    // The same recursion, through an instance.
     let own = format!(
         "declare \"a\" {{ import.file \"own\" {{ filename = {:?} }}\n own.a \"x\" {{ }} }}",
         path.display()
@@ -264,7 +260,7 @@ async fn modules_that_import_themselves_and_too_many_files_are_refused() {
 }
 
 #[test]
-fn imports_are_checked_where_they_can_be_read() {
+fn validation_checks_readable_imports() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("lib.alloy");
     fs::write(

@@ -1,4 +1,4 @@
-//! The engine, told as stories.
+//! Tests of the component graph.
 
 mod foreach;
 mod git;

@@ -1,4 +1,4 @@
-//! Custom components: what is in them, what they are given and what they offer.
+//! Custom components: their contents, arguments and exports.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use loadtest::testkit::eventually;
 
 use crate::parts::*;
 
-/// A custom component that hands on to a sink outside and has one inside.
+/// A custom component that forwards to an external sink and contains an internal one.
 const PIPELINE: &str = "
     declare \"pipe\" {
         argument \"note\" { }
@@ -19,7 +19,7 @@ const PIPELINE: &str = "
 ";
 
 #[tokio::test]
-async fn what_is_in_a_custom_component_is_a_part_of_the_graph() {
+async fn custom_component_contents_are_part_of_the_graph() {
     let engine = engine();
     let text = format!(
         "{PIPELINE}
@@ -42,7 +42,7 @@ async fn what_is_in_a_custom_component_is_a_part_of_the_graph() {
     port.consume(batch(4)).await.unwrap();
     assert_eq!(seen("pipe.m1/test.sink.in").items, 4);
 
-    // Nothing but the argument of one component inside has changed.
+    // Only one nested component's argument has changed.
     let loaded = load(&engine, &text.replace("\"one\"", "\"two\"")).await;
     assert_eq!(names(&loaded.replaced), ["pipe.m1/test.sink.in"]);
     assert_eq!(loaded.kept, 3);
@@ -55,7 +55,7 @@ async fn what_is_in_a_custom_component_is_a_part_of_the_graph() {
 }
 
 #[tokio::test]
-async fn the_api_shows_what_is_in_a_custom_component_as_a_module_of_it() {
+async fn api_lists_custom_component_contents_as_module() {
     let engine = engine();
     let text = format!(
         "{PIPELINE}
@@ -87,7 +87,7 @@ async fn the_api_shows_what_is_in_a_custom_component_as_a_module_of_it() {
 }
 
 #[tokio::test]
-async fn a_value_finds_its_way_into_and_out_of_custom_components() {
+async fn values_propagate_through_arguments_and_exports() {
     let engine = Arc::new(engine());
     let text = "
         declare \"outer\" {
@@ -122,7 +122,7 @@ async fn a_value_finds_its_way_into_and_out_of_custom_components() {
 }
 
 #[tokio::test]
-async fn sources_stop_before_what_is_in_the_custom_component_behind_them() {
+async fn sources_stop_before_downstream_custom_components() {
     let engine = engine();
     let text = "
         declare \"pipe\" {
@@ -145,7 +145,7 @@ async fn sources_stop_before_what_is_in_the_custom_component_behind_them() {
 }
 
 #[tokio::test]
-async fn a_configuration_beside_the_first_lives_and_dies_alone() {
+async fn secondary_configuration_is_independent() {
     let engine = engine();
     let beside = engine.beside("remote");
     load(&engine, "test.sink \"m5\" { }").await;
@@ -172,7 +172,7 @@ async fn a_configuration_beside_the_first_lives_and_dies_alone() {
 }
 
 #[test]
-fn what_is_wrong_with_custom_components_is_said() {
+fn custom_component_errors_are_reported() {
     for (text, expected) in [
         ("declare \"a\" { }\na \"x\" { }", ""),
         ("declare { }", "declare block must have a label"),
@@ -207,7 +207,7 @@ fn what_is_wrong_with_custom_components_is_said() {
             "declare \"a\" { argument \"x\" { }\n argument \"x\" { } }",
             "already declared",
         ),
-        // What is not used is checked too.
+        // Unused declarations are checked too.
         (
             "declare \"a\" { test.snk \"x\" { } }",
             "component name \"test.snk\"",
@@ -246,7 +246,7 @@ fn what_is_wrong_with_custom_components_is_said() {
              test.text \"z\" { value = a.y.w }",
             "field \"w\" does not exist",
         ),
-        // A custom component sees nothing of what is outside but other custom components.
+        // From the enclosing scope, a custom component sees only other custom components.
         (
             "test.text \"z\" { value = \"\" }\n\
              declare \"a\" { export \"x\" { value = test.text.z.value } }",
@@ -264,13 +264,13 @@ fn what_is_wrong_with_custom_components_is_said() {
             "declare \"a\" { export \"p\" { value = module_path } }\na \"x\" { }",
             "",
         ),
-        // Types are known where they are given.
+        // Types are checked where an argument is passed.
         (
             "declare \"a\" { argument \"t\" { }\n test.source \"s\" { forward_to = argument.t.value } }\n\
              a \"x\" { t = 5 }",
             "forward_to should be array",
         ),
-        // In circles.
+        // Cycles.
         (
             "declare \"a\" { a \"x\" { } }",
             "cannot reference self: declare.a",
@@ -301,14 +301,14 @@ fn what_is_wrong_with_custom_components_is_said() {
 }
 
 #[test]
-fn an_argument_that_is_wrong_is_not_called_missing() {
+fn invalid_argument_is_not_reported_as_missing() {
     let found = check("declare \"a\" { argument \"x\" { } }\na \"y\" { x = [1][4] }");
     assert!(found.contains("out of range"), "{found}");
     assert!(!found.contains("missing"), "{found}");
 }
 
 #[tokio::test]
-async fn what_is_wrong_inside_keeps_the_whole_configuration_from_running() {
+async fn error_in_custom_component_fails_the_load() {
     let engine = engine();
     let text = format!("{PIPELINE}\npipe \"m7\" {{ note = \"fine\" }}");
     load(&engine, &text).await;
@@ -324,16 +324,16 @@ async fn what_is_wrong_inside_keeps_the_whole_configuration_from_running() {
         found.contains("missing required attribute \"note\""),
         "{found}"
     );
-    // What nobody uses is not looked at, as with Alloy.
+    // As in Alloy, a load does not check unused declarations.
     let unused = format!("{text}\ndeclare \"other\" {{ test.snk \"x\" {{ }} }}");
     assert_eq!(load(&engine, &unused).await.kept, 2);
     engine.stop().await;
 }
 
 #[tokio::test]
-async fn custom_components_cannot_grow_without_bound() {
+async fn custom_component_count_and_depth_are_limited() {
     let engine = engine();
-    // Each level has ten of the next: ten thousand million components.
+    // Each level has ten instances of the next, for ten billion components in total.
     let mut text = String::from("declare \"d10\" { test.sink \"s\" { } }\n");
     for level in 0..10 {
         let inner = (0..10).map(|label| format!("d{} \"i{label}\" {{ }}\n", level + 1));

@@ -1,4 +1,4 @@
-//! Components for tests of the engine, which note what happens to them, and a few shortcuts.
+//! Test components that record their lifecycle, and helper functions.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +47,7 @@ pub(crate) const TABLE: &[Definition] = &[
     Definition::component::<Young>("test.young", Stability::Experimental),
 ];
 
-/// What happened to the components of all tests, by their ids, which no two tests share.
+/// The recorded events of each component, by ID. Tests use distinct IDs.
 pub(crate) static SEEN: Mutex<BTreeMap<String, Seen>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Default)]
@@ -72,7 +72,7 @@ pub(crate) fn seen(id: &str) -> Seen {
     seen.get(id).cloned().unwrap_or_default()
 }
 
-/// Counts what it takes, or refuses it.
+/// Counts or refuses the items it receives.
 pub(crate) struct Sink {
     pub(crate) ctx: ComponentContext,
     pub(crate) refuse: bool,
@@ -81,13 +81,13 @@ pub(crate) struct Sink {
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct SinkArguments {
-    /// Any text; a change of it is a change of the component.
+    /// Any string. Changing it replaces the component.
     #[attr(default = "")]
     note: String,
-    /// Whether it takes nothing.
+    /// Whether to refuse all batches.
     #[attr(default = false)]
     pub(crate) refuse: bool,
-    /// Whether it cannot be built.
+    /// Whether the build fails.
     #[attr(default = false)]
     broken: bool,
     /// How long it takes to stop.
@@ -97,7 +97,7 @@ pub(crate) struct SinkArguments {
 
 #[derive(syntax::Exports, Clone, Debug)]
 pub(crate) struct Input {
-    /// Where to send.
+    /// The sink's input.
     #[attr]
     input: ConsumerHandle,
 }
@@ -156,17 +156,17 @@ impl Consumer for Sink {
     }
 }
 
-/// Refers to others.
+/// References other components.
 pub(crate) struct Source {
     pub(crate) ctx: ComponentContext,
 }
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct SourceArguments {
-    /// Where to.
+    /// The destinations.
     #[attr]
     forward_to: Vec<ConsumerHandle>,
-    /// Any text.
+    /// Any string.
     #[attr(default = "")]
     note: String,
 }
@@ -195,7 +195,7 @@ impl Component for Source {
     }
 }
 
-/// Cannot be made without a file.
+/// Fails to build if its file is missing.
 pub(crate) struct Reader {
     ctx: ComponentContext,
 }
@@ -229,21 +229,21 @@ impl Component for Reader {
     }
 }
 
-/// Exports a text, and another when it is told to.
+/// Exports a string that tests can change.
 pub(crate) struct Text {
     pub(crate) value: String,
 }
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct TextArguments {
-    /// The text.
+    /// The string to export.
     #[attr]
     pub(crate) value: String,
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
 pub(crate) struct TextExports {
-    /// The text.
+    /// The exported string.
     #[attr]
     pub(crate) value: String,
 }
@@ -266,7 +266,7 @@ impl Component for Text {
     }
 }
 
-/// Not finished.
+/// An experimental component.
 pub(crate) struct Young;
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -293,7 +293,7 @@ pub(crate) fn engine() -> Engine {
     Engine::new(TABLE, Stability::GenerallyAvailable, services())
 }
 
-/// An engine with all that is not finished, too.
+/// An engine that allows experimental components.
 pub(crate) fn experimental() -> Engine {
     Engine::new(TABLE, Stability::Experimental, services())
 }
@@ -320,15 +320,15 @@ pub(crate) fn check(text: &str) -> String {
     .render()
 }
 
-/// What is wrong with a configuration that cannot be loaded.
+/// Returns the errors of a configuration that fails to load.
 pub(crate) async fn refused(engine: &Engine, text: &str) -> String {
     match engine.load(&file(text)).await {
-        Ok(_) => panic!("it was loaded"),
+        Ok(_) => panic!("the load unexpectedly succeeded"),
         Err(diagnostics) => diagnostics.render(),
     }
 }
 
-/// Lets an engine follow its components until it is dropped.
+/// Propagates export changes in an engine until it is dropped.
 pub(crate) struct Following(tokio::task::JoinHandle<()>);
 
 impl Following {
@@ -344,11 +344,11 @@ impl Drop for Following {
     }
 }
 
-/// The health of a node, in words.
+/// A node's health state and message.
 pub(crate) async fn health(engine: &Engine, id: &str) -> (HealthState, String) {
     let views = engine.view().await;
     let view = views.into_iter().find(|view| *view.id == *id);
-    let health = view.expect("the node is there").health;
+    let health = view.expect("the node exists").health;
     (health.state, health.message)
 }
 

@@ -1,4 +1,4 @@
-//! Configurations that follow one another.
+//! Configuration reloads.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ async fn a_reload_touches_only_what_changed() {
     eventually(async || seen("test.sink.r1").running == 1 && seen("test.sink.r2").running == 1)
         .await;
 
-    // The source names r1 and keeps its handle, though r1 is another instance now.
+    // The source keeps its handle to r1, although r1 has been replaced.
     let second = first.replace("\"one\"", "\"other\"");
     let loaded = load(&engine, &second).await;
     assert_eq!(
@@ -55,7 +55,7 @@ async fn a_reload_touches_only_what_changed() {
 }
 
 #[tokio::test]
-async fn who_may_wait_for_a_file_begins_when_it_is_there() {
+async fn component_starts_when_missing_file_appears() {
     let folder = tempfile::tempdir().unwrap();
     let place = |name: &str| folder.path().join(name).display().to_string();
     let text = |name: &str| {
@@ -74,14 +74,14 @@ async fn who_may_wait_for_a_file_begins_when_it_is_there() {
     eventually(async || seen(id).running == 1).await;
     becomes(&engine, id, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["here"]);
-    // What works is not given up for what does not.
+    // A working component is not replaced by one whose file is missing.
     let found = refused(&engine, &text("b")).await;
     assert!(found.contains("failed to build test.reader.w"), "{found}");
     engine.stop().await;
 }
 
 #[tokio::test]
-async fn a_bad_configuration_changes_nothing_and_says_all_that_is_wrong() {
+async fn invalid_reload_changes_nothing_and_reports_all_errors() {
     let engine = engine();
     load(&engine, "test.sink \"b\" { }").await;
     eventually(async || seen("test.sink.b").running == 1).await;
@@ -113,7 +113,7 @@ async fn a_bad_configuration_changes_nothing_and_says_all_that_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_changed_export_reaches_those_who_use_it_and_nobody_else() {
+async fn changed_export_rebuilds_only_its_dependents() {
     let engine = Arc::new(engine());
     let text = "
         test.text \"e\" { value = \"old\" }
@@ -143,7 +143,7 @@ async fn a_changed_export_reaches_those_who_use_it_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn what_a_replaced_instance_exports_is_ignored() {
+async fn exports_of_replaced_instance_are_ignored() {
     let engine = Arc::new(engine());
     let text = "
         test.text \"s\" { value = \"first\" }
@@ -158,7 +158,7 @@ async fn what_a_replaced_instance_exports_is_ignored() {
         let engine = engine.clone();
         async move { engine.follow().await }
     });
-    // They are taken in order, so the first has had its effect when the second shows.
+    // Updates are applied in order, so the first has been handled once the second is visible.
     for (ctx, value) in [(replaced, "stale"), (present, "third")] {
         let value = value.to_owned();
         ctx.publish(&TextExports { value });
@@ -193,7 +193,7 @@ async fn sources_stop_first_and_all_others_at_once() {
 }
 
 #[tokio::test]
-async fn a_component_that_a_reload_takes_out_has_the_same_time_to_stop() {
+async fn removed_component_gets_the_shutdown_deadline() {
     let engine = engine().stopping_within(Duration::from_millis(300));
     let text = "
         test.sink \"u1\" { linger = \"100ms\" }
@@ -209,17 +209,17 @@ async fn a_component_that_a_reload_takes_out_has_the_same_time_to_stop() {
     })
     .await;
     load(&engine, "test.sink \"u3\" { note = \"new\" }").await;
-    // The successor runs when its predecessor was abandoned.
+    // The new instance starts once the old one has exceeded the deadline.
     eventually(async || seen("test.sink.u3").running == 2).await;
     let stop = tokio::time::timeout(Duration::from_secs(5), engine.stop());
     stop.await
-        .expect("nobody is waited for longer than allowed");
+        .expect("the stop must finish within the deadline");
     let stopped = ["u1", "u2", "u3"].map(|id| seen(&format!("test.sink.{id}")).stopped);
     assert_eq!(stopped, [1, 0, 1]);
 }
 
 #[tokio::test]
-async fn a_fan_out_is_all_or_nothing_and_a_removed_component_sends_its_clients_away() {
+async fn fan_out_is_atomic_and_removed_component_refuses_data() {
     let engine = engine();
     let text = "
         test.source \"f\" { forward_to = [test.sink.f1.input, test.sink.f2.input] }
@@ -248,13 +248,13 @@ async fn a_fan_out_is_all_or_nothing_and_a_removed_component_sends_its_clients_a
     engine.stop().await;
 }
 
-/// The result of a future that does not have to wait.
+/// The result of a future, if it is ready immediately.
 fn futures_now<T>(future: impl Future<Output = T>) -> Option<T> {
     futures::FutureExt::now_or_never(future)
 }
 
 #[test]
-fn what_can_be_said_without_running_is_said() {
+fn static_errors_are_reported_without_running() {
     for (text, expected) in [
         ("test.sink \"x\" { }", ""),
         (

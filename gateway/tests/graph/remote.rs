@@ -1,4 +1,4 @@
-//! Imports from web servers.
+//! Imports over HTTP.
 
 use std::{
     sync::{
@@ -33,7 +33,7 @@ pub(crate) async fn becomes(engine: &Engine, id: &str, state: HealthState, words
 }
 
 #[tokio::test]
-async fn a_web_server_gives_modules_again_and_again() {
+async fn http_module_is_polled() {
     let content = Arc::new(Mutex::new((200, module("one"))));
     let asked = Arc::new(AtomicU64::new(0));
     let (given, count) = (content.clone(), asked.clone());
@@ -86,7 +86,7 @@ async fn a_web_server_gives_modules_again_and_again() {
 }
 
 #[tokio::test]
-async fn a_web_server_that_is_away_keeps_the_configuration_from_running() {
+async fn unavailable_http_module_fails_the_load() {
     let address = serve(|_| (404, Vec::new(), Vec::new()));
     let engine = engine();
     let text =
@@ -96,7 +96,7 @@ async fn a_web_server_that_is_away_keeps_the_configuration_from_running() {
         found.contains("failed to import import.http.lib") && found.contains("404"),
         "{found}"
     );
-    // A module from elsewhere has no business with the files of this machine.
+    // A remote module must not read local files.
     let content = "import.file \"f\" { filename = \"/etc/hostname\" }";
     let address = serve(move |_| (200, Vec::new(), content.into()));
     let text = format!("import.http \"lib\" {{ url = \"http://{address}/x\" }}");
@@ -105,7 +105,7 @@ async fn a_web_server_that_is_away_keeps_the_configuration_from_running() {
         found.contains("import.file cannot be used in a module"),
         "{found}"
     );
-    // Checking fetches nothing, and takes what is used of it as it is.
+    // Validation fetches nothing, and does not check uses of the module.
     assert_eq!(check(&format!("{text}\nlib.pipe \"x\" {{ a = 1 }}")), "");
     for (text, expected) in [
         ("url = \"ftp://x\"", "must begin with http"),

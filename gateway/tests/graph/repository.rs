@@ -1,6 +1,6 @@
-//! Git repositories that are made without git.
+//! Creates Git repositories without the `git` binary.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use gix::{
     refs::transaction::PreviousValue,
 };
 
-/// Who wrote it, and when.
+/// A fixed author and time.
 fn author() -> SignatureRef<'static> {
     SignatureRef {
         name: "t".into(),
@@ -44,7 +44,7 @@ impl Repository {
         }
     }
 
-    /// Commits these files, and no others, to a branch. A file can be in a folder.
+    /// Commits exactly these files to a branch. A path can have one directory.
     pub(crate) fn commit(&self, branch: &str, files: &[(&str, &str)]) -> ObjectId {
         let blob = |text: &str| self.store.write_blob(text).unwrap().detach();
         let (mut top, mut below) = (Vec::new(), std::collections::BTreeMap::new());
@@ -75,7 +75,7 @@ impl Repository {
         self.store.write_object(Tree { entries }).unwrap().detach()
     }
 
-    /// Tags a commit, with a message.
+    /// Creates an annotated tag.
     pub(crate) fn tag(&self, name: &str, commit: ObjectId) {
         let tagged = self.store.tag(
             name,

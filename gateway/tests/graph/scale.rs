@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::parts::*;
 
-/// 100 components, and 100 custom ones with four in each.
+/// A configuration with 100 plain components, and 100 custom components that contain four each.
 fn configuration(changed: &str) -> String {
     let mut text = String::from(
         "declare \"four\" {
@@ -30,7 +30,7 @@ fn configuration(changed: &str) -> String {
 }
 
 #[tokio::test]
-async fn of_500_components_only_what_changed_is_restarted() {
+async fn large_reload_restarts_only_changed_components() {
     let engine = engine();
     let began = Instant::now();
     let loaded = load(&engine, &configuration("42")).await;

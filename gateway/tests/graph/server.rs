@@ -1,4 +1,4 @@
-//! A web server that answers by a script, and one that git can fetch from.
+//! A scripted HTTP server, and a Git HTTP server.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -8,11 +8,11 @@ use std::{
     sync::Arc,
 };
 
-/// What a client asked.
+/// A request that the server received.
 pub(crate) struct Asked {
     pub(crate) method: String,
     pub(crate) path: String,
-    /// In small letters, with their values.
+    /// Header lines, with lowercase names.
     pub(crate) headers: Vec<String>,
     pub(crate) body: Vec<u8>,
 }
@@ -25,7 +25,7 @@ impl Asked {
     }
 }
 
-/// The status, the headers and the body of an answer.
+/// The status, headers and body of a response.
 pub(crate) type Answer = (u16, Vec<(&'static str, String)>, Vec<u8>);
 
 /// Serves on loopback for as long as the test runs.
@@ -84,8 +84,8 @@ fn exchange(stream: &TcpStream, script: &impl Fn(&Asked) -> Answer) -> Option<()
     stream.write_all(&body).ok()
 }
 
-/// Git's own server of a repository, behind a name and a password. What is not below `/repo.git` is
-/// redirected there.
+/// Serves a repository with `git upload-pack` and basic authentication. Paths outside `/repo.git`
+/// are redirected to it.
 pub(crate) fn serve_git(repository: PathBuf, authorization: &'static str) -> SocketAddr {
     serve(move |asked| {
         let Some(path) = asked.path.strip_prefix("/repo.git/") else {
@@ -125,8 +125,8 @@ fn upload_pack(repository: &Path, asked: &Asked, arguments: &[&str]) -> Vec<u8> 
         .stdout(Stdio::piped())
         .spawn()
         .expect("this test needs git");
-    let mut input = child.stdin.take().expect("it has an input");
-    input.write_all(&asked.body).expect("git reads");
+    let mut input = child.stdin.take().expect("stdin is piped");
+    input.write_all(&asked.body).expect("git reads its input");
     drop(input);
-    child.wait_with_output().expect("git ends").stdout
+    child.wait_with_output().expect("git exits").stdout
 }

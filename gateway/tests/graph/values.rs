@@ -1,4 +1,4 @@
-//! Values that are elsewhere: fetched before what uses them is made, and followed afterwards.
+//! Remote values are fetched before their dependents are built, and polled afterwards.
 
 use std::sync::{
     Arc, Mutex,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn what_uses_an_answer_waits_for_it_and_follows_it() {
+async fn dependents_wait_for_remote_value_and_follow_it() {
     let answer = Arc::new(Mutex::new((200, " one\n")));
     let given = answer.clone();
     let address = serve(move |asked: &Asked| {
@@ -45,20 +45,20 @@ async fn what_uses_an_answer_waits_for_it_and_follows_it() {
     assert_eq!(seen(user).built, 1);
     *answer.lock().unwrap() = (200, "two");
     eventually(async || seen(user).notes.len() == 2).await;
-    // Another place is asked before anything is made of it.
+    // A new URL is fetched before dependents are rebuilt.
     let path = TextExports {
         value: "/b".to_owned(),
     };
     seen("test.text.path1").ctx.unwrap().publish(&path);
     eventually(async || seen(user).notes.len() == 3).await;
     assert_eq!(seen(user).notes, ["one\n/a", "two/a", "two/b"]);
-    // What has not changed is not asked for again.
+    // An unchanged component is not fetched again.
     assert_eq!(load(&engine, &text).await.kept, 3);
     engine.stop().await;
 }
 
 #[tokio::test]
-async fn without_an_answer_nothing_is_loaded() {
+async fn failed_fetch_fails_the_load() {
     let address = serve(|_| (404, Vec::new(), Vec::new()));
     let text = format!(
         "remote.http \"v2\" {{ url = \"http://{address}/x\" }}
@@ -67,12 +67,12 @@ async fn without_an_answer_nothing_is_loaded() {
     let found = refused(&engine(), &text).await;
     let is_said = found.contains("failed to fetch remote.http.v2") && found.contains("404");
     assert!(is_said, "{found}");
-    // Checking asks nobody.
+    // Validation sends no requests.
     assert_eq!(check(&text), "");
 }
 
 #[tokio::test]
-async fn a_file_in_s3_may_come_later() {
+async fn s3_object_may_appear_after_startup() {
     let file = |label: &str, address| {
         format!(
             "remote.s3 \"{label}\" {{
@@ -104,7 +104,7 @@ async fn a_file_in_s3_may_come_later() {
 }
 
 #[tokio::test]
-async fn the_data_of_an_object_is_there_by_its_keys() {
+async fn kubernetes_object_data_is_exported_by_key() {
     let address = serve(|asked: &Asked| {
         let object = match asked.path.as_str() {
             "/api/v1/namespaces/apps/secrets/loki" => {
@@ -148,7 +148,7 @@ async fn the_data_of_an_object_is_there_by_its_keys() {
 }
 
 #[tokio::test]
-async fn a_vault_is_asked_in_the_name_of_who_logs_in() {
+async fn vault_requests_use_the_login_token() {
     let address = serve(|asked: &Asked| {
         let body = String::from_utf8_lossy(&asked.body).into_owned();
         let (status, text) = match (asked.method.as_str(), asked.path.as_str()) {

@@ -1,4 +1,4 @@
-//! Positions that Alloy has left in the folder that the real program takes over.
+//! Importing Alloy's read positions from the storage directory.
 
 use std::{fs, path::Path};
 
@@ -13,7 +13,7 @@ use super::{
 
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 
-/// 2026-01-02, and so many milliseconds.
+/// A time this many milliseconds after the start of 2026-01-02.
 fn at(milliseconds: i64) -> Timestamp {
     Timestamp::from_millisecond(1_767_312_000_000 + milliseconds).unwrap()
 }
@@ -29,7 +29,7 @@ fn leave(storage: &Path, component: &str, positions: &str) {
 }
 
 #[tokio::test]
-async fn sources_go_on_where_alloy_ended() {
+async fn sources_resume_from_alloy_positions() {
     let folder = tempfile::tempdir().unwrap();
     let storage = folder.path().join("data");
     let (loki, address) = Loki::start().await;
@@ -102,7 +102,7 @@ async fn sources_go_on_where_alloy_ended() {
     );
     let gateway = Gateway::start(folder.path(), &configuration, free()).await;
     loki.until_lines(3).await;
-    // A file that Alloy has not seen is read whole, whatever was at its path before.
+    // A file that Alloy never read is read in full, even if a position exists for its path.
     fs::write(&late, "file of later\n").unwrap();
     loki.until_lines(4).await;
     drop(gateway);

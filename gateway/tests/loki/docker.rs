@@ -1,4 +1,4 @@
-//! Containers whose output the real program reads, from an engine that is not one.
+//! Reading container logs from a mock Docker engine.
 
 use std::{
     collections::BTreeSet,
@@ -20,14 +20,14 @@ use super::{
     stand_in::Loki,
 };
 
-/// A container, as an engine keeps it.
+/// A container in the mock engine.
 #[derive(Clone, Default)]
 struct Container {
-    /// Its streams, times and lines.
+    /// The stream, time and text of each line.
     lines: Arc<Mutex<Vec<(u8, u64, String)>>>,
 }
 
-/// A time as engines write it, so many seconds into a day.
+/// A timestamp in Docker's format, this many seconds into the day.
 fn time(seconds: u64) -> String {
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
     format!(
@@ -46,7 +46,7 @@ impl Container {
             .push((stream, seconds, line.to_owned()));
     }
 
-    /// Its output since a time. The engine answers and does not wait for more.
+    /// The output since a time. The response ends without waiting for more.
     fn logs(&self, since: f64) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (stream, seconds, line) in &*self.lines.lock().unwrap() {
@@ -98,7 +98,8 @@ impl Container {
     }
 }
 
-/// Waits until so many lines were taken, over all lives of the gateway: more would have been read twice.
+/// Waits until exactly this many lines have been accepted across all restarts. More would mean
+/// duplicates.
 async fn until_taken(gateway: &Gateway, count: u64) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.docker.in\",signal=\"logs\",tenant=\"\",\
@@ -151,7 +152,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
         socket.display()
     )
     .unwrap();
-    // Two lines of one time are two lines, and a block is one.
+    // Lines with the same timestamp stay separate, and a multi-line block becomes one entry.
     for (stream, seconds, line) in [
         (1, 1, "one"),
         (1, 1, "two"),
@@ -175,7 +176,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     let lines = |stream: &str| {
         let labels = format!("{{app=\"shop\", env=\"test\", stream=\"{stream}\"}}");
         let lines = loki.stream("", &labels).into_iter();
-        // What was under way when the gateway was killed has come twice.
+        // Requests in flight during a kill are delivered twice, so deduplicate.
         lines
             .map(|(time, line, _)| (time, line))
             .collect::<BTreeSet<_>>()

@@ -1,4 +1,4 @@
-//! Files that `otelcol.receiver.filelog` reads in the real program.
+//! `otelcol.receiver.filelog` in the `corten` binary.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,8 @@ fn config(address: &str, include: &Path, more: &str, labels: &str) -> String {
     )
 }
 
-/// The way from `otelcol.processor.attributes.hints` to Loki. Attributes with these names become labels.
+/// A pipeline from `otelcol.processor.attributes.hints` to Loki that turns these attributes into
+/// labels.
 pub(super) fn way(address: &str, labels: &str) -> String {
     format!(
         "otelcol.processor.attributes \"hints\" {{
@@ -66,7 +67,7 @@ pub(super) fn way(address: &str, labels: &str) -> String {
     )
 }
 
-/// The bodies of all records that arrived, each with the times under which it did, and the labels.
+/// The body of each received record, with its timestamps and labels.
 fn bodies(loki: &Loki) -> BTreeMap<String, (BTreeSet<i64>, String)> {
     let mut bodies: BTreeMap<String, (BTreeSet<i64>, String)> = BTreeMap::new();
     for (tenant, labels) in loki.names() {
@@ -81,7 +82,7 @@ fn bodies(loki: &Loki) -> BTreeMap<String, (BTreeSet<i64>, String)> {
     bodies
 }
 
-/// Waits until so many records have arrived, and makes sure that no more come.
+/// Waits for this many records, and checks that no more arrive.
 pub(super) async fn arrived(
     loki: &Loki,
     count: usize,
@@ -95,7 +96,7 @@ pub(super) async fn arrived(
 }
 
 #[tokio::test]
-async fn lines_of_a_container_come_once_across_kills_and_rotations() {
+async fn container_lines_arrive_once_across_kills_and_rotations() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let pod = folder.path().join("pods/ns_app-1_c0ffee/main");
@@ -115,7 +116,7 @@ async fn lines_of_a_container_come_once_across_kills_and_rotations() {
             text.push_str(&line("F", &format!("line {number}")));
             number += 1;
         }
-        // Half of a line, whose rest comes when the gateway lives again, and maybe in another file.
+        // A partial line, completed after the restart and possibly in another file.
         text.push_str(&line("P", &format!("li{}", "")));
         append(&path, &text);
         if round == 1 {
@@ -139,7 +140,7 @@ async fn lines_of_a_container_come_once_across_kills_and_rotations() {
 }
 
 #[tokio::test]
-async fn entries_of_several_lines_know_the_beginning_of_their_file() {
+async fn multiline_entries_keep_header_and_record_number() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("app.log");
@@ -157,7 +158,7 @@ async fn entries_of_several_lines_know_the_beginning_of_their_file() {
     let ports = free();
     append(&path, "# env=prod\nSTART 1\n  at a\nSTART 2\n");
     let gateway = Gateway::start(folder.path(), &configuration, ports).await;
-    // The last one is whole when nothing more has come for a while.
+    // The last entry is flushed after a period without new lines.
     arrived(&loki, 2).await;
     gateway.kill().await;
     append(&path, "START 3\n  at b\n  at c");
@@ -177,7 +178,7 @@ async fn entries_of_several_lines_know_the_beginning_of_their_file() {
 }
 
 #[tokio::test]
-async fn a_file_is_removed_when_all_of_it_is_taken() {
+async fn file_is_deleted_after_it_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("once.log");

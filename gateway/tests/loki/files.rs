@@ -1,4 +1,4 @@
-//! Files that are read by the real program, and all that can happen to them.
+//! Tailing files through rotation, truncation, deletion and kills.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +51,7 @@ fn config(address: &str, targets: &str, more: &str, forward_to: &str) -> String 
     )
 }
 
-/// All lines that arrived, each with the times under which it did.
+/// Each received line, with its timestamps.
 fn lines(loki: &Loki) -> BTreeMap<String, BTreeSet<i64>> {
     let mut lines: BTreeMap<String, BTreeSet<i64>> = BTreeMap::new();
     for (tenant, labels) in loki.names() {
@@ -62,8 +62,8 @@ fn lines(loki: &Loki) -> BTreeMap<String, BTreeSet<i64>> {
     lines
 }
 
-/// Waits until all lines with these numbers are there, and makes sure that each came once: a line that
-/// was read twice would have two times.
+/// Waits for all numbered lines, and checks that each was read once. A line that was read twice has
+/// two timestamps.
 async fn until_each_once(loki: &Loki, count: usize) {
     loki.until_lines(count).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -75,7 +75,7 @@ async fn until_each_once(loki: &Loki, count: usize) {
     }
 }
 
-/// Waits until so many lines were taken, over all lives of the gateway.
+/// Waits until this many lines have been accepted across all restarts.
 async fn until_taken(gateway: &Gateway, lines: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.file.in\",signal=\"logs\",tenant=\"\",\
@@ -85,7 +85,7 @@ async fn until_taken(gateway: &Gateway, lines: usize) {
 }
 
 #[tokio::test]
-async fn a_file_that_is_renamed_is_read_once_across_kills() {
+async fn renamed_file_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("app.log");
@@ -104,10 +104,10 @@ async fn a_file_that_is_renamed_is_read_once_across_kills() {
         }
         number
     };
-    // A file that was never opened leaves nothing by which it could be found under another name.
+    // A file can be found under a new name only if it was opened before.
     until_taken(&gateway, write(100)).await;
     for round in 0..4 {
-        // What is read of these lines before the kill is for chance to say.
+        // An arbitrary part of these lines is read before the kill.
         write(700);
         if round == 1 {
             loki.set(Mood::Down);
@@ -133,7 +133,7 @@ async fn a_file_that_is_renamed_is_read_once_across_kills() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_cut_off_or_removed_begins_anew() {
+async fn truncated_or_recreated_file_is_read_from_start() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("logs/app.log");
@@ -177,7 +177,7 @@ async fn a_file_that_is_cut_off_or_removed_begins_anew() {
 }
 
 #[tokio::test]
-async fn blocks_of_lines_stay_together_however_they_are_written() {
+async fn multiline_blocks_survive_partial_writes() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("app.log");
@@ -195,13 +195,13 @@ async fn blocks_of_lines_stay_together_however_they_are_written() {
             gateway = Gateway::start(folder.path(), &configuration, ports).await;
         }
     }
-    // The last one is complete when nothing has come for a second.
+    // The last block is flushed after one idle second.
     loki.until_lines(20).await;
     let found: BTreeSet<String> = lines(&loki).into_keys().collect();
     let block = |number| format!("START {number}\n  more\n  and more");
     assert_eq!(found, (0..20).map(block).collect());
     let times = lines(&loki).into_values().map(|times| times.len());
-    assert_eq!(times.max(), Some(1), "each came once");
+    assert_eq!(times.max(), Some(1), "each block must arrive once");
     drop(gateway);
 }
 
@@ -221,7 +221,7 @@ async fn archives_and_encodings_are_read() {
     let more = "decompression {\n enabled = true\n format = \"gz\"\n}";
     let configuration = config(&address, &targets, more, "loki.write.out.receiver");
     let ports = free();
-    // What was there when the component first ran is left out where it is read from the end.
+    // `tail_from_end` skips the content that existed when the component first ran.
     let text = folder.path().join("latin.log");
     fs::write(&text, b"old\ngr\xfc\xdfe").unwrap();
     for _ in 0..2 {
@@ -241,7 +241,7 @@ async fn archives_and_encodings_are_read() {
 }
 
 #[tokio::test]
-async fn positions_are_of_files_and_not_of_names_or_labels() {
+async fn positions_follow_files_not_names_or_labels() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let logs = folder.path().join("logs");
@@ -280,7 +280,7 @@ async fn positions_are_of_files_and_not_of_names_or_labels() {
 }
 
 #[tokio::test]
-async fn the_last_words_of_a_file_arrive() {
+async fn last_lines_of_deleted_file_arrive() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("app.log");

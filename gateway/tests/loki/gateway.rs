@@ -1,4 +1,4 @@
-//! The program under test, with a port for the component that is tested.
+//! The `corten` process under test, with a port for the component under test.
 
 use std::path::Path;
 
@@ -7,20 +7,20 @@ use loadtest::{ports, testkit};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// A gateway that runs.
+/// A running gateway.
 pub(crate) struct Gateway {
     program: testkit::Gateway,
-    /// Where the component listens that is tested.
+    /// The address of the component under test.
     pub(crate) api: String,
 }
 
-/// A port that nobody uses.
+/// An unused port.
 pub(crate) fn free() -> u16 {
     ports::free(1).unwrap()[0].port()
 }
 
 impl Gateway {
-    /// Starts a gateway with a configuration in which `PORT` is where it listens.
+    /// Starts a gateway, replacing `PORT` in the configuration with `api`.
     pub(crate) async fn start(folder: &Path, configuration: &str, api: u16) -> Self {
         let configuration = configuration.replace("PORT", &api.to_string());
         let flags = [
@@ -34,7 +34,7 @@ impl Gateway {
         }
     }
 
-    /// Whether a page of the admin server says something, now or a little later.
+    /// Whether an admin page contains `text` before the timeout.
     pub(crate) async fn says(&self, path: &str, text: &str) -> bool {
         self.program.until(path, text).await.is_ok()
     }
@@ -44,12 +44,12 @@ impl Gateway {
         self.program.get(path).await.unwrap().1
     }
 
-    /// Ends it as a power cut would.
+    /// Kills the process.
     pub(crate) async fn kill(self) {
         self.program.kill().await.unwrap();
     }
 
-    /// Sends a body there, and hears the answer.
+    /// Posts a body to the component under test, and returns the response.
     pub(crate) async fn post(
         &self,
         path: &str,

@@ -1,4 +1,4 @@
-//! Logs of pods through the real program, which asks a stand-in of an API server whose they are.
+//! Adding pod metadata to logs, with a mock API server.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use super::{
 
 const PODS: &str = "/api/v1/pods";
 
-/// Two processors that look at the same pods, one after the other, and targets that are made of them.
+/// Two chained processors and a discovery component that all watch the same pods.
 const CONFIGURATION: &str = r#"
 otelcol.receiver.otlp "in" {
     http {
@@ -42,7 +42,7 @@ discovery.kubernetes "pods" {
 "#;
 
 #[tokio::test]
-async fn logs_say_which_pod_they_are_of_from_the_first_line_on() {
+async fn first_log_record_already_has_pod_metadata() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = Api::start().await;
@@ -63,7 +63,7 @@ async fn logs_say_which_pod_they_are_of_from_the_first_line_on() {
     }] }] }] });
     let headers = [("content-type", "application/json")];
     let sent = gateway.post("/v1/logs", &headers, body.to_string());
-    // The client is on this machine, and its pod is known a little later than its first line comes.
+    // The client is on loopback, and its pod appears shortly after its first record.
     let known = async {
         while api.asked(true).iter().all(|(path, ..)| path != PODS) {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -84,7 +84,7 @@ async fn logs_say_which_pod_they_are_of_from_the_first_line_on() {
     let expected = json!({ "k8s.namespace.name": "shop", "k8s.node.name": "n1", "k8s.pod.name": "web",
         "k8s.pod.uid": "u1" });
     assert_eq!(line["resources"], expected);
-    // Who comes when pods have been listed already needs a list of its own, and no watch.
+    // A component that starts after the initial list needs its own list, but shares the watch.
     assert!(
         gateway
             .says("/api/v0/web/components", "found 1 targets")
@@ -94,5 +94,5 @@ async fn logs_say_which_pod_they_are_of_from_the_first_line_on() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     let lists = api.asked(false).len();
-    assert!(lists <= 2, "{lists} lists are more than are needed");
+    assert!(lists <= 2, "too many list requests: {lists}");
 }

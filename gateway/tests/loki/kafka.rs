@@ -1,4 +1,4 @@
-//! Records of a topic through the real program, which is killed on the way.
+//! Consuming a Kafka topic while the gateway is killed.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn config(address: &str, brokers: &str, password: &str) -> String {
     )
 }
 
-/// The lines of a partition, each as often as it was read.
+/// The lines of a partition. A record that was read twice appears twice.
 fn lines(loki: &Loki, partition: usize) -> Vec<String> {
     let labels = format!(r#"{{from="events;{partition}", job="kafka"}}"#);
     let mut entries = loki.stream("", &labels);
@@ -55,7 +55,7 @@ fn lines(loki: &Loki, partition: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_record_is_a_line_once_whatever_happens() {
+async fn each_record_is_read_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let broker = Broker::start(&[("events", 2), ("others", 1)]).await;
@@ -68,7 +68,8 @@ async fn each_record_is_a_line_once_whatever_happens() {
     let gateway = Gateway::start(folder.path(), &config, ports).await;
     loki.until_lines(3).await;
 
-    // What is on disk when it is killed is not read again, whether the group has heard of it or not.
+    // Records in the WAL are not read again after a kill, even if their offset was not committed to
+    // the group.
     loki.set(Mood::Down);
     broker.write("events", 0, &["four"]);
     let taken = "corten_ledger_items_total{component=\"loki.source.kafka.in\",signal=\"logs\",tenant=\"\",\
@@ -86,7 +87,7 @@ async fn each_record_is_a_line_once_whatever_happens() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_said_and_a_reload_with_the_right_one_reads() {
+async fn invalid_password_is_reported_and_fixed_by_reload() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let broker = Broker::start(&[("events", 1)]).await;

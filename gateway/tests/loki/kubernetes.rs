@@ -1,4 +1,4 @@
-//! Logs and events that the real program reads from a Kubernetes API server that is not one.
+//! Reading pod logs and events from a mock Kubernetes API server.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::{
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 const EVENTS: &str = "/api/v1/namespaces/shop/events";
 
-/// A time in tenths of a second: an API server gives lines from the beginning of a second on.
+/// A time in tenths of a second. The API server resumes logs only at whole seconds.
 fn at(tenths: i64) -> Timestamp {
     Timestamp::from_millisecond(1_767_312_000_000 + 100 * tenths).unwrap()
 }
@@ -46,7 +46,8 @@ fn pods(api: &Api) -> String {
     )
 }
 
-/// Waits until so many lines were taken, over all lives of the gateway: more would have been read twice.
+/// Waits until exactly this many lines have been accepted across all restarts. More would mean
+/// duplicates.
 async fn until_taken(gateway: &Gateway, component: &str, count: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"{component}\",signal=\"logs\",tenant=\"\",\
@@ -56,14 +57,14 @@ async fn until_taken(gateway: &Gateway, component: &str, count: usize) {
     assert!(found, "{row}{}", gateway.page("/metrics").await);
 }
 
-/// The lines of a stream, each once: what was under way when the gateway was killed has come twice.
+/// The distinct lines of a stream. Requests in flight during a kill are delivered twice.
 fn lines(loki: &Loki, labels: &str) -> BTreeSet<(i64, String)> {
     let lines = loki.stream("", labels).into_iter();
     lines.map(|(time, line, _)| (time, line)).collect()
 }
 
 #[tokio::test]
-async fn each_line_of_a_pod_is_read_once_whatever_happens() {
+async fn pod_lines_are_read_once_across_failures() {
     const IN: &str = "loki.source.kubernetes.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
@@ -75,7 +76,7 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
         expected.insert((i64::try_from(time).unwrap(), line.to_owned()));
     };
     api.begin(POD);
-    // Two lines of one time are two lines, and two streams of a container may come out of order.
+    // Lines with the same timestamp stay separate, and stdout and stderr can be out of order.
     for (tenths, line) in [(1, "one"), (1, "two"), (4, "three"), (3, "four"), (5, "")] {
         write(&api, tenths, line);
     }
@@ -83,7 +84,7 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
     let configuration = configuration(&pods(&api), &address);
     let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
-    // It follows.
+    // New lines are followed.
     write(&api, 5, "same time");
     until_taken(&gateway, IN, 6).await;
 
@@ -93,7 +94,7 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
     api.restart().await;
     until_taken(&gateway, IN, 7).await;
 
-    // The gateway is killed, and the container restarted meanwhile: what it wrote before comes first.
+    // The container restarts while the gateway is down. The previous instance's lines come first.
     gateway.kill().await;
     write(&api, 6, "last words");
     api.begin(POD);
@@ -101,14 +102,14 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
     gateway = Gateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 9).await;
 
-    // The log is rotated while nobody reads: what is left is new.
+    // The log is rotated while the connection is down, so all remaining lines are new.
     api.stop().await;
     api.rotate(POD);
     write(&api, 8, "in a new file");
     api.restart().await;
     until_taken(&gateway, IN, 10).await;
 
-    // The server has no time for it, fails, and says what is none of its business.
+    // The server throttles, fails and returns unexpected errors.
     let answers: [Instead; 4] = [
         |_| Some(status(429)),
         |_| Some(status(500)),
@@ -127,7 +128,10 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
-        assert!(api.asked(false).len() > asked, "it was not asked");
+        assert!(
+            api.asked(false).len() > asked,
+            "the request was not retried"
+        );
         api.instead(None);
         until_taken(&gateway, IN, 11 + number).await;
     }
@@ -135,7 +139,7 @@ async fn each_line_of_a_pod_is_read_once_whatever_happens() {
     let labels = "{app=\"shop\", instance=\"shop/web:main\", job=\"loki.source.kubernetes.in\"}";
     assert_eq!(lines(&loki, labels), expected);
 
-    // The pod is gone, and with it whoever reads it.
+    // Deleting the pod ends its reader.
     api.set("/api/v1/namespaces/shop/pods", "web", None);
     api.stop().await;
     api.restart().await;
@@ -158,7 +162,7 @@ fn event(object: &str, second: i64, message: &str) -> Value {
 }
 
 #[tokio::test]
-async fn each_event_is_read_once_across_kills_and_what_the_server_forgets() {
+async fn events_are_read_once_across_kills_and_expired_versions() {
     const IN: &str = "loki.source.kubernetes_events.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
@@ -180,26 +184,30 @@ async fn each_event_is_read_once_across_kills_and_what_the_server_forgets() {
     let ports = free();
     let mut gateway = Gateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 2).await;
-    // One that is older than the last, and one that happens again.
+    // An event that is older than the last one, and one that recurs.
     say("c", 1);
     say("a", 6);
     until_taken(&gateway, IN, 4).await;
 
-    // What happens while nobody looks is watched from where it was.
+    // After a restart, the watch resumes from the stored resource version.
     gateway.kill().await;
     say("d", 2);
     let lists = api.asked(false).len();
     gateway = Gateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
-    assert_eq!(api.asked(false).len(), lists, "it was listed again");
+    assert_eq!(
+        api.asked(false).len(),
+        lists,
+        "the events were listed again"
+    );
 
-    // The server forgets what has changed: then it is listed, and each is taken once all the same.
+    // If that version has expired, the events are listed again without duplicates.
     gateway.kill().await;
     say("e", 2);
     api.forget();
     gateway = Gateway::start(folder.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 6).await;
-    // It says so in the middle, too.
+    // The version can also expire during a watch.
     say("f", 7);
     api.say(EVENTS, |_| gone());
     say("g", 8);
@@ -215,7 +223,7 @@ async fn each_event_is_read_once_across_kills_and_what_the_server_forgets() {
 }
 
 #[tokio::test]
-async fn a_forbidden_namespace_costs_only_its_own_events_and_logs() {
+async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     const SOURCES: [(&str, &str, &str); 2] = [
         (
             "loki.source.kubernetes_events.in",
@@ -268,7 +276,7 @@ async fn a_forbidden_namespace_costs_only_its_own_events_and_logs() {
             gateway.page(&page).await
         );
     }
-    // Once it may be looked at, its own come.
+    // Its data arrives once access is granted.
     api.instead(None);
     for (id, _, fine) in SOURCES {
         until_taken(&gateway, id, 2).await;
@@ -278,7 +286,7 @@ async fn a_forbidden_namespace_costs_only_its_own_events_and_logs() {
 }
 
 #[tokio::test]
-async fn resources_say_whose_logs_are_read() {
+async fn podlogs_resources_select_pods() {
     const IN: &str = "loki.source.podlogs.in";
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
@@ -322,10 +330,10 @@ async fn resources_say_whose_logs_are_read() {
     let configuration = configuration(&source, &address);
     let gateway = Gateway::start(folder.path(), &configuration, free()).await;
     until_taken(&gateway, IN, 1).await;
-    // The resource changes its mind.
+    // The resource now selects another pod.
     api.set(resources, "some", Some(resource("db")));
     until_taken(&gateway, IN, 2).await;
-    // The one that is not read any more writes on, and is not heard.
+    // The deselected pod keeps writing, but is no longer read.
     api.write("/api/v1/namespaces/shop/pods/web", at(2), "unheard");
     api.write("/api/v1/namespaces/shop/pods/db", at(2), "heard");
     until_taken(&gateway, IN, 3).await;

@@ -1,10 +1,10 @@
-//! Lines on their way through the real program to a Loki that checks what arrives.
+//! Sends logs through the `corten` binary to a mock Loki.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod alloy;
 #[path = "../discovery/api.rs"]
-#[allow(dead_code, reason = "tests of discovery use the rest")]
+#[allow(dead_code, reason = "the discovery tests use the rest")]
 mod api;
 mod docker;
 mod filelog;

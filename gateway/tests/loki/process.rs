@@ -1,4 +1,4 @@
-//! Lines that stages put together, on their way through the real program.
+//! Multi-line stages in the `corten` binary.
 
 use std::{collections::BTreeSet, fs::OpenOptions, io::Write, path::Path, time::Duration};
 
@@ -48,14 +48,14 @@ fn append(path: &Path, text: &str) {
     file.unwrap().write_all(text.as_bytes()).unwrap();
 }
 
-/// Sends a push request, and hears the answer.
+/// Sends a push request and returns the status.
 async fn push(gateway: &Gateway, body: String) -> u16 {
     let headers = [("content-type", "application/json")];
     let answer = gateway.post("/loki/api/v1/push", &headers, body);
     answer.await.0.as_u16()
 }
 
-/// The lines that have arrived, however often.
+/// The distinct lines that have arrived.
 fn lines(loki: &Loki) -> BTreeSet<String> {
     let names = loki.names().into_iter();
     let lines = names.flat_map(|(tenant, labels)| loki.stream(&tenant, &labels));
@@ -63,7 +63,7 @@ fn lines(loki: &Loki) -> BTreeSet<String> {
 }
 
 #[tokio::test]
-async fn a_block_that_waits_holds_up_no_other_stream() {
+async fn pending_block_does_not_delay_other_streams() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let path = folder.path().join("0.log");
@@ -83,7 +83,7 @@ async fn a_block_that_waits_holds_up_no_other_stream() {
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // All but the last are complete, while stdout has been silent from the beginning.
+    // All stderr blocks but the last are complete, while the stdout block is still pending.
     loki.until_lines(19).await;
     assert!(began.elapsed() < Duration::from_secs(15));
     assert!(!lines(&loki).contains("START quiet"));
@@ -91,7 +91,7 @@ async fn a_block_that_waits_holds_up_no_other_stream() {
 }
 
 #[tokio::test]
-async fn a_block_reaches_over_pushes_reloads_and_kills() {
+async fn block_spans_pushes_reloads_and_kills() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let source = "loki.source.api \"in\" {
@@ -116,7 +116,7 @@ async fn a_block_reaches_over_pushes_reloads_and_kills() {
         )
     };
     for round in 0..3 {
-        // What Loki does not take now is in the log, too.
+        // Blocks that Loki cannot accept yet also stay in the WAL.
         loki.set(if round == 1 { Mood::Down } else { Mood::Well });
         for line in [
             format!("START {round}"),
@@ -135,8 +135,8 @@ async fn a_block_reaches_over_pushes_reloads_and_kills() {
     loki.set(Mood::Well);
     let block = |round| format!("START {round}\n  at a\n  at b");
     let blocks: BTreeSet<String> = (0..3).map(block).collect();
-    // Lines of a block that was just sent can come once more, by themselves: a kill may leave some of them
-    // owed.
+    // A kill can leave lines of a delivered block unacknowledged, so they can arrive again
+    // individually.
     let has_all = async || {
         while !lines(&loki).is_superset(&blocks) {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -147,7 +147,7 @@ async fn a_block_reaches_over_pushes_reloads_and_kills() {
 }
 
 #[tokio::test]
-async fn what_stages_and_rules_drop_is_in_the_account_once() {
+async fn dropped_lines_are_counted_once() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let source = "loki.relabel \"rules\" {
@@ -195,7 +195,7 @@ async fn what_stages_and_rules_drop_is_in_the_account_once() {
 }
 
 #[tokio::test]
-async fn an_open_block_for_which_its_queue_has_no_room_twice_holds_nothing_up() {
+async fn open_block_too_large_to_requeue_does_not_stall() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = format!("127.0.0.1:{}", free());
@@ -217,7 +217,8 @@ async fn an_open_block_for_which_its_queue_has_no_room_twice_holds_nothing_up() 
     let program = env!("CARGO_BIN_EXE_corten");
     let gateway = testkit::Gateway::start(program, folder.path(), &configuration, &flags);
     let _gateway = gateway.await.unwrap();
-    // The first line is complete, so the second is written once more by itself: beside the push, in half of the budget.
+    // The first line is complete, so the second is written to the queue again. Both copies together
+    // exceed half of the budget.
     let wanted = [
         "START done".to_owned(),
         format!("START {}", "x".repeat(1_200_000)),

@@ -1,4 +1,4 @@
-//! Log records that come over the network to the receivers of `otelcol` in the real program.
+//! The `otelcol` network log receivers in the `corten` binary.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const OUTPUT: &str = "output {
     logs = [otelcol.processor.attributes.hints.input]
 }";
 
-/// Writes to a server and gives back the first that it answers.
+/// Writes to a server and returns its first response bytes.
 async fn ask(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
@@ -29,7 +29,7 @@ async fn ask(address: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn lines_and_messages_of_syslog_become_records() {
+async fn tcp_lines_and_syslog_messages_become_records() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let places = ports::free(2).unwrap();
@@ -79,7 +79,7 @@ async fn lines_and_messages_of_syslog_become_records() {
 }
 
 #[tokio::test]
-async fn senders_of_fluent_hear_that_their_events_are_taken() {
+async fn fluent_forward_chunks_are_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = format!(
@@ -96,7 +96,7 @@ async fn senders_of_fluent_hear_that_their_events_are_taken() {
     event.extend(1_700_000_000_u32.to_be_bytes());
     event.extend(b"\x81\xa3log\xa4line\x81\xa5chunk\xa1c");
     assert_eq!(ask(&gateway.api, &event).await, b"\x81\xa3ack\xa1c");
-    // Who writes something else hears nothing, and no more is read of it.
+    // Invalid data closes the connection without a response.
     assert_eq!(ask(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await, b"");
     let found = arrived(&loki, 1).await;
     assert_eq!(found["line"].1, r#"{exporter="OTLP", fluent_tag="t"}"#);
@@ -106,7 +106,7 @@ async fn senders_of_fluent_hear_that_their_events_are_taken() {
 }
 
 #[tokio::test]
-async fn senders_of_splunk_hear_what_they_know() {
+async fn splunk_hec_responses_match_splunk() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = format!(

@@ -1,4 +1,4 @@
-//! Rules of a cluster at a ruler.
+//! Synchronising Kubernetes rule resources to a ruler.
 
 use std::{
     collections::BTreeMap,
@@ -18,10 +18,10 @@ use crate::{
 const RESOURCES: &str = "/apis/monitoring.coreos.com/v1/prometheusrules";
 const UID: &str = "00000000-0000-0000-0000-000000000001";
 
-/// Groups by the paths at which they are, `/namespace/group`.
+/// Rule groups by path, `/namespace/group`.
 type Groups = Arc<Mutex<BTreeMap<String, Value>>>;
 
-/// A ruler that keeps what it is given.
+/// A mock ruler that stores rule groups.
 async fn ruler(groups: Groups) -> (String, JoinSet<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -82,7 +82,7 @@ async fn until(groups: &Groups, expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_ruler_has_the_rules_of_the_cluster_and_keeps_others() {
+async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     let folder = tempfile::tempdir().unwrap();
     let api = Api::start().await;
     let kubeconfig = format!(
@@ -121,7 +121,7 @@ async fn a_ruler_has_the_rules_of_the_cluster_and_keeps_others() {
     let expected = json!({ "alert": "Down", "expr": "up{c=\"k\"} == 0", "for": "1m" });
     assert_eq!(rule, expected);
 
-    // What is broken stays as it was, and is named.
+    // An invalid resource keeps its previous rules, and is reported.
     api.set(RESOURCES, "web", Some(resource(&json!([{ "rules": [] }]))));
     let page = "/api/v0/web/components/mimir.rules.kubernetes.all";
     assert!(gateway.says(page, "groups[0] has no name").await);

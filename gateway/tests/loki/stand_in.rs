@@ -1,4 +1,4 @@
-//! A Loki that decodes what it is sent, and answers as it is told to.
+//! A mock Loki that decodes requests and has configurable responses.
 
 use std::collections::BTreeSet;
 
@@ -14,32 +14,33 @@ use axum::{
 pub(crate) use crate::store::Mood;
 use crate::store::{Inner, Store};
 
-/// A line that arrived: its time, the line, its structured metadata.
+/// A received entry: timestamp, line and structured metadata.
 pub(crate) type Arrived = (i64, String, Vec<(String, String)>);
 
-/// A Loki. A strict one stores all streams but those in which a line says poison, as the real one does.
+/// A mock Loki. When strict, it rejects lines that contain "poison" and stores the rest, like the
+/// real one.
 pub(crate) type Loki = Store<Arrived>;
 
 impl Loki {
-    /// Listens, and says where.
+    /// Starts the server and returns its address.
     pub(crate) async fn start() -> (Self, String) {
         Self::serve(Router::new().route("/loki/api/v1/push", post(Self::push))).await
     }
 
-    /// Lines in all streams, each once however often it came.
+    /// The number of distinct lines in all streams.
     pub(crate) fn lines(&self) -> usize {
         let different = |lines: &Vec<Arrived>| lines.iter().collect::<BTreeSet<_>>().len();
         self.lock().taken.values().map(different).sum()
     }
 
-    /// Bytes of the largest request, without compression.
+    /// The uncompressed size of the largest request.
     pub(crate) fn largest(&self) -> usize {
         let inner = self.lock();
         let bytes = inner.answers.iter().map(|(_, bytes)| *bytes);
         bytes.max().unwrap_or_default()
     }
 
-    /// Waits until so many different lines are there.
+    /// Waits for this many distinct lines.
     pub(crate) async fn until_lines(&self, count: usize) {
         self.until(|loki| loki.lines() >= count).await;
     }

@@ -1,4 +1,4 @@
-//! What a stand-in backend has taken, and how it is to answer.
+//! The stored data and response mode of a mock backend.
 
 use std::{
     collections::BTreeMap,
@@ -8,30 +8,30 @@ use std::{
 
 use axum::Router;
 
-/// What a backend does with requests.
+/// How the backend responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mood {
     /// Stores everything.
     #[default]
     Well,
-    /// Is not able to store anything.
+    /// Is unavailable.
     Down,
-    /// Says that it is too much.
+    /// Returns a rate-limit error.
     Busy,
-    /// Refuses what is bad, in the way of the real one.
+    /// Rejects invalid items as the real backend does.
     Strict,
 }
 
-/// A backend that takes things of a kind.
+/// A mock backend that stores items of type `T`.
 #[derive(Debug)]
 pub(crate) struct Store<T>(Arc<Mutex<Inner<T>>>);
 
 #[derive(Debug)]
 pub(crate) struct Inner<T> {
     pub(crate) mood: Mood,
-    /// By tenant and labels, in the order in which they came.
+    /// Items by tenant and labels, in arrival order.
     pub(crate) taken: BTreeMap<(String, String), Vec<T>>,
-    /// The statuses of all answers, and the bytes of their requests without compression.
+    /// The status of each response, with the uncompressed size of its request.
     pub(crate) answers: Vec<(u16, usize)>,
 }
 
@@ -42,7 +42,7 @@ impl<T> Clone for Store<T> {
 }
 
 impl<T: Clone + Send + 'static> Store<T> {
-    /// Listens, and says where.
+    /// Starts the server and returns its address.
     pub(crate) async fn serve(routes: Router<Self>) -> (Self, String) {
         let store = Self(Arc::new(Mutex::new(Inner {
             mood: Mood::Well,
@@ -64,25 +64,25 @@ impl<T: Clone + Send + 'static> Store<T> {
         self.lock().mood = mood;
     }
 
-    /// What came of a tenant under these labels.
+    /// A tenant's items with these labels.
     pub(crate) fn stream(&self, tenant: &str, labels: &str) -> Vec<T> {
         let key = (tenant.to_owned(), labels.to_owned());
         self.lock().taken.get(&key).cloned().unwrap_or_default()
     }
 
-    /// Tenants and labels of all that came.
+    /// The tenant and labels of each stream.
     pub(crate) fn names(&self) -> Vec<(String, String)> {
         self.lock().taken.keys().cloned().collect()
     }
 
-    /// How often it answered with a status.
+    /// The number of responses with this status.
     pub(crate) fn answered(&self, status: u16) -> usize {
         let inner = self.lock();
         let answers = inner.answers.iter();
         answers.filter(|(found, _)| *found == status).count()
     }
 
-    /// Waits until something is so.
+    /// Waits until the condition holds.
     pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) {
         for _ in 0..600 {
             if is_so(self) {
@@ -93,6 +93,6 @@ impl<T: Clone + Send + 'static> Store<T> {
         let inner = self.lock();
         let taken = inner.taken.iter();
         let taken: Vec<_> = taken.map(|(name, all)| (name, all.len())).collect();
-        panic!("only this arrived: {taken:?}");
+        panic!("timed out; received: {taken:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Syslog messages through the real program, good ones and bad ones.
+//! Valid and malformed syslog messages in the `corten` binary.
 
 use loadtest::ports;
 use tokio::{
@@ -48,7 +48,7 @@ fn lines(loki: &Loki, labels: &str) -> Vec<String> {
     lines.map(|(_, line, _)| line).collect()
 }
 
-/// Waits until so many messages were taken, over all lives of the gateway.
+/// Waits until this many messages have been accepted across all restarts.
 async fn until_taken(gateway: &Gateway, count: usize) {
     let row = format!(
         "corten_ledger_items_total{{component=\"loki.source.syslog.in\",signal=\"logs\",tenant=\"\",\
@@ -58,7 +58,7 @@ async fn until_taken(gateway: &Gateway, count: usize) {
 }
 
 #[tokio::test]
-async fn messages_become_lines_under_the_labels_that_rules_give() {
+async fn messages_become_lines_with_relabelled_labels() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let udp = ports::free(1).unwrap()[0];
@@ -107,7 +107,7 @@ async fn messages_become_lines_under_the_labels_that_rules_give() {
 }
 
 #[tokio::test]
-async fn what_is_in_no_known_form_is_a_line_all_the_same() {
+async fn malformed_messages_still_become_lines() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let udp = ports::free(1).unwrap()[0];
@@ -129,15 +129,15 @@ async fn what_is_in_no_known_form_is_a_line_all_the_same() {
         tcp.write_all(bytes).await.unwrap();
         tcp
     };
-    // No syslog, no priority, a time that is none; and bytes that are no text.
+    // A line that is not syslog, an invalid priority, an invalid timestamp and invalid UTF-8.
     let mut lines_of = b"GET / HTTP/1.1\n<999>1 - - - - - - x\n<13>1 never - - - - - x\n".to_vec();
     lines_of.extend_from_slice(b"<13>1 - - - - - - \xffbinary\n");
     let _open = send(&lines_of).await;
-    // A message beyond the limit, and one behind it.
+    // A message above the size limit, followed by a valid one.
     let long = format!("<13>1 - - - - - - {}", "x".repeat(100));
     let counted = format!("{} {long}27 <13>1 - - - - - - behind it", long.len());
     let _also_open = send(counted.as_bytes()).await;
-    // Lengths and line ends in one connection, and half a message.
+    // Octet counting and newline framing on one connection, and a truncated message.
     drop(send(b"21 <13>1 - - - - - - one<13>1 - - - - - - two\n99 <13>1 - - - - - - half").await);
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket
@@ -168,7 +168,7 @@ async fn what_is_in_no_known_form_is_a_line_all_the_same() {
 }
 
 #[tokio::test]
-async fn messages_are_on_disk_before_more_is_read_and_outlive_a_kill() {
+async fn tcp_messages_are_durable_and_survive_a_kill() {
     const COUNT: usize = 20_000;
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
@@ -192,6 +192,6 @@ async fn messages_are_on_disk_before_more_is_read_and_outlive_a_kill() {
     let expected = (0..COUNT).map(|number| format!("line {number}"));
     assert!(
         lines.into_iter().eq(expected),
-        "in the order in which they came"
+        "lines must keep their order"
     );
 }

@@ -58,7 +58,7 @@ fn config(write: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_is_pushed_arrives_at_every_endpoint() {
+async fn pushed_lines_reach_every_endpoint() {
     let folder = tempfile::tempdir().unwrap();
     let (one, first) = Loki::start().await;
     let (two, second) = Loki::start().await;
@@ -112,10 +112,10 @@ async fn what_is_pushed_arrives_at_every_endpoint() {
     assert!(gateway.says("/metrics", &sent).await, "{sent}");
 }
 
-/// A logger of JavaScript has numbers for labels and compresses as browsers do; one of another client has
-/// names that Loki cannot read, for which it would refuse the lines of both.
+/// One client sends numeric labels with raw deflate, as JavaScript loggers do. Another sends a
+/// label name for which Loki would reject a merged request.
 #[tokio::test]
-async fn what_loki_reads_is_taken_and_what_it_cannot_read_is_refused_alone() {
+async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
@@ -150,7 +150,7 @@ async fn what_loki_reads_is_taken_and_what_it_cannot_read_is_refused_alone() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_kills_and_outages_in_its_order() {
+async fn acknowledged_lines_survive_kills_and_outages_in_order() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(Mood::Down);
@@ -169,7 +169,7 @@ async fn what_was_acknowledged_survives_kills_and_outages_in_its_order() {
     }
     loki.set(Mood::Well);
     loki.until_lines(600).await;
-    assert!(loki.answered(503) > 0, "it was down");
+    assert!(loki.answered(503) > 0, "Loki should have been down");
     let arrived = loki.stream("", r#"{cluster="eu", job="a", via="corten"}"#);
     let mut seen = Vec::new();
     for (time, line, _) in arrived {
@@ -177,7 +177,7 @@ async fn what_was_acknowledged_survives_kills_and_outages_in_its_order() {
         assert_eq!(
             time,
             1_700_000_000_000_000_000 + number,
-            "the same to the byte"
+            "the timestamp must be unchanged"
         );
         if !seen.contains(&number) {
             seen.push(number);
@@ -188,7 +188,7 @@ async fn what_was_acknowledged_survives_kills_and_outages_in_its_order() {
 }
 
 #[tokio::test]
-async fn a_bad_line_costs_no_other_and_is_kept_as_a_dead_letter() {
+async fn rejected_line_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(Mood::Strict);
@@ -217,7 +217,7 @@ async fn a_bad_line_costs_no_other_and_is_kept_as_a_dead_letter() {
 }
 
 #[tokio::test]
-async fn a_busy_loki_is_asked_again_unless_that_is_not_wanted() {
+async fn rate_limited_lines_are_retried_unless_disabled() {
     let folder = tempfile::tempdir().unwrap();
     let (patient, first) = Loki::start().await;
     let (hasty, second) = Loki::start().await;
@@ -230,7 +230,7 @@ async fn a_busy_loki_is_asked_again_unless_that_is_not_wanted() {
     let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(answer.0, StatusCode::NO_CONTENT);
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
-    // The two are asked by themselves, and this one may not have been yet.
+    // The endpoints are independent, so this one may not have had a request yet.
     patient.until(|loki| loki.answered(429) > 0).await;
     patient.set(Mood::Well);
     hasty.set(Mood::Well);
@@ -240,7 +240,7 @@ async fn a_busy_loki_is_asked_again_unless_that_is_not_wanted() {
 }
 
 #[tokio::test]
-async fn what_is_no_push_request_is_refused_with_words() {
+async fn invalid_push_is_refused_with_reason() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
@@ -270,7 +270,7 @@ async fn what_is_no_push_request_is_refused_with_words() {
         assert_eq!(found.as_u16(), status, "{text}");
         assert!(text.contains(words), "{text}");
     }
-    // What is good beside it is taken.
+    // Valid streams in the same request are accepted.
     let body = r#"{"streams":[{"labels":"{oops","entries":[]},
         {"stream":{"job":"a"},"values":[["1","good"]]}]}"#;
     let (status, text) = gateway.post(push, &[JSON], body).await;
@@ -285,7 +285,7 @@ async fn what_is_no_push_request_is_refused_with_words() {
 }
 
 #[tokio::test]
-async fn a_stream_without_labels_is_refused_to_its_sender() {
+async fn stream_without_labels_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = config(&write(&address, "")).replace("labels = { via = \"corten\" }", "");
@@ -301,7 +301,7 @@ async fn a_stream_without_labels_is_refused_to_its_sender() {
 }
 
 #[tokio::test]
-async fn log_records_of_opentelemetry_arrive_as_lokis_own_endpoint_makes_them() {
+async fn otlp_logs_are_mapped_as_loki_maps_them() {
     let folder = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway = Gateway::start(folder.path(), &config(&write(&address, "")), free()).await;
@@ -319,7 +319,7 @@ async fn log_records_of_opentelemetry_arrive_as_lokis_own_endpoint_makes_them() 
     let expected = (1_700_000_000_000_000_007, "hello".to_owned(), metadata);
     assert_eq!(loki.stream("", labels), [expected]);
 
-    // A client of OTLP reads the reason in its own form.
+    // An OTLP client gets the error as a protobuf status.
     let (status, words) = gateway.post("/otlp/v1/logs", &[JSON], "[]").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     let status = protos::status::Status::decode(words.as_bytes()).unwrap();

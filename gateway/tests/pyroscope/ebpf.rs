@@ -1,4 +1,4 @@
-//! `pyroscope.ebpf` watches this very process.
+//! `pyroscope.ebpf` profiling the test process.
 
 use std::{
     hint::black_box,
@@ -13,7 +13,7 @@ use crate::{
     stand_in::{Arrived, Pyroscope},
 };
 
-/// Keeps a processor busy until told to stop.
+/// Keeps a CPU busy until `stop` is set.
 #[inline(never)]
 fn hum(stop: &AtomicBool) {
     let mut count = 0_u64;
@@ -23,7 +23,7 @@ fn hum(stop: &AtomicBool) {
 }
 
 #[tokio::test]
-async fn what_a_process_does_arrives_under_its_targets_labels() {
+async fn process_samples_arrive_with_target_labels() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let pid = std::process::id();
@@ -48,7 +48,7 @@ async fn what_a_process_does_arrives_under_its_targets_labels() {
         env!("CARGO_PKG_VERSION")
     );
     let page = "/api/v0/web/components/pyroscope.ebpf.all";
-    // Where nobody may sample, that is what has to be said.
+    // If sampling is not permitted, the component must report that.
     let is_forbidden = gateway.page(page).await.contains("perf_event_paranoid");
     if !is_forbidden {
         let is_there = |pyroscope: &Pyroscope| {

@@ -1,6 +1,6 @@
-//! Profiles on their way through the real program to a Pyroscope that checks what arrives.
+//! Sends profiles through the `corten` binary to a mock Pyroscope.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 #[cfg(feature = "ebpf")]
 mod ebpf;

@@ -1,10 +1,10 @@
-//! Small profiles in pprof's form.
+//! Small pprof profiles.
 
 use std::io::Write;
 
 use prost::Message;
 
-/// pprof's message, as far as the tests need it.
+/// The fields of a pprof profile that the tests use.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Profile {
     #[prost(message, repeated, tag = "1")]
@@ -15,7 +15,7 @@ pub(crate) struct Profile {
     locations: Vec<Location>,
     #[prost(string, repeated, tag = "6")]
     texts: Vec<String>,
-    /// By which the tests tell profiles apart.
+    /// Identifies the profile in tests.
     #[prost(int64, tag = "9")]
     pub(crate) time: i64,
 }
@@ -45,7 +45,7 @@ struct Location {
 }
 
 impl Profile {
-    /// Allocations at one place: how many, and their bytes.
+    /// A profile with allocated objects and bytes at one location.
     pub(crate) fn allocations(time: i64, objects: i64, bytes: i64) -> Self {
         let texts = ["", "alloc_objects", "count", "alloc_space", "bytes"];
         Self {
@@ -66,13 +66,13 @@ impl Profile {
         samples.flat_map(|sample| sample.values.clone()).collect()
     }
 
-    /// Whether it has this text: the name of a function, say.
+    /// Whether the string table contains `text`, such as a function name.
     #[cfg(feature = "ebpf")]
     pub(crate) fn names(&self, text: &str) -> bool {
         self.texts.iter().any(|known| known == text)
     }
 
-    /// As Go's runtime writes it.
+    /// Encodes the profile with gzip, as Go's runtime does.
     pub(crate) fn packed(&self) -> Vec<u8> {
         gzip(&self.encode_to_vec())
     }

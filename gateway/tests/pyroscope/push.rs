@@ -59,7 +59,7 @@ fn config(endpoints: &str) -> String {
     )
 }
 
-/// A push request with profiles of these times.
+/// A push request with one profile per timestamp.
 fn request(labels: &[(&str, &str)], times: impl IntoIterator<Item = i64>) -> Vec<u8> {
     let mut request = Vec::new();
     for time in times {
@@ -79,11 +79,11 @@ const CPU: [(&str, &str); 3] = [
     ("service_name", "shop"),
 ];
 
-/// What becomes of these labels, with what Alloy adds.
+/// The expected labels after relabeling, including those that Alloy adds.
 const SHOP: &str = "__name__=process_cpu,app_name=process_cpu,cluster=eu,service_name=shop";
 
 #[tokio::test]
-async fn what_is_pushed_arrives_at_every_endpoint() {
+async fn pushed_profiles_reach_every_endpoint() {
     let folder = tempfile::tempdir().unwrap();
     let (one, first) = Pyroscope::start().await;
     let (two, second) = Pyroscope::start().await;
@@ -169,7 +169,7 @@ fn framed(compressed: bool, bytes: Vec<u8>) -> Bytes {
 }
 
 #[tokio::test]
-async fn the_push_api_is_there_over_grpc_too() {
+async fn push_api_supports_grpc() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
@@ -197,7 +197,7 @@ async fn the_push_api_is_there_over_grpc_too() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_kills_and_outages() {
+async fn acknowledged_profiles_survive_kills_and_outages() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Down);
@@ -233,9 +233,9 @@ async fn what_was_acknowledged_survives_kills_and_outages() {
     }
 }
 
-/// Pyroscope answers 422 to whatever goes wrong behind `/ingest`.
+/// Pyroscope returns 422 for every error on `/ingest`.
 #[tokio::test]
-async fn a_profile_that_fails_is_sent_again_until_others_are_taken_and_it_is_not() {
+async fn failing_profile_is_retried_until_others_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Down);
@@ -272,11 +272,11 @@ async fn a_profile_that_fails_is_sent_again_until_others_are_taken_and_it_is_not
         Arrived::Pushed(_) => panic!("nothing was pushed"),
     });
     let expected = (0..10).map(|number| number.to_string());
-    assert!(bodies.eq(expected), "each came once");
+    assert!(bodies.eq(expected), "each profile must arrive once");
 }
 
 #[tokio::test]
-async fn a_refused_profile_costs_no_other_and_is_kept_as_a_dead_letter() {
+async fn rejected_profile_is_dead_lettered_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(Mood::Strict);
@@ -296,11 +296,11 @@ async fn a_refused_profile_costs_no_other_and_is_kept_as_a_dead_letter() {
     );
     let letters = gateway.page("/api/v0/dead-letters").await;
     assert!(letters.contains("outside of ingestion window"), "{letters}");
-    assert_eq!(pyroscope.count(), 2, "none came twice");
+    assert_eq!(pyroscope.count(), 2, "no profile may be duplicated");
 }
 
 #[tokio::test]
-async fn a_client_that_did_not_hear_the_answer_is_not_counted_twice() {
+async fn retried_push_is_deduplicated() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
@@ -310,7 +310,7 @@ async fn a_client_that_did_not_hear_the_answer_is_not_counted_twice() {
     }
     let repeated = "outcome=\"repeated\",reason=\"\"} 2";
     assert!(gateway.says("/metrics", repeated).await);
-    // What does not say when it was taken may be the same by chance.
+    // Profiles without timestamps can be identical by coincidence, so they are not deduplicated.
     for _ in 0..2 {
         let answer = gateway
             .post("/ingest?name=a&format=lines", &[], "main\n")
@@ -322,7 +322,7 @@ async fn a_client_that_did_not_hear_the_answer_is_not_counted_twice() {
 }
 
 #[tokio::test]
-async fn a_busy_pyroscope_is_asked_again_unless_that_is_not_wanted() {
+async fn rate_limited_profiles_are_retried_unless_disabled() {
     let folder = tempfile::tempdir().unwrap();
     let (patient, first) = Pyroscope::start().await;
     let (hasty, second) = Pyroscope::start().await;
@@ -341,7 +341,7 @@ async fn a_busy_pyroscope_is_asked_again_unless_that_is_not_wanted() {
 }
 
 #[tokio::test]
-async fn what_is_no_profile_is_refused_with_words_and_counted() {
+async fn invalid_profiles_are_refused_and_counted() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
@@ -455,7 +455,7 @@ async fn what_is_no_profile_is_refused_with_words_and_counted() {
             gateway.page("/metrics").await
         );
     }
-    // What is good beside it is taken.
+    // Valid profiles in the same request are accepted.
     let body = [push(b"bad", &CPU), push(&good, &CPU)].concat();
     let (status, _) = gateway.post(PUSH, &[PROTO], body).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);

@@ -1,4 +1,4 @@
-//! `pyroscope.scrape` before targets that answer as Go's do.
+//! `pyroscope.scrape` against mock Go pprof endpoints.
 
 use std::sync::{
     Arc,
@@ -19,7 +19,7 @@ use crate::{
     stand_in::{Arrived, Mood, Pyroscope},
 };
 
-/// A process whose allocations grow by ten with each look at them.
+/// A target whose allocations grow by ten with each scrape.
 async fn target() -> String {
     let looks = Arc::new(AtomicI64::new(0));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -72,7 +72,7 @@ fn config(target: &str, pyroscope: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_kind_is_asked_for_and_what_is_new_arrives_once() {
+async fn scrapes_each_profile_type_and_sends_deltas_once() {
     let folder = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let target = target().await;
@@ -97,13 +97,17 @@ async fn each_kind_is_asked_for_and_what_is_new_arrives_once() {
         let Arrived::Pushed(profile) = arrived else {
             panic!()
         };
-        assert_eq!(profile.values(), [10, 100], "since the look before");
+        assert_eq!(
+            profile.values(),
+            [10, 100],
+            "the delta since the previous scrape"
+        );
     }
     let times = pyroscope.times(&memory);
     let expected: Vec<i64> = (2..).take(times.len()).collect();
     assert_eq!(
         times, expected,
-        "all but the first, also those of the outage"
+        "all scrapes but the first, including those during the outage"
     );
     let Some(Arrived::Pushed(profile)) = pyroscope.stream("", &cpu).pop() else {
         panic!("{:?}", pyroscope.names())

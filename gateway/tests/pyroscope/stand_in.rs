@@ -1,4 +1,4 @@
-//! A Pyroscope that decodes what it is sent, and answers as it is told to.
+//! A mock Pyroscope that decodes requests and has configurable responses.
 
 use std::io::Read;
 
@@ -15,23 +15,23 @@ use prost::Message;
 pub(crate) use crate::store::Mood;
 use crate::{profile::Profile, store::Store};
 
-/// A body in no form of `/ingest`.
+/// A body that is invalid in every `/ingest` format.
 pub(crate) const BAD: &[u8] = b"bad";
 
-/// What arrived under some labels.
+/// A received profile.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Arrived {
     Pushed(Profile),
-    /// The parameters but for the name and the times, the type of the body, and the body.
+    /// The query without the name and times, the content type, and the body.
     Ingested(String, String, Vec<u8>),
 }
 
-/// A Pyroscope. One that is down answers 503 to pushes, and 422 to the rest, as the real one. A strict one
-/// refuses profiles whose time is negative, as the real one what is too old, and fails over what is [`BAD`].
+/// A mock Pyroscope. When down, it returns 503 for pushes and 422 for `/ingest`, like the real one.
+/// When strict, it rejects negative timestamps as too old, and fails on [`BAD`].
 pub(crate) type Pyroscope = Store<Arrived>;
 
 impl Pyroscope {
-    /// Listens, and says where.
+    /// Starts the server and returns its address.
     pub(crate) async fn start() -> (Self, String) {
         let routes = Router::new()
             .route("/push.v1.PusherService/Push", post(Self::push))
@@ -39,7 +39,7 @@ impl Pyroscope {
         Self::serve(routes).await
     }
 
-    /// The times of the profiles under these labels, each once.
+    /// The distinct timestamps of the profiles with these labels.
     pub(crate) fn times(&self, labels: &str) -> Vec<i64> {
         let pushed = self
             .stream("", labels)
@@ -54,7 +54,7 @@ impl Pyroscope {
         times
     }
 
-    /// Profiles that came, however often.
+    /// The number of profiles received, including duplicates.
     pub(crate) fn count(&self) -> usize {
         self.lock().taken.values().map(Vec::len).sum()
     }
@@ -101,7 +101,7 @@ impl Pyroscope {
                 _ => rest.push(part),
             }
         }
-        assert_eq!(times, 2, "it says when it was taken");
+        assert_eq!(times, 2, "the request must have a time range");
         let kind = headers
             .get("content-type")
             .map(|kind| kind.to_str().unwrap());

@@ -1,5 +1,5 @@
-//! A stand-in endpoint: it decodes what it gets, holds it against the rules of its version, and answers
-//! as it is told.
+//! A mock remote write endpoint that decodes requests, checks them against the specification, and
+//! has scripted responses.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -21,13 +21,13 @@ use protos::{
 };
 use tokio::{net::TcpListener, task::JoinHandle};
 
-/// How an endpoint answers a request.
+/// A scripted response.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: &'static str,
     pub(crate) headers: Vec<(&'static str, String)>,
-    /// Whether it keeps what it got all the same.
+    /// Whether the data is stored, regardless of the status.
     pub(crate) keeps: bool,
 }
 
@@ -63,13 +63,13 @@ pub(crate) enum What {
     },
 }
 
-/// A request that was taken.
+/// A decoded request.
 #[derive(Clone, Debug)]
 pub(crate) struct Taken {
     pub(crate) headers: HeaderMap,
     pub(crate) is_v2: bool,
     pub(crate) arrived: Vec<Arrived>,
-    /// Families with their types and helps.
+    /// The type and help text of each metric family.
     pub(crate) metadata: BTreeMap<String, (i32, String)>,
 }
 
@@ -77,21 +77,21 @@ type Judge = Box<dyn Fn(&Taken) -> Answer + Send>;
 
 #[derive(Default)]
 struct Shared {
-    /// Answers to the next requests; then all is well.
+    /// The next responses. After these, all requests succeed.
     script: Mutex<VecDeque<Answer>>,
-    /// What decides on all requests, if something does.
+    /// An optional function that decides all responses.
     judge: Mutex<Option<Judge>>,
     taken: Mutex<Vec<Taken>>,
-    /// Every request, also those that were refused.
+    /// All requests, including rejected ones.
     seen: Mutex<Vec<Taken>>,
     delay: Mutex<Duration>,
     under_way: Mutex<(usize, usize)>,
     knows_v2: Mutex<bool>,
-    /// What broke the rules.
+    /// Violations of the specification.
     faults: Mutex<Vec<String>>,
 }
 
-/// An endpoint that listens.
+/// A running endpoint.
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
     shared: Arc<Shared>,
@@ -127,7 +127,7 @@ impl Endpoint {
         }
     }
 
-    /// One that takes 1.0 alone.
+    /// Makes the endpoint support only remote write 1.0.
     pub(crate) fn knows_v1_only(self) -> Self {
         *self.shared.knows_v2.lock().unwrap() = false;
         self
@@ -137,17 +137,17 @@ impl Endpoint {
         format!("http://{}/api/v1/push", self.address)
     }
 
-    /// Answers the next requests like this.
+    /// Sets the next responses.
     pub(crate) fn answer(&self, answers: impl IntoIterator<Item = Answer>) {
         self.shared.script.lock().unwrap().extend(answers);
     }
 
-    /// Answers all requests from now on like this.
+    /// Sets the function that decides all further responses.
     pub(crate) fn judge(&self, judge: impl Fn(&Taken) -> Answer + Send + 'static) {
         *self.shared.judge.lock().unwrap() = Some(Box::new(judge));
     }
 
-    /// Takes that long for each request.
+    /// Delays each response.
     pub(crate) fn slow(&self, delay: Duration) {
         *self.shared.delay.lock().unwrap() = delay;
     }
@@ -160,7 +160,7 @@ impl Endpoint {
         self.shared.seen.lock().unwrap().clone()
     }
 
-    /// The most requests that were under way at once.
+    /// The highest number of concurrent requests.
     pub(crate) fn most_under_way(&self) -> usize {
         self.shared.under_way.lock().unwrap().1
     }
@@ -170,7 +170,7 @@ impl Endpoint {
         taken.flat_map(|taken| taken.arrived).collect()
     }
 
-    /// Waits until so many samples, histograms and exemplars have arrived, and no more.
+    /// Waits for exactly this many samples, histograms and exemplars.
     pub(crate) async fn until(&self, count: usize) -> Vec<Arrived> {
         for _ in 0..600 {
             if self.arrived().len() >= count {
@@ -253,7 +253,7 @@ async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes
     response
 }
 
-/// Keeps a request, and looks whether each series goes on where it was.
+/// Stores a request, and checks that each series is still in order.
 fn keep(shared: &Shared, taken: Taken) {
     let mut all = shared.taken.lock().unwrap();
     all.push(taken);
@@ -262,7 +262,7 @@ fn keep(shared: &Shared, taken: Taken) {
     for sample in arrived.filter(|arrived| !matches!(arrived.what, What::Exemplar { .. })) {
         let before = last.insert(sample.labels.clone(), sample.timestamp);
         if before.is_some_and(|before| before > sample.timestamp) {
-            let fault = format!("{:?} goes back in time", sample.labels);
+            let fault = format!("{:?} is out of order", sample.labels);
             shared.faults.lock().unwrap().push(fault);
         }
     }
@@ -377,7 +377,7 @@ fn second(request: &v2::Request) -> Result<Read, String> {
     Ok((arrived, metadata))
 }
 
-/// Labels that are sorted, each there once, with values.
+/// Checks that labels are sorted, unique and non-empty.
 fn checked<'a>(
     labels: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<BTreeMap<String, String>, String> {

@@ -1,4 +1,4 @@
-//! A gateway in this process, and a client that sends series to it.
+//! An in-process gateway and a remote write client.
 
 use std::{
     collections::BTreeMap,
@@ -24,17 +24,17 @@ use tokio::{
     net::TcpStream,
 };
 
-/// 2023-11-14, in milliseconds since 1970.
+/// 2023-11-14, in Unix milliseconds.
 pub(crate) const THEN: i64 = 1_700_000_000_000;
 
-/// A gateway that takes remote write.
+/// A gateway that receives remote write.
 pub(crate) struct Gateway {
     pub(crate) services: Services,
     app: Arc<App>,
     receiver: String,
 }
 
-/// What the gateway answered.
+/// The gateway's response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -43,12 +43,12 @@ pub(crate) struct Answer {
 }
 
 impl Gateway {
-    /// One that writes to `endpoints`, with its log in `folder`.
+    /// Starts a gateway with these `prometheus.remote_write` arguments and its WAL in `folder`.
     pub(crate) async fn start(folder: &Path, remote_write: &str) -> Self {
         Self::with(folder, remote_write, "").await
     }
 
-    /// The same with more arguments of the receiver.
+    /// Like `start`, with additional receiver arguments.
     pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
         let services = Services::new(MemoryBudget::new(256 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
@@ -88,21 +88,21 @@ impl Gateway {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        panic!("nobody listens at {}", self.receiver);
+        panic!("nothing is listening on {}", self.receiver);
     }
 
-    /// Stops taking data and closes the log.
+    /// Stops the gateway and closes the WAL.
     pub(crate) async fn stop(self) {
         self.app.drain().await;
     }
 
-    /// Sends a request of 1.0 that must be taken.
+    /// Sends a 1.0 request that must succeed.
     pub(crate) async fn send(&self, request: &WriteRequest) {
         let answer = self.post(&request.encode_to_vec(), &[]).await;
         assert_eq!(answer.status, 204, "{answer:?}");
     }
 
-    /// Sends a body with these headers besides those of 1.0, or in their place.
+    /// Sends a body. `headers` add to or override those of 1.0.
     pub(crate) async fn post(&self, plain: &[u8], headers: &[(&str, &str)]) -> Answer {
         let packed = snap::raw::Encoder::new().compress_vec(plain).unwrap();
         self.post_raw("POST", PATH, &packed, headers).await
@@ -120,7 +120,7 @@ impl Gateway {
             .unwrap()
     }
 
-    /// The queues whose names begin so: the items in them, and what was dropped by reason.
+    /// The queued items and the dropped items by reason, for all queues with this prefix.
     pub(crate) fn queue(&self, name: &str) -> (u64, BTreeMap<String, u64>) {
         let queues = self.services.log().queues().into_iter();
         let (mut items, mut dropped) = (0, BTreeMap::new());
@@ -133,7 +133,7 @@ impl Gateway {
         (items, dropped)
     }
 
-    /// Waits until nothing is owed any more, and says what was dropped.
+    /// Waits until the queue is empty, and returns the dropped items by reason.
     pub(crate) async fn drained(&self) -> BTreeMap<String, u64> {
         const QUEUE: &str = "prometheus.remote_write.out";
         for _ in 0..600 {
@@ -147,7 +147,7 @@ impl Gateway {
         dropped
     }
 
-    /// How the component that writes is, in words.
+    /// The health of `prometheus.remote_write`, as a string.
     pub(crate) async fn health(&self) -> String {
         let views = self.app.engine().view().await;
         let view = views
@@ -163,10 +163,10 @@ impl Gateway {
     }
 }
 
-/// Where the receiver takes requests.
+/// The receiver's path.
 pub(crate) const PATH: &str = "/api/v1/metrics/write";
 
-/// Sends a request with these headers besides those of 1.0, or in their place.
+/// Sends a request. `headers` add to or override those of 1.0.
 pub(crate) async fn post(
     address: &str,
     method: &str,
@@ -195,7 +195,7 @@ pub(crate) async fn post(
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await?;
     let answer = String::from_utf8(answer).unwrap();
-    let cut = || std::io::Error::other("no whole answer");
+    let cut = || std::io::Error::other("incomplete response");
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(cut)?;
     let mut lines = head.split("\r\n");
     let status = lines
@@ -212,7 +212,7 @@ pub(crate) async fn post(
     })
 }
 
-/// What is wrong with a configuration.
+/// The diagnostics for a configuration.
 pub(crate) fn complaint(text: &str) -> String {
     let files = [SourceFile::new("t", text)];
     corten::app::check(Stability::GenerallyAvailable, &files).render()
@@ -251,7 +251,7 @@ pub(crate) fn request(timeseries: Vec<TimeSeries>) -> WriteRequest {
     }
 }
 
-/// One sample of each of so many series, the same at each moment.
+/// One sample for each of `count` series, at the given time offset.
 pub(crate) fn scrape(count: usize, moment: i64) -> WriteRequest {
     let one = |number: usize| {
         let instance = format!("host-{number}");
@@ -265,7 +265,7 @@ pub(crate) fn scrape(count: usize, moment: i64) -> WriteRequest {
     request((0..count).map(one).collect())
 }
 
-/// A request with everything that there is.
+/// A request with every kind of data.
 pub(crate) fn everything() -> WriteRequest {
     let counter = TimeSeries {
         exemplars: vec![Exemplar {

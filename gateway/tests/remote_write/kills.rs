@@ -1,5 +1,5 @@
-//! The real gateway, killed again and again between a client and an endpoint that takes nothing out of
-//! order: what was acknowledged arrives.
+//! Acknowledged samples reach an endpoint that rejects out-of-order data, while the gateway is
+//! killed repeatedly.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -22,7 +22,7 @@ const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
 const KILLS: u32 = 6;
 
-/// Samples that are sent between two kills.
+/// Samples per series between two kills.
 const MOMENTS: i64 = 12;
 
 const SERIES: usize = 30;
@@ -75,10 +75,10 @@ impl Process {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("the gateway does not listen");
+        panic!("the gateway is not listening");
     }
 
-    /// Sends the samples of a moment; whether they were acknowledged.
+    /// Sends one sample per series, and returns whether the request was acknowledged.
     async fn send(&self, moment: i64) -> bool {
         let packed = snap::raw::Encoder::new()
             .compress_vec(&scrape(SERIES, moment).encode_to_vec())
@@ -88,8 +88,8 @@ impl Process {
     }
 }
 
-/// Answers as Prometheus does: a request with a sample that is older than one of its series before is
-/// refused as a whole. Some requests it takes and says that it has not.
+/// Responds as Prometheus does: a request with an out-of-order sample is rejected as a whole. Some
+/// requests are stored but get an error.
 fn judge(endpoint: &Endpoint) {
     let newest: Mutex<HashMap<String, i64>> = Mutex::default();
     let requests = Mutex::new(0_u64);
@@ -119,7 +119,7 @@ fn judge(endpoint: &Endpoint) {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_arrives_through_kills() {
+async fn acknowledged_samples_survive_kills() {
     let folder = tempfile::tempdir().unwrap();
     let endpoint = Endpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
@@ -129,7 +129,7 @@ async fn what_was_acknowledged_arrives_through_kills() {
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
-            // A sender that hears nothing sends the same again.
+            // The client retries until it gets a response.
             for _ in 0..1200 {
                 if process.send(moment).await {
                     break;
@@ -170,7 +170,7 @@ async fn what_was_acknowledged_arrives_through_kills() {
     log.close();
 }
 
-/// The samples of each series, each moment once.
+/// The distinct samples of each series.
 fn arrived(endpoint: &Endpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
     let mut all: BTreeMap<String, BTreeMap<i64, u64>> = BTreeMap::new();
     for one in endpoint.arrived() {

@@ -1,7 +1,7 @@
-//! `prometheus.receive_http` and `prometheus.remote_write` in a gateway, between a client and stand-in
-//! endpoints that look at every series.
+//! `prometheus.receive_http` and `prometheus.remote_write`, between a client and mock endpoints
+//! that check every series.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod endpoint;
 mod gateway;

@@ -1,4 +1,4 @@
-//! What the receiver answers, and what it hands on.
+//! The receiver's responses and the data that it forwards.
 
 use protos::{
     otlp::Message,
@@ -35,7 +35,7 @@ fn written(answer: &crate::gateway::Answer) -> [&str; 3] {
 }
 
 #[tokio::test]
-async fn what_was_written_is_said_in_both_versions() {
+async fn written_counts_are_returned_in_both_versions() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let gateway = start(folder.path(), &backend, "append_metadata = true").await;
@@ -52,7 +52,7 @@ async fn what_was_written_is_said_in_both_versions() {
 }
 
 #[tokio::test]
-async fn good_series_are_taken_and_bad_ones_named() {
+async fn valid_series_are_accepted_and_invalid_ones_reported() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
@@ -92,7 +92,7 @@ async fn good_series_are_taken_and_bad_ones_named() {
             assert!(answer.body.contains(words), "{answer:?}");
         }
     }
-    // What is only careless is put right.
+    // Unsorted and empty labels are normalised.
     let mut careless = series(
         &[("z", "1"), ("empty", ""), ("__name__", "up")],
         &[(1.0, THEN)],
@@ -105,7 +105,7 @@ async fn good_series_are_taken_and_bad_ones_named() {
 }
 
 #[tokio::test]
-async fn bad_series_of_2_0_are_told_from_good_ones() {
+async fn invalid_v2_series_are_refused_individually() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
@@ -135,7 +135,7 @@ async fn bad_series_of_2_0_are_told_from_good_ones() {
 }
 
 #[tokio::test]
-async fn everything_else_is_refused_in_words() {
+async fn invalid_requests_are_refused_with_reason() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let only = "accepted_remote_write_protobuf_messages = [\"prometheus.WriteRequest\"]";
@@ -143,7 +143,7 @@ async fn everything_else_is_refused_in_words() {
     let good = snap::raw::Encoder::new()
         .compress_vec(&scrape(1, 1).encode_to_vec())
         .unwrap();
-    // A block of snappy that says that it becomes 4 GiB.
+    // A snappy block that declares a length of 4 GiB.
     let bomb = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
     let cut = &scrape(3, 1).encode_to_vec()[..50];
     let truncated = snap::raw::Encoder::new().compress_vec(cut).unwrap();
@@ -186,7 +186,7 @@ async fn everything_else_is_refused_in_words() {
 }
 
 #[tokio::test]
-async fn who_cannot_be_served_now_is_told_503() {
+async fn backpressure_uses_503() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let gateway = start(folder.path(), &backend, "").await;
@@ -205,7 +205,7 @@ async fn who_cannot_be_served_now_is_told_503() {
 }
 
 #[test]
-fn arguments_that_are_not_honoured_are_refused_by_name() {
+fn invalid_receiver_arguments_are_rejected() {
     for (arguments, complaints) in [
         (
             "accepted_remote_write_protobuf_messages = []",

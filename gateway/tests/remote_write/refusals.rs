@@ -1,4 +1,4 @@
-//! What an endpoint answers, and what becomes of the samples.
+//! The outcome of samples for each endpoint response.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const QUEUE: &str = "prometheus.remote_write.out";
 const LETTERS: &str = "dead-letters/";
 
 #[tokio::test]
-async fn what_passes_by_itself_is_waited_for() {
+async fn transient_errors_are_retried() {
     for status in [408, 425, 429, 500, 502, 503, 504, 507, 599] {
         let folder = tempfile::tempdir().unwrap();
         let backend = Endpoint::start().await;
@@ -38,7 +38,7 @@ async fn what_passes_by_itself_is_waited_for() {
 }
 
 #[tokio::test]
-async fn what_only_an_operator_can_mend_keeps_the_samples() {
+async fn configuration_errors_keep_samples_queued() {
     for status in [301, 302, 401, 403, 404, 405, 410, 415, 501] {
         let folder = tempfile::tempdir().unwrap();
         let backend = Endpoint::start().await;
@@ -55,7 +55,7 @@ async fn what_only_an_operator_can_mend_keeps_the_samples() {
         assert_eq!(
             backend.seen().len(),
             1,
-            "{status}: it is asked again after half a minute"
+            "{status}: the next attempt is due only after 30 seconds"
         );
         let (owed, dropped) = gateway.queue(QUEUE);
         assert_eq!((owed, dropped.len()), (3, 0), "{status}");
@@ -64,7 +64,7 @@ async fn what_only_an_operator_can_mend_keeps_the_samples() {
 }
 
 #[tokio::test]
-async fn a_component_is_as_well_as_its_worst_endpoint() {
+async fn component_health_follows_worst_endpoint() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (Endpoint::start().await, Endpoint::start().await);
     one.judge(|_| Answer::status(401));
@@ -89,7 +89,7 @@ async fn a_component_is_as_well_as_its_worst_endpoint() {
 }
 
 #[tokio::test]
-async fn one_bad_series_costs_no_other() {
+async fn rejected_series_does_not_affect_others() {
     for (status, body, reason) in [
         (400, "label value too long", "dead_lettered:invalid"),
         (400, "out of order sample", "dead_lettered:out_of_order"),
@@ -124,10 +124,10 @@ async fn one_bad_series_costs_no_other() {
 }
 
 #[tokio::test]
-async fn what_is_there_already_is_no_loss_when_it_is_sent_again() {
+async fn duplicate_rejected_after_retry_counts_as_replayed() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
-    // It keeps what it got, and its answer says otherwise.
+    // The endpoint stores the samples but returns an error.
     backend.answer([Answer {
         keeps: true,
         ..Answer::status(500)
@@ -155,7 +155,7 @@ async fn what_is_there_already_is_no_loss_when_it_is_sent_again() {
 }
 
 #[tokio::test]
-async fn a_rate_limit_gives_samples_up_only_if_that_is_wanted() {
+async fn rate_limit_drops_samples_if_retries_are_disabled() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.answer([Answer::status(429)]);
@@ -172,7 +172,7 @@ async fn a_rate_limit_gives_samples_up_only_if_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_cut() {
+async fn oversized_request_is_split() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.judge(|taken| match taken.arrived.len() {
@@ -190,7 +190,7 @@ async fn what_is_too_large_is_cut() {
 }
 
 #[tokio::test]
-async fn samples_that_are_too_old_are_given_up() {
+async fn samples_above_age_limit_are_dropped() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let text = endpoint(&backend.url(), "sample_age_limit = \"1h\"");
@@ -216,7 +216,7 @@ async fn samples_that_are_too_old_are_given_up() {
 }
 
 #[tokio::test]
-async fn a_success_is_one_whatever_its_type_says() {
+async fn success_status_counts_with_any_content_type() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.judge(|_| Answer {
@@ -232,7 +232,7 @@ async fn a_success_is_one_whatever_its_type_says() {
 }
 
 #[tokio::test]
-async fn what_is_too_old_after_a_rate_limit_is_a_loss() {
+async fn too_old_after_rate_limit_is_dead_lettered() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.answer([Answer::status(429)]);
@@ -249,7 +249,7 @@ async fn what_is_too_old_after_a_rate_limit_is_a_loss() {
 }
 
 #[tokio::test]
-async fn without_its_password_a_component_says_so_and_waits() {
+async fn missing_password_file_is_reported_and_data_waits() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let file = folder.path().join("password");

@@ -1,5 +1,4 @@
-//! What happens to series between a client and an endpoint: all of them arrive, once, in order, as they
-//! were.
+//! Series reach the endpoint complete, once, in order and unchanged.
 
 use std::time::Duration;
 
@@ -8,14 +7,14 @@ use crate::{
     gateway::{Gateway, THEN, everything, request, scrape, series},
 };
 
-/// Arguments that do not wait for more samples.
+/// Arguments that send without waiting for a full batch.
 const AT_ONCE: &str = "queue_config { batch_send_deadline = \"10ms\" }";
 
 fn endpoint(url: &str, more: &str) -> String {
     format!("endpoint {{ url = \"{url}\"\n  {AT_ONCE}\n {more} }}\n")
 }
 
-/// The times of the samples of each series, in the order in which they arrived.
+/// The sample times of one series, in arrival order.
 fn times(arrived: &[Arrived], instance: &str) -> Vec<i64> {
     let own = arrived
         .iter()
@@ -24,7 +23,7 @@ fn times(arrived: &[Arrived], instance: &str) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn everything_arrives_as_it_was_in_both_versions() {
+async fn all_data_arrives_unchanged_in_both_versions() {
     for (message, knows_v2) in [
         ("prometheus.WriteRequest", false),
         ("prometheus.WriteRequest", true),
@@ -46,7 +45,7 @@ async fn everything_arrives_as_it_was_in_both_versions() {
             panic!("{arrived:?}");
         };
         let is_v2 = knows_v2 && message.contains("v2");
-        // Only 2.0 can say since when a series counts.
+        // Only 2.0 carries start timestamps.
         let (bits, start) = (7.0_f64.to_bits(), if is_v2 { THEN } else { 0 });
         assert_eq!(counter.what, What::Sample { bits, start });
         assert_eq!(
@@ -73,9 +72,10 @@ async fn everything_arrives_as_it_was_in_both_versions() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_ignores_the_type_gets_1_0_too() {
+async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
     let folder = tempfile::tempdir().unwrap();
-    // It answers 204 to what it has not understood, without a word on what was written.
+    // The endpoint returns 204 for a 2.0 request that it did not understand, without written-count
+    // headers.
     let backend = Endpoint::start().await;
     backend.answer([Answer::status(204)]);
     let more = "protobuf_message = \"io.prometheus.write.v2.Request\"";
@@ -92,7 +92,7 @@ async fn an_endpoint_that_ignores_the_type_gets_1_0_too() {
 }
 
 #[tokio::test]
-async fn small_requests_become_one_and_large_ones_several() {
+async fn small_requests_are_merged_and_large_ones_split() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let text = format!(
@@ -125,7 +125,7 @@ async fn small_requests_become_one_and_large_ones_several() {
 }
 
 #[tokio::test]
-async fn samples_of_a_series_arrive_in_order_and_series_at_once() {
+async fn series_are_ordered_individually_and_sent_concurrently() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.slow(Duration::from_millis(20));
@@ -154,13 +154,13 @@ async fn samples_of_a_series_arrive_in_order_and_series_at_once() {
     }
     assert!(
         backend.most_under_way() > 1,
-        "requests of different series went one by one"
+        "requests for different series were not concurrent"
     );
     gateway.stop().await;
 }
 
 #[tokio::test]
-async fn a_restart_while_the_endpoint_is_down_costs_nothing() {
+async fn restart_during_outage_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let address = backend.address;
@@ -185,7 +185,7 @@ async fn a_restart_while_the_endpoint_is_down_costs_nothing() {
 }
 
 #[tokio::test]
-async fn what_waits_too_long_is_given_up_where_an_age_is_set() {
+async fn max_keepalive_time_drops_old_samples() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.judge(|_| Answer::status(503));
@@ -205,7 +205,7 @@ async fn what_waits_too_long_is_given_up_where_an_age_is_set() {
 }
 
 #[tokio::test]
-async fn each_endpoint_has_a_queue_of_its_own() {
+async fn each_endpoint_has_its_own_queue() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (Endpoint::start().await, Endpoint::start().await);
     other.judge(|_| Answer::status(503));
@@ -222,7 +222,7 @@ async fn each_endpoint_has_a_queue_of_its_own() {
     one.until(50).await;
     assert_eq!(gateway.queue("prometheus.remote_write.out#b/").0, 50);
     gateway.stop().await;
-    // What is owed follows the name, not the place.
+    // The backlog follows the endpoint's name, not its position.
     other.judge(|_| Answer {
         keeps: true,
         ..Answer::status(204)
@@ -235,7 +235,7 @@ async fn each_endpoint_has_a_queue_of_its_own() {
 }
 
 #[tokio::test]
-async fn what_is_owed_is_sent_whatever_becomes_of_the_endpoints() {
+async fn backlog_survives_endpoint_changes() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (Endpoint::start().await, Endpoint::start().await);
     first.judge(|_| Answer::status(503));
@@ -243,7 +243,7 @@ async fn what_is_owed_is_sent_whatever_becomes_of_the_endpoints() {
     let gateway = Gateway::start(folder.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
     gateway.stop().await;
-    // Another one is written before it, and both get what comes from then on.
+    // An endpoint is added before it, and both receive new samples.
     let gateway = Gateway::start(folder.path(), &(two.clone() + &one)).await;
     gateway.send(&scrape(10, 2)).await;
     second.until(10).await;
@@ -255,7 +255,7 @@ async fn what_is_owed_is_sent_whatever_becomes_of_the_endpoints() {
     let gateway = Gateway::start(folder.path(), &(two.clone() + &one)).await;
     let arrived = first.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [1, 2]);
-    // The first one goes away with what it is owed, and that goes to who is left, before anything newer.
+    // The first endpoint is removed. Its backlog goes to its replacement, before newer samples.
     first.judge(|_| Answer::status(503));
     gateway.send(&scrape(10, 3)).await;
     second.until(20).await;
@@ -271,7 +271,7 @@ async fn what_is_owed_is_sent_whatever_becomes_of_the_endpoints() {
 }
 
 #[tokio::test]
-async fn an_endpoint_without_a_name_is_known_by_its_url() {
+async fn unnamed_endpoint_is_identified_by_url() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (Endpoint::start().await, Endpoint::start().await);
     let text = endpoint(&one.url(), "") + &endpoint(&other.url(), "");
@@ -283,7 +283,7 @@ async fn an_endpoint_without_a_name_is_known_by_its_url() {
 }
 
 #[tokio::test]
-async fn what_is_known_of_the_endpoint_is_on_the_metrics_page() {
+async fn endpoint_metrics_are_exposed() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     backend.answer([Answer::status(503)]);

@@ -1,4 +1,4 @@
-//! What an endpoint is sent of the series that come in, and in whose name.
+//! Endpoint settings: labels, relabeling, filtering, metadata, tenants and credentials.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn with(url: &str, outer: &str, inner: &str) -> String {
 }
 
 #[tokio::test]
-async fn labels_are_added_and_rules_applied_behind_them() {
+async fn external_labels_are_added_before_relabelling() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let text = with(
@@ -60,7 +60,7 @@ async fn labels_are_added_and_rules_applied_behind_them() {
 }
 
 #[tokio::test]
-async fn labels_alone_are_added_without_rules() {
+async fn external_labels_are_added_without_rules() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let outer = "external_labels = { a = \"first\", cluster = \"eu\", zzz = \"last\" }";
@@ -78,7 +78,7 @@ async fn labels_alone_are_added_without_rules() {
 }
 
 #[tokio::test]
-async fn what_an_endpoint_cannot_take_is_left_out() {
+async fn disabled_exemplars_and_histograms_are_omitted() {
     for (arguments, count) in [
         ("", 3),
         ("send_exemplars = false", 2),
@@ -113,7 +113,7 @@ async fn what_an_endpoint_cannot_take_is_left_out() {
 }
 
 #[tokio::test]
-async fn families_are_described_as_often_as_is_wanted() {
+async fn metadata_is_sent_at_the_configured_interval() {
     for (arguments, described) in [
         ("", vec![true, false, false]),
         (
@@ -147,7 +147,7 @@ async fn families_are_described_as_often_as_is_wanted() {
 }
 
 #[tokio::test]
-async fn what_only_describes_families_arrives_too() {
+async fn metadata_only_request_is_delivered() {
     let folder = tempfile::tempdir().unwrap();
     let backend = Endpoint::start().await;
     let gateway = Gateway::start(folder.path(), &with(&backend.url(), "", "")).await;
@@ -169,7 +169,7 @@ async fn what_only_describes_families_arrives_too() {
 }
 
 #[tokio::test]
-async fn a_request_says_whose_data_it_is() {
+async fn request_has_the_tenant_header() {
     for (arguments, expected) in [
         ("", &["", "a", "b"][..]),
         ("headers = { \"X-Scope-OrgID\" = \"fixed\" }", &["fixed"]),
@@ -211,7 +211,7 @@ async fn a_request_says_whose_data_it_is() {
 }
 
 #[tokio::test]
-async fn a_request_has_the_credentials_that_are_set() {
+async fn request_has_the_configured_credentials() {
     let keys = "access_key = \"AKIDEXAMPLE\"\n secret_key = \"k\"\n region = \"eu-west-1\"";
     let sigv4 = format!("sigv4 {{ {keys} }}");
     for (arguments, expected) in [
@@ -222,7 +222,7 @@ async fn a_request_has_the_credentials_that_are_set() {
         ),
         ("headers = { \"Authorization\" = \"Own x\" }", "Own x"),
         (&sigv4, "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/"),
-        // Those that stand in the URL.
+        // Credentials in the URL.
         ("", "Basic dTpwQA=="),
     ] {
         let folder = tempfile::tempdir().unwrap();
@@ -246,7 +246,7 @@ async fn a_request_has_the_credentials_that_are_set() {
 }
 
 #[test]
-fn what_is_not_honoured_is_refused_by_name() {
+fn invalid_remote_write_arguments_are_rejected() {
     for (arguments, complaints) in [
         (
             "azuread { }",

@@ -1,11 +1,11 @@
-//! Series on their way through OpenTelemetry and back, and what else can be wanted of a scrape.
+//! Round trips of series through OTLP, and optional scrape features.
 
 use loadtest::testkit::eventually;
 
 use crate::graph::{Exposer, Graph, answer, config, given, last};
 
 #[tokio::test]
-async fn series_come_back_from_opentelemetry_as_they_were() {
+async fn series_survive_otlp_round_trip() {
     let text = r##"
         prometheus.exporter.static "there" {
             text = "# TYPE h histogram\nh_bucket{le=\"1\"} 1\nh_bucket{le=\"+Inf\"} 3\nh_count 3\nh_sum 4\n# TYPE c counter\nc_total{a=\"b\"} 5\n"
@@ -52,7 +52,7 @@ async fn series_come_back_from_opentelemetry_as_they_were() {
         (&expected[..], Some(5.0))
     );
     assert_eq!(last("back", "target_info"), Some(Some(1.0)));
-    // A family that is gone ends there too.
+    // A metric that disappears is marked stale after the round trip.
     let gone = text.replace("c_total{a=\\\"b\\\"} 5\\n", "");
     graph.load(&gone).await;
     eventually(async || last("back", "c_total") == Some(None)).await;
@@ -60,7 +60,7 @@ async fn series_come_back_from_opentelemetry_as_they_were() {
 }
 
 #[tokio::test]
-async fn failed_scrapes_are_written_down() {
+async fn failed_scrapes_are_logged_to_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("failures.json");
     let exposer = Exposer::start(|_| answer("text/plain", "a b\n")).await;

@@ -1,11 +1,11 @@
-//! Components of this process that are scraped without a connection, with relabelling behind.
+//! In-process scraping of built-in exporters, followed by relabeling.
 
 use loadtest::testkit::eventually;
 
 use crate::graph::{Graph, config, given, last};
 
 #[tokio::test]
-async fn what_stands_in_the_configuration_is_scraped_and_relabelled() {
+async fn static_metrics_are_scraped_and_relabelled() {
     let text = r#"
         prometheus.exporter.static "shown" {
             text = "kept{zone=\"eu\"} 1\nkept{zone=\"us\"} 2\ndropped 3\n"
@@ -54,7 +54,7 @@ async fn what_stands_in_the_configuration_is_scraped_and_relabelled() {
     assert_eq!(given("shown", "dropped").len(), 0);
     assert_eq!(given("shown", "scrape_duration_seconds").len(), 0);
 
-    // What is shown no more is no longer scraped.
+    // Scraping a removed exporter fails.
     let gone = text
         .replace("exporter.static \"shown\"", "exporter.static \"renamed\"")
         .replace(
@@ -84,7 +84,7 @@ async fn corten_scrapes_itself() {
 }
 
 #[tokio::test]
-async fn a_text_that_is_no_exposition_is_refused() {
+async fn invalid_exposition_text_is_rejected() {
     let text = "prometheus.exporter.static \"bad\" { text = \"a b c\" }";
     let error = Graph::refuse(text).await;
     assert!(error.contains("Prometheus's text format"), "{error}");

@@ -1,4 +1,4 @@
-//! An engine with `prometheus.scrape` and one that remembers the samples it is given.
+//! An engine with `prometheus.scrape` and a sink that records samples.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +47,7 @@ const STABLE: Stability = Stability::GenerallyAvailable;
 #[derive(Clone, Debug)]
 pub(crate) struct Arrived {
     pub(crate) labels: BTreeMap<String, String>,
-    /// None where a series ends.
+    /// `None` for a staleness marker.
     pub(crate) value: Option<f64>,
     pub(crate) timestamp: i64,
 }
@@ -58,10 +58,10 @@ impl Arrived {
     }
 }
 
-/// What sinks were given, by their ids, which no two tests share.
+/// The samples of each sink, by ID. Tests use distinct IDs.
 static GIVEN: Mutex<BTreeMap<String, Vec<Arrived>>> = Mutex::new(BTreeMap::new());
 
-/// Remembers samples, or refuses the first of them.
+/// Records samples, optionally refusing the first batches.
 struct Sink {
     ctx: ComponentContext,
     refusals: Mutex<u64>,
@@ -69,7 +69,7 @@ struct Sink {
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 struct SinkArguments {
-    /// Batches that are refused before one is taken.
+    /// The number of batches to refuse.
     #[attr(default = 0)]
     refusals: u64,
 }
@@ -141,7 +141,7 @@ impl Graph {
         graph
     }
 
-    /// Runs another configuration from now on.
+    /// Reloads with this configuration.
     pub(crate) async fn load(&self, text: &str) {
         if let Err(diagnostics) = self
             .engine
@@ -152,7 +152,7 @@ impl Graph {
         }
     }
 
-    /// What is wrong with a configuration.
+    /// Returns the errors of an invalid configuration.
     pub(crate) async fn refuse(text: &str) -> String {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let engine = Engine::new(TABLE, STABLE, services);
@@ -160,13 +160,13 @@ impl Graph {
         loaded.expect_err(text).render()
     }
 
-    /// What a scraper says of itself.
+    /// A scrape component's debug information.
     pub(crate) async fn debug_info(&self, label: &str) -> serde_json::Value {
         let id = format!("prometheus.scrape.{label}");
         self.engine.detail(&id).await.unwrap().debug_info
     }
 
-    /// What a component says of its health, and beside that.
+    /// A component's health message and debug information.
     pub(crate) async fn detail(&self, id: &str) -> (String, serde_json::Value) {
         let detail = self.engine.detail(id).await.unwrap();
         (detail.view.health.message, detail.debug_info)
@@ -178,7 +178,7 @@ impl Graph {
     }
 }
 
-/// A configuration with a sink and a scraper of these targets, each with its address and other labels.
+/// A configuration that scrapes these targets into a sink.
 pub(crate) fn config(label: &str, targets: &[String], arguments: &str) -> String {
     format!(
         "test.sink \"{label}\" {{ }}\n\
@@ -192,7 +192,7 @@ pub(crate) fn config(label: &str, targets: &[String], arguments: &str) -> String
     )
 }
 
-/// The samples of that name which a sink was given.
+/// The samples with this name that a sink has received.
 pub(crate) fn given(label: &str, name: &str) -> Vec<Arrived> {
     let given = GIVEN.lock().unwrap();
     let all = given
@@ -204,19 +204,19 @@ pub(crate) fn given(label: &str, name: &str) -> Vec<Arrived> {
         .collect()
 }
 
-/// The value of the last sample of that name; `Some(None)` where the series has ended.
+/// The value of the last sample with this name. `Some(None)` is a staleness marker.
 pub(crate) fn last(label: &str, name: &str) -> Option<Option<f64>> {
     given(label, name).last().map(|sample| sample.value)
 }
 
-/// What a target was asked.
+/// A request that a target received.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
 }
 
-/// A target on loopback that answers by a script.
+/// A scripted scrape target on loopback.
 pub(crate) struct Exposer {
     pub(crate) address: String,
     asked: Arc<Mutex<Vec<Asked>>>,
@@ -255,7 +255,7 @@ impl Exposer {
         }
     }
 
-    /// A target with a text that can be changed; without one it answers 503.
+    /// A target whose body can be changed. It returns 503 if the body is `None`.
     pub(crate) async fn changing(first: &str) -> (Self, Arc<Mutex<Option<String>>>) {
         let text = Arc::new(Mutex::new(Some(first.to_owned())));
         let shown = text.clone();
@@ -267,18 +267,18 @@ impl Exposer {
         (exposer, text)
     }
 
-    /// Everything it was asked so far.
+    /// All requests so far.
     pub(crate) fn asked(&self) -> Vec<Asked> {
         self.asked.lock().unwrap().clone()
     }
 
-    /// It, as a target of the language, with more labels.
+    /// This target as a configuration object, with additional labels.
     pub(crate) fn target(&self, labels: &str) -> String {
         format!("{{\"__address__\" = \"{}\", {labels}}}", self.address)
     }
 }
 
-/// An answer of a content type.
+/// A response with this content type.
 pub(crate) fn answer(kind: &str, body: impl Into<Body>) -> Response<Body> {
     Response::builder()
         .header("content-type", kind)

@@ -1,9 +1,9 @@
-//! Targets on loopback that are scraped by a graph: what arrives behind it.
+//! Scrapes targets on loopback and checks the forwarded samples.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 #[path = "../discovery/api.rs"]
-#[allow(dead_code, reason = "tests of discovery use the rest")]
+#[allow(dead_code, reason = "the discovery tests use the rest")]
 mod api;
 mod conversions;
 mod exporters;

@@ -1,4 +1,4 @@
-//! Resources of Prometheus's operator in a cluster that changes: what is scraped because of them.
+//! Scraping the targets of changing Prometheus Operator resources.
 
 use axum::{body::Body, http::Response};
 use loadtest::testkit::eventually;
@@ -33,7 +33,7 @@ fn secret(token: &str) -> Value {
     })
 }
 
-/// Two services, of which one is at the address.
+/// Creates two services with endpoints at this address.
 fn serve(api: &Api, address: &str) {
     let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
     for app in ["web", "db"] {
@@ -61,7 +61,7 @@ fn config(label: &str, api: &Api) -> String {
 }
 
 #[tokio::test]
-async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
+async fn follows_monitors_and_their_secrets() {
     let exposer = Exposer::start(|asked| {
         let token = asked.headers.get("authorization");
         let token = token.map_or("none", |token| token.to_str().unwrap());
@@ -131,10 +131,10 @@ async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
     let (health, info) = graph.detail(id).await;
     assert!(
         !format!("{health}{info}").contains("two"),
-        "a secret is shown"
+        "a secret is exposed"
     );
 
-    // What is as before goes on, and the series of what is gone end.
+    // The unchanged monitor keeps running, and the deleted monitor's series are marked stale.
     api.set(MONITORS, "secured", None);
     let ended = async || {
         let ends = given("operator", "a").into_iter();
@@ -151,7 +151,7 @@ async fn monitors_are_followed_with_the_secrets_that_they_refer_to() {
 }
 
 #[tokio::test]
-async fn definitions_can_be_installed_later() {
+async fn crds_can_be_installed_later() {
     let (exposer, _) = Exposer::changing("a 1\n").await;
     let api = Api::start().await;
     serve(&api, &exposer.address);
@@ -178,7 +178,7 @@ async fn definitions_can_be_installed_later() {
 }
 
 #[tokio::test]
-async fn many_namespaces_are_watched_as_one_where_that_is_allowed() {
+async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
     let exposer = Exposer::start(|_| answer("text/plain", "a 1\n".to_owned())).await;
     for (label, is_allowed) in [("operator_all", true), ("operator_each", false)] {
         let api = Api::start().await;

@@ -1,4 +1,4 @@
-//! Exporters that ask other servers, or that others send to.
+//! Exporters that query a server or receive pushed metrics.
 
 use std::{
     io::Write,
@@ -20,11 +20,11 @@ fn scraping(name: &str, exporter: &str, arguments: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_is_sent_by_statsd_is_scraped() {
+async fn statsd_metrics_are_scraped() {
     let free = ports::free(2).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("statsd.sock");
-    // A process that was killed left it behind.
+    // Leave a stale socket file, as a killed process would.
     drop(UnixDatagram::bind(&socket).unwrap());
     let arguments = format!(
         "listen_udp = \"{}\"\nlisten_tcp = \"{}\"\nlisten_unixgram = \"{}\"",
@@ -61,7 +61,7 @@ async fn what_is_sent_by_statsd_is_scraped() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_down_and_its_password_is_nowhere() {
+async fn unreachable_server_is_down_and_password_is_hidden() {
     let free = ports::free(1).unwrap()[0];
     let arguments = format!("redis_addr = \"redis://me:hidden@{free}\"");
     let graph = Graph::run(&scraping("gone", "redis", &arguments)).await;

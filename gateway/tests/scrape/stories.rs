@@ -1,4 +1,4 @@
-//! Targets that change, fail, lie and vanish.
+//! Scrape targets that change, fail, return invalid data and disappear.
 
 use std::{collections::BTreeMap, io::Write};
 
@@ -10,7 +10,7 @@ use protos::prometheus::messages::client;
 use crate::graph::{Exposer, Graph, answer, config, given, last};
 
 #[tokio::test]
-async fn a_target_is_scraped_fails_and_comes_back() {
+async fn target_is_scraped_fails_and_recovers() {
     let (exposer, text) = Exposer::changing("a{b=\"c\"} 1\n").await;
     let config = config(
         "life",
@@ -57,7 +57,7 @@ async fn a_target_is_scraped_fails_and_comes_back() {
 }
 
 #[tokio::test]
-async fn every_form_gives_the_same_series() {
+async fn all_exposition_formats_give_the_same_series() {
     let family = client::MetricFamily {
         name: "a".to_owned(),
         kind: Some(1),
@@ -104,7 +104,7 @@ async fn every_form_gives_the_same_series() {
 }
 
 #[tokio::test]
-async fn targets_that_stay_keep_their_series_and_those_that_go_end() {
+async fn only_removed_targets_are_marked_stale() {
     let (stays, _) = Exposer::changing("a 1\n").await;
     let (goes, _) = Exposer::changing("b 1\n").await;
     let both = config("change", &[stays.target(""), goes.target("")], "");
@@ -160,7 +160,7 @@ async fn parameters_paths_and_credentials_are_sent() {
 }
 
 #[tokio::test]
-async fn hostile_answers_are_refused() {
+async fn malicious_responses_fail_the_scrape() {
     let bomb = {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
         for _ in 0..2000 {
@@ -191,7 +191,7 @@ async fn hostile_answers_are_refused() {
     .await;
     let cases = [
         ("bomb", "/bomb", "body_size_limit = 1000000", -1.0..=-1.0),
-        // More than a line may have; how much more depends on how it comes.
+        // Above the line limit. The exact size depends on how the body is chunked.
         ("long", "/long", "", 1048577.0..=f64::INFINITY),
         ("redirect", "/redirect", "", 0.0..=0.0),
         ("many", "/many", "sample_limit = 2", 12.0..=12.0),
@@ -214,7 +214,7 @@ async fn hostile_answers_are_refused() {
 }
 
 #[tokio::test]
-async fn samples_that_are_refused_are_offered_again() {
+async fn refused_samples_are_retried() {
     let (exposer, _) = Exposer::changing("a 1\n").await;
     let target =
         exposer.target("\"__scrape_interval__\" = \"5s\", \"__scrape_timeout__\" = \"5s\",");
@@ -233,7 +233,7 @@ async fn samples_that_are_refused_are_offered_again() {
 }
 
 #[tokio::test]
-async fn too_many_targets_are_not_asked() {
+async fn target_limit_prevents_scraping() {
     let (exposer, _) = Exposer::changing("a 1\n").await;
     let targets = [
         exposer.target("\"n\" = \"1\","),
@@ -247,7 +247,7 @@ async fn too_many_targets_are_not_asked() {
 }
 
 #[tokio::test]
-async fn arguments_without_sense_are_refused_by_name() {
+async fn invalid_scrape_arguments_are_rejected() {
     let table = [
         ("scheme = \"ftp\"", "must be \"http\" or \"https\""),
         ("scrape_protocols = [\"Text\"]", "should be one of"),
@@ -275,7 +275,7 @@ async fn arguments_without_sense_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn how_each_target_does_is_shown() {
+async fn debug_info_shows_target_status() {
     let (exposer, text) = Exposer::changing("a 1\n").await;
     let targets = [exposer.target("zone = \"b\"")];
     let graph = Graph::run(&config("shown", &targets, "")).await;
