@@ -1,12 +1,11 @@
-//! The Helm chart: linted, rendered, and read by the types of Kubernetes' API; what it starts is tried on
-//! the program.
+//! Lints and renders the Helm chart, parses the manifests with the Kubernetes API types, and checks the pod's
+//! command line and configuration against the binary.
 //!
-//! It needs helm, which `make chart` builds from its sources; without it this says so on standard error.
+//! These tests need Helm, which `make chart` provides. Without it, they print `SKIPPED`.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     io::Write,
     process::{Command, Output},
@@ -14,142 +13,331 @@ use std::{
 
 use corten::cli::Cli;
 use k8s_openapi::api::{
-    apps::v1::StatefulSet,
-    core::v1::{ConfigMap, Service, ServiceAccount},
+    apps::v1::{DaemonSet, StatefulSet},
+    autoscaling::v2::HorizontalPodAutoscaler,
+    core::v1::{ConfigMap, Secret, Service, ServiceAccount},
+    networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
-    rbac::v1::{ClusterRole, ClusterRoleBinding},
+    rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/kubernetes/corten");
 
-/// Everything that the values can turn on.
-const ALL: [&str; 6] = [
-    "--set=serviceMonitor.enabled=true",
-    "--set=waitForSize=3",
-    "--set=drainTimeout=2m",
-    "--set=storage.className=fast",
-    "--set=extraArgs={--memory.budget=512MiB}",
-    "--set=nodeSelector.disk=local",
-];
+fn helm() -> Command {
+    Command::new(std::env::var_os("HELM").unwrap_or_else(|| "helm".into()))
+}
 
-/// What `helm` says; none if there is none.
-fn helm(arguments: &[&str]) -> Option<Output> {
-    let program = std::env::var_os("HELM").unwrap_or_else(|| "helm".into());
-    let output = Command::new(&program).args(arguments).output();
-    match output {
-        Ok(output) => Some(output),
-        Err(error) if std::env::var_os("HELM").is_some() => panic!("{program:?}: {error}"),
-        Err(_) => {
-            // Past the test's capture: whoever runs the tests shall know.
-            let mut out = std::io::stderr();
-            writeln!(
-                out,
-                "SKIPPED the Helm chart: there is no helm, see make chart"
+/// Whether Helm is available. If `HELM` is set, it must be.
+fn has_helm() -> bool {
+    let Err(error) = helm().arg("version").output() else {
+        return true;
+    };
+    assert!(std::env::var_os("HELM").is_none(), "HELM: {error}");
+    // Writes directly to bypass the test harness's output capture.
+    let notice = "SKIPPED the Helm chart: helm is not installed, see make chart";
+    writeln!(std::io::stderr(), "{notice}").unwrap();
+    false
+}
+
+fn template(values: &Value) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, values.to_string()).unwrap();
+    let arguments = ["template", "corten", CHART, "--namespace=telemetry", "-f"];
+    helm().args(arguments).arg(file.path()).output().unwrap()
+}
+
+/// The manifests of a rendered chart.
+struct Release(Vec<Value>);
+
+impl Release {
+    /// Renders the chart, and checks that Kubernetes and Corten would accept the result.
+    fn render(values: &Value) -> Self {
+        let output = template(values);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{error}");
+        let text = String::from_utf8(output.stdout).unwrap();
+        let manifests = text
+            .split("\n---\n")
+            .map(|text| serde_saphyr::from_str(text).unwrap())
+            .filter(|manifest: &Value| !manifest.is_null());
+        let release = Self(manifests.collect());
+        release.0.iter().for_each(check_fields);
+
+        let command_line = std::iter::once("corten").chain(release.arguments());
+        Cli::read(command_line.map(OsString::from)).unwrap();
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, release.config()).unwrap();
+        let arguments = release.arguments();
+        let output = Command::new(CORTEN)
+            .arg("validate")
+            .args(arguments.iter().filter(|it| it.starts_with("--config.")))
+            .arg(file.path())
+            .env(
+                "LISTEN_HOST",
+                release.variable("LISTEN_HOST")["value"].as_str().unwrap(),
             )
+            .env("CORTEN_ADMIN_TOKEN", "token")
+            .output()
             .unwrap();
-            None
-        }
+        let diagnostics = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{diagnostics}");
+        release
+    }
+
+    /// The first manifest of a kind, or null.
+    fn get(&self, kind: &str) -> &Value {
+        let found = self.0.iter().find(|manifest| manifest["kind"] == kind);
+        found.unwrap_or(&Value::Null)
+    }
+
+    fn pod(&self) -> &Value {
+        let workloads = [self.get("StatefulSet"), self.get("DaemonSet")];
+        let workload = workloads.into_iter().find(|it| !it.is_null()).unwrap();
+        &workload["spec"]["template"]["spec"]
+    }
+
+    fn arguments(&self) -> Vec<&str> {
+        let arguments = self.pod()["containers"][0]["args"].as_array().unwrap();
+        arguments.iter().map(|it| it.as_str().unwrap()).collect()
+    }
+
+    fn variable(&self, name: &str) -> &Value {
+        named(&self.pod()["containers"][0]["env"], name)
+    }
+
+    fn config(&self) -> &str {
+        let data = &self.get("ConfigMap")["data"];
+        data["config.alloy"].as_str().unwrap()
+    }
+
+    fn cluster_role_covers(&self, resource: &str) -> bool {
+        let rules = self.get("ClusterRole")["rules"].as_array().unwrap().iter();
+        let mut lists = rules.filter_map(|rule| rule["resources"].as_array());
+        lists.any(|resources| resources.contains(&json!(resource)))
     }
 }
 
-fn render(values: &[&str]) -> Vec<Value> {
-    let arguments = [
-        &["template", "corten", CHART, "--namespace=telemetry"],
-        values,
-    ]
-    .concat();
-    let output = helm(&arguments).unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{error}");
-    let text = String::from_utf8(output.stdout).unwrap();
-    let documents = text.split("\n---\n");
-    let documents = documents.map(|text| serde_saphyr::from_str(text).unwrap());
-    documents
-        .filter(|document: &Value| !document.is_null())
-        .collect()
+/// The list element with this name, or null.
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    let found = list
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["name"] == name);
+    found.unwrap_or(&Value::Null)
 }
 
-/// Reads a manifest as what it says it is: nothing of it may get lost, for Kubernetes would ignore a field
-/// that it does not know.
-fn check(manifest: &Value) {
+/// Checks that every field survives a round trip through its API type, because Kubernetes ignores unknown fields.
+fn check_fields(manifest: &Value) {
     fn as_type<T: Serialize + DeserializeOwned>(manifest: &Value) {
-        let read: T = serde_json::from_value(manifest.clone()).unwrap();
-        let read = serde_json::to_value(read).unwrap();
-        assert!(is_within(manifest, &read), "{manifest}\nis read as\n{read}");
+        let parsed: T = serde_json::from_value(manifest.clone()).unwrap();
+        let parsed = serde_json::to_value(parsed).unwrap();
+        assert!(
+            is_subset(manifest, &parsed),
+            "{manifest}\nwas parsed as\n{parsed}"
+        );
     }
     match manifest["kind"].as_str().unwrap() {
         "ClusterRole" => as_type::<ClusterRole>(manifest),
         "ClusterRoleBinding" => as_type::<ClusterRoleBinding>(manifest),
         "ConfigMap" => as_type::<ConfigMap>(manifest),
+        "DaemonSet" => as_type::<DaemonSet>(manifest),
+        "HorizontalPodAutoscaler" => as_type::<HorizontalPodAutoscaler>(manifest),
+        "NetworkPolicy" => as_type::<NetworkPolicy>(manifest),
         "PodDisruptionBudget" => as_type::<PodDisruptionBudget>(manifest),
+        "Role" => as_type::<Role>(manifest),
+        "RoleBinding" => as_type::<RoleBinding>(manifest),
+        "Secret" => as_type::<Secret>(manifest),
         "Service" => as_type::<Service>(manifest),
         "ServiceAccount" => as_type::<ServiceAccount>(manifest),
         "StatefulSet" => as_type::<StatefulSet>(manifest),
-        // Of Prometheus's operator, which has no types here.
+        // A custom resource, for which there is no type here.
         "ServiceMonitor" => {}
-        other => panic!("{other} is not checked: {manifest}"),
+        other => panic!("unexpected kind {other}: {manifest}"),
     }
 }
 
-/// Whether all that is in the one is in the other. What is empty may be left out.
-fn is_within(part: &Value, whole: &Value) -> bool {
+/// Whether `whole` contains all non-empty fields of `part`.
+fn is_subset(part: &Value, whole: &Value) -> bool {
     match (part, whole) {
         (Value::Object(part), Value::Object(whole)) => part.iter().all(|(name, value)| {
             let is_empty = value.is_null() || value.as_object().is_some_and(|all| all.is_empty());
-            is_empty || whole.get(name).is_some_and(|found| is_within(value, found))
+            is_empty || whole.get(name).is_some_and(|found| is_subset(value, found))
         }),
         (Value::Array(part), Value::Array(whole)) => {
-            part.len() == whole.len() && part.iter().zip(whole).all(|(a, b)| is_within(a, b))
+            part.len() == whole.len() && part.iter().zip(whole).all(|(a, b)| is_subset(a, b))
         }
         _ => part == whole,
     }
 }
 
-fn find<'a>(manifests: &'a [Value], kind: &str) -> &'a Value {
-    let found = manifests.iter().find(|manifest| manifest["kind"] == kind);
-    found.unwrap_or_else(|| panic!("there is no {kind}"))
+#[test]
+fn defaults_create_an_authenticated_cluster() {
+    if !has_helm() {
+        return;
+    }
+    let lint = helm().args(["lint", "--strict", CHART]).output().unwrap();
+    assert!(
+        lint.status.success(),
+        "{}",
+        String::from_utf8_lossy(&lint.stdout)
+    );
+
+    let release = Release::render(&json!({}));
+    // Volumes are named after the StatefulSet, so a different name would orphan them on upgrade.
+    assert_eq!(release.get("StatefulSet")["metadata"]["name"], "corten");
+    assert_eq!(release.get("StatefulSet")["spec"]["replicas"], 3);
+    assert!(release.arguments().contains(&"--cluster.enabled"));
+    assert!(release.config().contains("sys.env(\"CORTEN_ADMIN_TOKEN\")"));
+    let token = &release.variable("CORTEN_ADMIN_TOKEN")["valueFrom"]["secretKeyRef"];
+    assert_eq!(token["name"], release.get("Secret")["metadata"]["name"]);
+    assert!(release.get("Secret")["data"][token["key"].as_str().unwrap()].is_string());
+    assert!(release.cluster_role_covers("nodes/metrics"));
+    assert!(!release.cluster_role_covers("secrets"));
+    let selector = &release.get("StatefulSet")["spec"]["selector"];
+    assert_eq!(
+        &release.pod()["topologySpreadConstraints"][0]["labelSelector"],
+        selector
+    );
 }
 
 #[test]
-fn the_chart_is_what_kubernetes_and_the_program_take() {
-    let Some(linted) = helm(&["lint", "--strict", CHART]) else {
+fn optional_features_render() {
+    if !has_helm() {
         return;
-    };
-    let said = String::from_utf8_lossy(&linted.stdout);
-    assert!(linted.status.success(), "{said}");
-    for values in [&[][..], &ALL] {
-        let manifests = render(values);
-        manifests.iter().for_each(check);
-        let kinds: BTreeSet<_> = manifests
-            .iter()
-            .filter_map(|one| one["kind"].as_str())
-            .collect();
-        assert_eq!(kinds.contains("ServiceMonitor"), !values.is_empty());
-        assert_eq!(
-            kinds.len(),
-            7 + usize::from(!values.is_empty()),
-            "{kinds:?}"
-        );
-
-        let pod = &find(&manifests, "StatefulSet")["spec"]["template"]["spec"];
-        let arguments = pod["containers"][0]["args"].as_array().unwrap();
-        let arguments = arguments.iter().map(|word| word.as_str().unwrap());
-        let line = std::iter::once("corten").chain(arguments);
-        Cli::read(line.map(OsString::from)).unwrap();
-
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("config.alloy");
-        let config = &find(&manifests, "ConfigMap")["data"]["config.alloy"];
-        std::fs::write(&file, config.as_str().unwrap()).unwrap();
-        let valid = Command::new(CORTEN).arg("validate").arg(&file).output();
-        let valid = valid.unwrap();
-        let said = String::from_utf8_lossy(&valid.stdout);
-        assert!(valid.status.success(), "{said}");
     }
-    let refused = helm(&["template", CHART, "--set=clusterKeySecret="]).unwrap();
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("clusterKeySecret is needed"), "{said}");
+    let release = Release::render(&json!({
+        "admin": {"auth": {"existingSecret": "mine"}},
+        "autoscaling": {"enabled": true},
+        "extraArgs": ["--memory.budget=512MiB"],
+        "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+        "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/corten/tls"}],
+        "ipv6": true,
+        "networkPolicy": {"enabled": true},
+        "nodeSelector": {"disk": "local"},
+        "podSecurityContext": {"runAsUser": null, "fsGroup": null},
+        "rbac": {
+            "extraRules": [{"apiGroups": [""], "resources": ["nodes/proxy"], "verbs": ["get"]}],
+            "namespaces": ["apps"],
+            "podLogs": false,
+            "secretNamespaces": ["monitoring"],
+        },
+        "serviceMonitor": {"enabled": true},
+        "storage": {"className": "fast", "budget": "40GiB"},
+        "waitForSize": 3,
+    }));
+    for kind in [
+        "HorizontalPodAutoscaler",
+        "NetworkPolicy",
+        "Role",
+        "RoleBinding",
+        "ServiceMonitor",
+    ] {
+        assert!(!release.get(kind).is_null(), "no {kind}");
+    }
+    for kind in ["ClusterRoleBinding", "Secret"] {
+        assert!(release.get(kind).is_null(), "unexpected {kind}");
+    }
+    assert!(release.get("StatefulSet")["spec"]["replicas"].is_null());
+    assert!(
+        release
+            .arguments()
+            .contains(&"--server.http.listen-addr=[::]:12345")
+    );
+    assert!(release.pod()["securityContext"]["runAsUser"].is_null());
+    assert!(!named(&release.pod()["volumes"], "tls").is_null());
+    assert!(!named(&release.pod()["containers"][0]["volumeMounts"], "tls").is_null());
+    assert!(release.cluster_role_covers("nodes/proxy"));
+    assert!(!release.cluster_role_covers("pods/log"));
+}
+
+#[test]
+fn daemonset_keeps_a_limited_wal_on_the_host() {
+    if !has_helm() {
+        return;
+    }
+    let release = Release::render(&json!({
+        "mode": "daemonset",
+        "clusterKeySecret": "",
+        "daemonSet": {"mountHost": true, "hostNetwork": true, "hostPID": true},
+        "ports": null,
+    }));
+    assert!(release.get("StatefulSet").is_null());
+    let storage = named(&release.pod()["volumes"], "storage");
+    assert_eq!(
+        storage["hostPath"]["path"],
+        "/var/lib/corten/telemetry/corten"
+    );
+    assert!(release.arguments().contains(&"--storage.budget=5GiB"));
+    assert!(!release.arguments().contains(&"--cluster.enabled"));
+    // The API server rejects a Service without ports, so only the headless one is left.
+    let services = release.0.iter().filter(|it| it["kind"] == "Service");
+    assert_eq!(services.count(), 1);
+}
+
+#[test]
+fn grace_period_covers_the_drain_timeout() {
+    if !has_helm() {
+        return;
+    }
+    for (values, seconds) in [
+        (json!({}), 60),
+        (json!({"terminationGracePeriodSeconds": 10}), 35),
+        (json!({"drainTimeout": "0s"}), 60),
+        (json!({"drainTimeout": "1h2m30s"}), 3765),
+        (json!({"drainTimeout": "1.5m500ms"}), 106),
+    ] {
+        let release = Release::render(&values);
+        assert_eq!(
+            release.pod()["terminationGracePeriodSeconds"],
+            seconds,
+            "{values}"
+        );
+    }
+}
+
+#[test]
+fn authentication_is_not_added_where_it_would_break_the_configuration() {
+    if !has_helm() {
+        return;
+    }
+    for values in [
+        json!({"config": "  // indented\nhttp { }\n"}),
+        json!({"config": "scrape_configs: []\n", "extraArgs": ["--config.format=prometheus"]}),
+    ] {
+        let release = Release::render(&values);
+        assert_eq!(
+            release.config().trim_end(),
+            values["config"].as_str().unwrap().trim_end()
+        );
+        assert!(release.variable("CORTEN_ADMIN_TOKEN").is_null());
+    }
+}
+
+#[test]
+fn invalid_values_are_rejected_by_name() {
+    if !has_helm() {
+        return;
+    }
+    for (values, name) in [
+        (json!({"clusterKeySecret": ""}), "clusterKeySecret"),
+        (json!({"drainTimeout": "soon"}), "drainTimeout"),
+        (json!({"mode": "deployment"}), "mode"),
+        (json!({"replicaCount": 2}), "replicaCount"),
+        (
+            json!({"mode": "daemonset", "autoscaling": {"enabled": true}}),
+            "autoscaling",
+        ),
+    ] {
+        let output = template(&values);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains(name),
+            "{values}: {error}"
+        );
+    }
 }
