@@ -1,11 +1,12 @@
-//! `corten test`: whether a configuration does what its tests say.
+//! `corten test`: runs unit tests against a configuration.
 
 mod check;
 mod file;
+mod harness;
 mod rehearse;
 mod report;
-mod stage;
-mod trial;
+mod runner;
+mod threads;
 
 use std::{
     collections::HashMap,
@@ -18,17 +19,17 @@ use std::{
 use tokio::time::Instant;
 
 pub use self::rehearse::rehearse;
-use self::{file::TestFile, report::Outcome};
+use self::{file::TestFile, report::TestResult};
 use super::write_out;
 use crate::{cli::TestOptions, components::otelcol::statements::pattern};
 
-/// What the names of test files in a folder end with.
-const ENDING: &str = "test";
+/// File extension of test files.
+const EXTENSION: &str = "test";
 
-/// The exit code where there is something that cannot be read.
+/// Exit code for a file or configuration that cannot be loaded.
 const UNREADABLE: u8 = 2;
 
-/// Runs the tests and says how they went.
+/// Runs the tests and prints a report.
 pub fn test(options: &TestOptions) -> ExitCode {
     let tested = run(options).and_then(|(outcomes, has_errors)| {
         write_out(&report::write(&outcomes, options.output))?;
@@ -41,42 +42,42 @@ pub fn test(options: &TestOptions) -> ExitCode {
         )
     });
     tested.unwrap_or_else(|reason| {
-        complain(&reason);
+        print_error(&reason);
         ExitCode::from(UNREADABLE)
     })
 }
 
-/// What became of each test, and whether there is something that cannot be read.
-fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
+/// Returns the outcome of each test, and whether any file failed to load.
+fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
     let wanted = options.run.as_deref().map(pattern).transpose()?;
     let (mut outcomes, mut has_errors) = (Vec::new(), false);
     for path in paths(&options.files)? {
         let file = match TestFile::read(&path) {
             Ok(file) => file,
             Err(reason) => {
-                complain(&reason);
+                print_error(&reason);
                 has_errors = true;
                 continue;
             }
         };
-        // Most of what is wrong with a configuration is so in all tests.
+        // A configuration error usually affects every test, so print it only once.
         let mut known: HashMap<String, &str> = HashMap::new();
         for (line, test) in &file.tests {
             if wanted.as_ref().is_some_and(|it| !it.is_match(&test.name)) {
                 continue;
             }
             let begun = Instant::now();
-            let failures = trial::run(&file, test, &options.config).unwrap_or_else(|reason| {
+            let failures = runner::run(&file, test, &options.config).unwrap_or_else(|reason| {
                 has_errors = true;
                 let same = known
                     .get(&reason)
-                    .map(|first| format!("the same as in test {first}"));
+                    .map(|first| format!("same error as in test {first}"));
                 vec![same.unwrap_or_else(|| {
                     known.insert(reason.clone(), &test.name);
                     reason
                 })]
             });
-            outcomes.push(Outcome {
+            outcomes.push(TestResult {
                 file: file.source.name().to_owned(),
                 line: *line,
                 name: test.name.clone(),
@@ -86,16 +87,16 @@ fn run(options: &TestOptions) -> Result<(Vec<Outcome>, bool), String> {
         }
     }
     match outcomes.is_empty() && !has_errors {
-        true => Err("there is no test of that name".to_owned()),
+        true => Err("no test matches --run".to_owned()),
         false => Ok((outcomes, has_errors)),
     }
 }
 
-fn complain(reason: &str) {
+fn print_error(reason: &str) {
     let _ = writeln!(io::stderr(), "{}", reason.trim_end());
 }
 
-/// The files, with those of folders in the order of their names.
+/// Expands directories to their test files, sorted by name.
 fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut paths = Vec::new();
     for path in named {
@@ -103,17 +104,17 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
             paths.push(path.clone());
             continue;
         }
-        let unreadable = |error| format!("cannot read folder {}: {error}", path.display());
+        let unreadable = |error| format!("cannot read directory {}: {error}", path.display());
         let mut inside = Vec::new();
         for entry in fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
-            if file.extension().is_some_and(|ending| ending == ENDING) && file.is_file() {
+            if file.extension().is_some_and(|ending| ending == EXTENSION) && file.is_file() {
                 inside.push(file);
             }
         }
         if inside.is_empty() {
             let folder = path.display();
-            return Err(format!("no *.{ENDING} files in folder {folder}"));
+            return Err(format!("no *.{EXTENSION} files in directory {folder}"));
         }
         inside.sort();
         paths.extend(inside);
@@ -121,7 +122,7 @@ fn paths(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(paths)
 }
 
-/// The folder of a file, from which paths in it are meant.
+/// Returns the directory against which a file's relative paths are resolved.
 fn folder(path: &str) -> &Path {
     Path::new(path).parent().unwrap_or(Path::new(""))
 }

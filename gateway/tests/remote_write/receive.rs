@@ -78,7 +78,7 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
         (
             5,
             series(&[("__name__", "in_microseconds")], &[(1.0, 1000 * THEN)]),
-            "ahead of this clock",
+            "in the future",
         ),
     ] {
         let rejected = bad.samples.len();

@@ -1,68 +1,74 @@
-//! Who owns what, as this node sees it.
+//! Key ownership from this node's point of view.
 
 use ring::{Pins, Ring, RingKey};
 
-/// Who owns what at one moment.
+/// A snapshot of key ownership.
 #[derive(Clone, Debug)]
 pub struct Owners {
-    /// None where there is no cluster: the node owns everything then.
-    place: Option<Place>,
+    /// `None` without a cluster, where this node owns everything.
+    membership: Option<Membership>,
 }
 
 #[derive(Clone, Debug)]
-struct Place {
+struct Membership {
     me: String,
     ring: Ring,
-    /// Whether this node works on targets that it owns: the cluster is large enough, and no later start
-    /// of this node owns them instead.
-    takes: bool,
+    /// Whether this node works on the targets that it owns: the cluster is large enough, and no
+    /// newer process has its name.
+    is_working: bool,
 }
 
 impl Owners {
     /// A node without a cluster.
     pub(super) fn alone() -> Self {
-        Self { place: None }
+        Self { membership: None }
     }
 
     /// The member `me` of a ring.
-    pub(super) fn member(me: String, ring: Ring, takes: bool) -> Self {
-        let place = Some(Place { me, ring, takes });
-        Self { place }
+    pub(super) fn member(me: String, ring: Ring, is_working: bool) -> Self {
+        let membership = Some(Membership {
+            me,
+            ring,
+            is_working,
+        });
+        Self { membership }
     }
 
-    /// Who owns what in the cluster, if there is one.
+    /// The ring, if there is a cluster.
     pub(super) fn ring(&self) -> Option<&Ring> {
-        self.place.as_ref().map(|place| &place.ring)
+        self.membership.as_ref().map(|membership| &membership.ring)
     }
 
-    /// Whether this node is to work on what has this key. Where nobody is active yet nobody is.
+    /// Whether this node should work on `key`. False while the cluster has no active member.
     pub fn has(&self, key: RingKey) -> bool {
-        let Some(place) = &self.place else {
+        let Some(membership) = &self.membership else {
             return true;
         };
-        place.takes && place.ring.owner(key) == Some(&place.me)
+        membership.is_working && membership.ring.owner(key) == Some(&membership.me)
     }
 
-    /// This node's name and the members among whom keys are shared out; none if this node has all of
-    /// them anyway.
+    /// This node's name and the ring, or `None` if no other node owns any key.
     pub fn shared(&self) -> Option<(&str, &Ring)> {
-        let place = self.place.as_ref()?;
-        let members = place.ring.members();
-        let is_shared = members.len() > 1 || members.first().is_some_and(|name| *name != place.me);
-        is_shared.then_some((&*place.me, &place.ring))
+        let membership = self.membership.as_ref()?;
+        let members = membership.ring.members();
+        let is_shared =
+            members.len() > 1 || members.first().is_some_and(|name| *name != membership.me);
+        is_shared.then_some((&*membership.me, &membership.ring))
     }
 
-    /// Whether among these active members, by name, each key has the owner that it has here, and this node
-    /// takes what it owns just so.
-    pub(super) fn holds<'a>(
+    /// Whether this snapshot is still valid for the given active members (sorted by name), pins and
+    /// admission.
+    pub(super) fn is_current<'a>(
         &self,
         active: impl Iterator<Item = &'a str>,
         pins: &Pins,
-        takes: bool,
+        is_working: bool,
     ) -> bool {
-        self.place.as_ref().is_some_and(|place| {
-            let ring = &place.ring;
-            place.takes == takes && ring.pins() == pins && ring.members().iter().eq(active)
+        self.membership.as_ref().is_some_and(|membership| {
+            let ring = &membership.ring;
+            membership.is_working == is_working
+                && ring.pins() == pins
+                && ring.members().iter().eq(active)
         })
     }
 }
@@ -71,13 +77,13 @@ impl Owners {
 mod tests {
     use super::*;
 
-    fn member(me: &str, members: &[&str], takes: bool) -> Owners {
+    fn member(me: &str, members: &[&str], is_working: bool) -> Owners {
         let ring = Ring::new(members.iter().map(|name| (*name).to_owned()));
-        Owners::member(me.to_owned(), ring, takes)
+        Owners::member(me.to_owned(), ring, is_working)
     }
 
     #[test]
-    fn each_key_has_one_owner_among_those_who_take() {
+    fn each_key_has_exactly_one_owner() {
         let names = ["a", "b", "c"];
         let members: Vec<Owners> = names.iter().map(|me| member(me, &names, true)).collect();
         for number in 0..1000_u32 {
@@ -93,13 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_an_owner_is_a_change() {
+    fn snapshot_is_stale_only_if_ownership_changes() {
         let owners = member("a", &["b", "a"], true);
         let (none, some) = (Pins::default(), "1\n0000000000000001, b".parse().unwrap());
-        assert!(owners.holds(["a", "b"].into_iter(), &none, true));
-        assert!(!owners.holds(["a"].into_iter(), &none, true));
-        assert!(!owners.holds(["a", "b"].into_iter(), &some, true));
-        assert!(!owners.holds(["a", "b"].into_iter(), &none, false));
-        assert!(!Owners::alone().holds([].into_iter(), &none, true));
+        assert!(owners.is_current(["a", "b"].into_iter(), &none, true));
+        assert!(!owners.is_current(["a"].into_iter(), &none, true));
+        assert!(!owners.is_current(["a", "b"].into_iter(), &some, true));
+        assert!(!owners.is_current(["a", "b"].into_iter(), &none, false));
+        assert!(!Owners::alone().is_current([].into_iter(), &none, true));
     }
 }

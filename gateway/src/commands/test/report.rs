@@ -1,4 +1,4 @@
-//! How tests went, for people and for programs.
+//! Formats test results as text, JSON or JUnit XML.
 
 use std::{fmt::Write, time::Duration};
 
@@ -6,19 +6,19 @@ use serde_json::json;
 
 use crate::cli::TestFormat;
 
-/// What became of a test.
+/// The result of one test.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct TestResult {
     pub(super) file: String,
     pub(super) line: u32,
     pub(super) name: String,
     pub(super) took: Duration,
-    /// What was not as it must be.
+    /// One message for each unmet expectation.
     pub(super) failures: Vec<String>,
 }
 
-/// All outcomes in this form.
-pub(super) fn write(outcomes: &[Outcome], format: TestFormat) -> String {
+/// Formats the results.
+pub(super) fn write(outcomes: &[TestResult], format: TestFormat) -> String {
     match format {
         TestFormat::Text => text(outcomes),
         TestFormat::Json => json(outcomes),
@@ -26,7 +26,7 @@ pub(super) fn write(outcomes: &[Outcome], format: TestFormat) -> String {
     }
 }
 
-fn text(outcomes: &[Outcome]) -> String {
+fn text(outcomes: &[TestResult]) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
     for outcome in outcomes {
@@ -49,13 +49,13 @@ fn text(outcomes: &[Outcome]) -> String {
     text
 }
 
-fn failed(outcomes: &[Outcome]) -> usize {
-    let failed = |outcome: &&Outcome| !outcome.failures.is_empty();
+fn failed(outcomes: &[TestResult]) -> usize {
+    let failed = |outcome: &&TestResult| !outcome.failures.is_empty();
     outcomes.iter().filter(failed).count()
 }
 
-fn json(outcomes: &[Outcome]) -> String {
-    let object = |outcome: &Outcome| {
+fn json(outcomes: &[TestResult]) -> String {
+    let object = |outcome: &TestResult| {
         json!({
             "file": outcome.file,
             "line": outcome.line,
@@ -69,7 +69,7 @@ fn json(outcomes: &[Outcome]) -> String {
     format!("{:#}\n", json!(all))
 }
 
-fn junit(outcomes: &[Outcome]) -> String {
+fn junit(outcomes: &[TestResult]) -> String {
     let (all, failed) = (outcomes.len(), failed(outcomes));
     let seconds = outcomes
         .iter()
@@ -103,7 +103,7 @@ fn junit(outcomes: &[Outcome]) -> String {
     text
 }
 
-/// A text for XML, which has no place for most control characters.
+/// Escapes text for XML, which cannot represent most control characters.
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -127,8 +127,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_in_every_form() {
-        let outcome = |name: &str, failures: &[&str]| Outcome {
+    fn every_format_includes_failures() {
+        let outcome = |name: &str, failures: &[&str]| TestResult {
             file: "a.test".to_owned(),
             line: 3,
             name: name.to_owned(),

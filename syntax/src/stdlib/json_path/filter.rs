@@ -1,7 +1,7 @@
-//! The condition of a filter.
+//! Evaluates JSONPath filter conditions.
 //!
-//! A path that finds something is true by itself, whatever it finds; in a comparison it stands for
-//! what it finds. One that finds several things matches if any of them does.
+//! A bare path is true if it matches anything. In a comparison, it stands for the matched value. If
+//! it has several matches, the condition holds if it holds for any of them.
 
 use regex::{Regex, RegexBuilder};
 
@@ -11,13 +11,13 @@ use crate::{
     value::{Number, Value},
 };
 
-/// The largest compiled regular expression, in bytes.
+/// Maximum size of a compiled regular expression, in bytes.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
-/// What compiling one costs, in steps of the evaluation.
+/// The cost of compiling a regular expression, in evaluation steps.
 const REGEX_STEPS: usize = 1_000;
 
-/// A filter with several paths that find several things tries all combinations, up to this many.
+/// Maximum number of combinations tried when several paths each have several matches.
 const COMBINATIONS_MAX: usize = 10_000;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) enum Expression {
     Binary(Box<Self>, Operator, Box<Self>),
     Length(Box<Self>),
     Count(Box<Self>),
-    /// Whether a text matches as a whole (`match`) or somewhere (`search`).
+    /// A regular expression test: a full match for `match`, a partial match for `search`.
     Match {
         text: Box<Self>,
         pattern: Box<Self>,
@@ -65,17 +65,17 @@ pub(super) enum Operator {
     Regex,
 }
 
-/// What an expression comes to.
+/// The result of an expression.
 #[derive(Clone, Debug, PartialEq)]
-enum Outcome<'a> {
+enum FilterValue<'a> {
     Value(Value),
-    /// Found by a path.
+    /// A value that a path matched.
     Found(&'a Value),
     Nothing,
 }
 
-/// Which of the things that its paths found are tried now.
-struct Choice {
+/// Selects one combination of the paths' matches.
+struct Combination {
     left: usize,
     total: usize,
 }
@@ -83,7 +83,7 @@ struct Choice {
 // === impl Operator ===
 
 impl Operator {
-    /// Longer ones before their beginnings.
+    /// Longer operators precede their prefixes.
     pub(super) const ALL: [(&'static str, Self); 18] = [
         ("==", Self::Equal),
         ("!=", Self::NotEqual),
@@ -105,7 +105,7 @@ impl Operator {
         ("exists", Self::Has),
     ];
 
-    /// How strongly it binds. `&&` and `||` bind alike.
+    /// Returns the precedence. `&&` and `||` have the same.
     pub(super) fn strength(self) -> u8 {
         match self {
             Self::Or | Self::And => 0,
@@ -120,12 +120,12 @@ impl Operator {
 
 impl Expression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
-        regex(pattern)
-            .map(Self::Regex)
-            .ok_or_else(|| format!("is no JSON path: {pattern:?} is no regular expression"))
+        regex(pattern).map(Self::Regex).ok_or_else(|| {
+            format!("is not a valid JSONPath: invalid regular expression {pattern:?}")
+        })
     }
 
-    /// A call of a function; `None` if there is no such function.
+    /// Builds a function call. Returns `None` for an unknown function.
     pub(super) fn call(name: &str, left: Self, right: Option<Self>) -> Option<Self> {
         let left = Box::new(left);
         Some(match (name, right) {
@@ -155,7 +155,7 @@ impl Filter {
         Self { condition }
     }
 
-    /// Whether the filter lets an element through.
+    /// Whether an element passes the filter.
     pub(super) fn matches<'a>(
         &self,
         search: &Search<'a, '_>,
@@ -163,7 +163,7 @@ impl Filter {
     ) -> Result<bool, String> {
         let mut combination = 0;
         loop {
-            let mut choice = Choice {
+            let mut choice = Combination {
                 left: combination,
                 total: 1,
             };
@@ -181,7 +181,7 @@ impl Filter {
 
 // === impl Choice ===
 
-impl Choice {
+impl Combination {
     fn among(&mut self, count: usize) -> usize {
         let index = self.left % count;
         self.left /= count;
@@ -192,7 +192,7 @@ impl Choice {
 
 // === impl Outcome ===
 
-impl Outcome<'_> {
+impl FilterValue<'_> {
     fn is_true(&self) -> bool {
         match self {
             Self::Found(_) => true,
@@ -214,15 +214,15 @@ fn eval<'a>(
     expression: &Expression,
     search: &Search<'a, '_>,
     at: &'a Value,
-    choice: &mut Choice,
-) -> Result<Outcome<'a>, String> {
+    choice: &mut Combination,
+) -> Result<FilterValue<'a>, String> {
     search.budget.take_steps(1)?;
     let mut part = |inner: &Expression| eval(inner, search, at, choice);
-    let boolean = |value: bool| Outcome::Value(value.into());
+    let boolean = |value: bool| FilterValue::Value(value.into());
     Ok(match expression {
-        Expression::Value(value) => Outcome::Value(value.clone()),
-        Expression::List(list) => Outcome::Value(Value::array(list.iter().cloned())),
-        Expression::Nothing | Expression::Regex(_) => Outcome::Nothing,
+        Expression::Value(value) => FilterValue::Value(value.clone()),
+        Expression::List(list) => FilterValue::Value(Value::array(list.iter().cloned())),
+        Expression::Nothing | Expression::Regex(_) => FilterValue::Nothing,
         Expression::Path(steps) => {
             let found = search.get(at, steps)?;
             let chosen = if found.len() > 1 {
@@ -232,11 +232,11 @@ fn eval<'a>(
             };
             found
                 .get(chosen)
-                .map_or(Outcome::Nothing, |value| Outcome::Found(value))
+                .map_or(FilterValue::Nothing, |value| FilterValue::Found(value))
         }
-        // In parentheses a path is what it finds.
+        // A parenthesised path evaluates to its value, not to its existence.
         Expression::Group(inner) => match part(inner)? {
-            Outcome::Found(value) => Outcome::Value(value.clone()),
+            FilterValue::Found(value) => FilterValue::Value(value.clone()),
             other => other,
         },
         Expression::Not(inner) => boolean(!part(inner)?.is_true()),
@@ -258,14 +258,14 @@ fn eval<'a>(
             binary(&left, *operator, &right)
         }
         Expression::Length(inner) => match part(inner)?.value() {
-            Some(Value::String(text)) => Outcome::Value(count(text.len())),
-            Some(Value::Array(list)) => Outcome::Value(count(list.len())),
-            Some(Value::Object(fields)) => Outcome::Value(count(fields.len())),
-            _ => Outcome::Nothing,
+            Some(Value::String(text)) => FilterValue::Value(count(text.len())),
+            Some(Value::Array(list)) => FilterValue::Value(count(list.len())),
+            Some(Value::Object(fields)) => FilterValue::Value(count(fields.len())),
+            _ => FilterValue::Nothing,
         },
         Expression::Count(inner) => match &**inner {
-            Expression::Path(steps) => Outcome::Value(count(search.get(at, steps)?.len())),
-            _ => Outcome::Nothing,
+            Expression::Path(steps) => FilterValue::Value(count(search.get(at, steps)?.len())),
+            _ => FilterValue::Nothing,
         },
         Expression::Match {
             text,
@@ -286,7 +286,7 @@ fn eval<'a>(
             let pattern = compiled(pattern, search, full)?;
             let text = text.value().and_then(text_of);
             let matches = pattern.zip(text).map(|(regex, text)| regex.is_match(text));
-            matches.map_or(Outcome::Nothing, boolean)
+            matches.map_or(FilterValue::Nothing, boolean)
         }
     })
 }
@@ -302,7 +302,7 @@ fn count(count: usize) -> Value {
     Value::from(count as i64)
 }
 
-/// A text as a regular expression; none if it is not one.
+/// Compiles a string value as a regular expression. Returns `None` if it is invalid.
 fn compiled(
     pattern: Option<&Value>,
     search: &Search<'_, '_>,
@@ -319,8 +319,12 @@ fn anchored(pattern: &str) -> String {
     format!("{start}{pattern}{end}")
 }
 
-fn binary<'a>(left: &Outcome<'a>, operator: Operator, right: &Outcome<'a>) -> Outcome<'a> {
-    let boolean = |value: bool| Outcome::Value(value.into());
+fn binary<'a>(
+    left: &FilterValue<'a>,
+    operator: Operator,
+    right: &FilterValue<'a>,
+) -> FilterValue<'a> {
+    let boolean = |value: bool| FilterValue::Value(value.into());
     match operator {
         Operator::Or => boolean(left.is_true() || right.is_true()),
         Operator::And => boolean(left.is_true() && right.is_true()),
@@ -342,7 +346,7 @@ fn binary<'a>(left: &Outcome<'a>, operator: Operator, right: &Outcome<'a>) -> Ou
         },
         Operator::Add | Operator::Sub | Operator::Mul | Operator::Div => {
             arithmetic(left.value(), operator, right.value())
-                .map_or(Outcome::Nothing, Outcome::Value)
+                .map_or(FilterValue::Nothing, FilterValue::Value)
         }
         _ => boolean(ordered(left.value(), operator, right.value())),
     }
@@ -357,7 +361,7 @@ fn is_empty(value: &Value) -> Option<bool> {
     }
 }
 
-fn equal(left: &Outcome<'_>, right: &Outcome<'_>) -> bool {
+fn equal(left: &FilterValue<'_>, right: &FilterValue<'_>) -> bool {
     match (left.value(), right.value()) {
         (None, None) => true,
         (Some(a), Some(b)) => a.equals(b),

@@ -1,7 +1,7 @@
-//! Reads the events of a Kubernetes cluster: what happens to its objects.
+//! Reads Kubernetes events and forwards them as log entries.
 //!
-//! How far they were read is on disk with the lines themselves, as the version up to which the API server's
-//! changes were taken. After a pause reading goes on there, or with what the server still has.
+//! The last ingested resource version is stored in the same WAL commit as the entries. After a
+//! restart, reading resumes there, or with the events that the API server still has.
 //!
 //! ```alloy
 //! loki.source.kubernetes_events "default" {
@@ -25,7 +25,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use common::{kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
+use common::{
+    ArgumentError, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering,
+};
 use engine::{
     cluster::LoadMeter,
     graph::{self, ComponentContext},
@@ -37,85 +39,87 @@ use tokio_util::sync::CancellationToken;
 use watch::Watch;
 
 use super::{
+    health::HealthErrors,
     outlet::Outlet,
     positions::Position,
     positions_file,
-    problems::Problems,
-    readers::{Kept, Readers, Source},
+    readers::{ReaderState, Readers, Source},
 };
 use crate::LogsReceiver;
 
-/// Namespaces that one component may name: each is a connection.
+/// Maximum number of namespaces per component. Each needs a connection.
 const NAMESPACES_MAX: usize = 1_000;
 
-/// Which events are read, and what lines become of them. These have the labels `namespace`, of the object
-/// that an event is about, `job`, and the component's name as `instance`.
+/// Arguments of `loki.source.kubernetes_events`. Entries get the labels `job`, `instance` (the
+/// component ID) and `namespace` (that of the involved object).
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// Receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Value of the label `job`.
+    /// Value of the `job` label.
     #[attr(default = "loki.source.kubernetes_events")]
     job_name: String,
-    /// How lines are written: `logfmt` or `json`.
+    /// Format of the lines: `logfmt` or `json`.
     #[attr(default = Format::Logfmt)]
     log_format: Format,
-    /// Whose events are read; those of all namespaces if none is named.
+    /// Namespaces to watch. If empty, all namespaces are watched.
     #[attr(default)]
     namespaces: Vec<String>,
-    /// How the API server is reached.
+    /// Configures the connection to the API server.
     #[block(default)]
     client: ServerArguments,
-    /// Whether namespaces are shared out in the cluster of Corten's nodes. Where none is named one node reads
-    /// all events.
+    /// Distributes namespaces among the nodes of a Corten cluster. If `namespaces` is empty, one
+    /// node reads all events.
     #[block]
     clustering: Option<Clustering>,
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.job_name.is_empty() {
             return Err(("job_name", "must not be empty".to_owned()));
         }
         if self.namespaces.len() > NAMESPACES_MAX {
-            let why = format!("names more than {NAMESPACES_MAX}: name none to read all");
+            let why = format!(
+                "has more than {NAMESPACES_MAX} entries; leave it empty to watch all namespaces"
+            );
             return Err(("namespaces", why));
         }
         match self.namespaces.iter().any(String::is_empty) {
-            true => Err(("namespaces", "has an empty name".to_owned())),
+            true => Err(("namespaces", "contains an empty name".to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of events.
+/// The `loki.source.kubernetes_events` component.
 pub struct Component {
     arguments: Arguments,
-    times: Times,
+    times: LastEventTimes,
     ctx: ComponentContext,
 }
 
-/// When the last event was, for each namespace that is read here; in nanoseconds since 1970.
-type Times = Arc<Mutex<BTreeMap<String, u64>>>;
+/// Unix time in nanoseconds of the last event in each namespace that this node watches.
+type LastEventTimes = Arc<Mutex<BTreeMap<String, u64>>>;
 
-/// What the readers of all namespaces have in common.
+/// State shared by all namespace watchers.
 struct Events {
     arguments: Arguments,
     client: Client,
     outlet: Outlet,
     wal: wal::Log,
-    /// Value of the label `instance`.
+    /// Value of the `instance` label.
     instance: Arc<str>,
-    times: Times,
-    /// What is wrong, by namespace.
-    problems: Problems,
-    /// Microseconds since 1970 at which Alloy read last, by namespace.
+    times: LastEventTimes,
+    /// Current errors by namespace.
+    health: HealthErrors,
+    /// Positions imported from Alloy, as Unix microseconds by namespace.
     left: HashMap<String, String>,
 }
 
@@ -128,18 +132,18 @@ impl Events {
 impl Source<2> for Events {
     const NAMES: [&'static str; 2] = ["time", "version"];
 
-    /// The name of a namespace; empty for all of them.
-    type Thing = String;
+    /// A namespace name. Empty means all namespaces.
+    type Target = String;
     type Reader = Watch;
 
     fn reader(
         self: &Arc<Self>,
         namespace: &String,
         position: Position<2>,
-        _: Option<watch::Rest>,
-        toll: LoadMeter,
+        _: Option<watch::ReusableState>,
+        load: LoadMeter,
     ) -> Watch {
-        Watch::new(self.clone(), namespace.clone(), position, toll)
+        Watch::new(self.clone(), namespace.clone(), position, load)
     }
 }
 
@@ -148,11 +152,11 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Its files are read once more when it runs.
+        // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
             arguments,
-            times: Times::default(),
+            times: LastEventTimes::default(),
             ctx,
         })
     }
@@ -181,11 +185,11 @@ impl graph::Component for Component {
             wal: self.ctx.services().log().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
-            problems: Problems::new(&self.ctx, "reads events"),
+            health: HealthErrors::new(&self.ctx, "watching events"),
             left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };
-        let kept = self.ctx.reload_state::<KeptEvents>().0.clone();
+        let kept = self.ctx.reload_state::<EventReaderState>().0.clone();
         let clustering = arguments.clustering.as_ref();
         let readers = Readers::new(&self.ctx, Arc::new(events), kept, clustering);
         let mut readers = readers.await?;
@@ -193,22 +197,22 @@ impl graph::Component for Component {
         if namespaces.is_empty() {
             namespaces.push(String::new());
         }
-        let things = namespaces.into_iter().map(|name| (name.clone(), name));
-        readers.set(things.collect()).await;
+        let targets = namespaces.into_iter().map(|name| (name.clone(), name));
+        readers.set(targets.collect()).await;
         readers.run(&stop).await
     }
 }
 
-/// What instances of a component leave to the next.
+/// State that is kept across reloads.
 #[derive(Default)]
-struct KeptEvents(Arc<Kept<Events, 2>>);
+struct EventReaderState(Arc<ReaderState<Events, 2>>);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_done_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         for (text, words) in [
             ("job_name = \"\"", "job_name"),
             ("log_format = \"text\"", "log_format"),

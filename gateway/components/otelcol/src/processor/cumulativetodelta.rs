@@ -1,8 +1,8 @@
-//! Turns totals into what has come since the last time, for backends that add up by themselves.
+//! Converts metrics from cumulative to delta temporality.
 //!
-//! A total counts as sent when its request is durable. If a request is refused, the next one has what it would
-//! have brought. The last totals are in the log, so that a process that is started again goes on where the one
-//! before has ended.
+//! A value becomes the new baseline only once its request is durable. If a request is refused, the
+//! next delta includes the missed increase. Baselines are stored in the WAL, so conversion
+//! continues across restarts.
 //!
 //! ```alloy
 //! otelcol.processor.cumulativetodelta "default" {
@@ -25,6 +25,7 @@ mod journal;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged},
     graph::{self, ComponentContext},
@@ -35,118 +36,119 @@ use tokio_util::sync::CancellationToken;
 use self::journal::Journals;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output, output::Outputs},
-    matching::{MatchType, Texts},
-    series::{Sending, Tenants, convert, forward, lock},
+    matching::{MatchType, StringMatcher},
+    series::{PendingChange, TenantStates, convert, forward, lock},
 };
 
-/// Which totals are converted, and how. Only those that never fall can be: cumulative sums that are monotonic, and
-/// cumulative histograms.
+/// Arguments of `otelcol.processor.cumulativetodelta`. Only monotonic cumulative sums and
+/// cumulative histograms are converted.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// How long a series is remembered after its last point; `"0s"` is as long as the process runs. The next one still
-    /// knows those of the last hour.
+    /// How long a series is tracked after its last data point. `"0s"` tracks it until the process
+    /// exits; series of the last hour also survive a restart.
     #[attr(default = "0s")]
     max_staleness: Duration,
-    /// What becomes of the first point of a series.
+    /// What to do with the first data point of a series.
     #[attr(default = InitialValue::Auto)]
     initial_value: InitialValue,
-    /// Which metrics are converted. All are without it.
+    /// Converts only matching metrics. By default, all are converted.
     #[block]
-    include: Option<Choice>,
-    /// Which metrics are not, although they are included.
+    include: Option<MetricFilter>,
+    /// Skips matching metrics. Takes precedence over `include`.
     #[block]
-    exclude: Option<Choice>,
-    /// Where metrics go.
+    exclude: Option<MetricFilter>,
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What becomes of the first point of a series.
+/// What to do with the first data point of a series.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialValue {
-    /// It is sent if the series has begun after the component was first there, so that nobody can have counted it
-    /// before.
+    /// Send it only if the series started after the component first ran, so that it cannot have
+    /// been counted before.
     #[keyword("auto")]
     Auto,
-    /// It is sent as it is.
+    /// Send it unchanged.
     #[keyword("keep")]
     Keep,
-    /// It is not sent. What comes after it is counted from there.
+    /// Drop it, and use it only as the baseline.
     #[keyword("drop")]
     Drop,
 }
 
-/// Metrics by their names, their types or both.
+/// Selects metrics by name, type or both.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
-pub struct Choice {
-    /// Names of metrics, or patterns that are found in them.
+pub struct MetricFilter {
+    /// Metric names, or unanchored regular expressions.
     #[attr(default)]
     metrics: Vec<String>,
-    /// Whether `metrics` are names (`strict`) or patterns (`regexp`).
+    /// How `metrics` is interpreted: `strict` or `regexp`.
     #[attr]
     match_type: Option<MatchType>,
-    /// Types of metrics.
+    /// Metric types to match.
     #[attr(default)]
     metric_types: Vec<MetricType>,
 }
 
-/// A type of metrics that can be converted.
+/// A metric type that can be converted.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricType {
     /// Sums.
     #[keyword("sum")]
     Sum,
-    /// Histograms with bounds of their own, and not exponential ones.
+    /// Histograms with explicit buckets.
     #[keyword("histogram")]
     Histogram,
 }
 
-impl Choice {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+impl MetricFilter {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.names().map(drop)
     }
 
-    fn names(&self) -> Result<Option<Texts>, (&'static str, String)> {
+    fn names(&self) -> Result<Option<StringMatcher>, ArgumentError> {
         match (self.match_type, &self.metrics[..]) {
             (None, []) => Ok(None),
             (None, _) => {
-                let reason = "must be set beside metrics: strict for names, regexp for patterns";
+                let reason = "must be set together with metrics: strict for names, regexp for regular \
+                     expressions";
                 Err(("match_type", reason.to_owned()))
             }
-            (Some(_), []) => Err(("metrics", "must be set beside match_type".to_owned())),
+            (Some(_), []) => Err(("metrics", "must be set together with match_type".to_owned())),
             (Some(by), metrics) => {
-                let names = Texts::new(by, metrics);
-                let wrong = |error| ("metrics", format!("cannot be used: {error}"));
+                let names = StringMatcher::new(by, metrics);
+                let wrong = |error| ("metrics", format!("is invalid: {error}"));
                 names.map(Some).map_err(wrong)
             }
         }
     }
 }
 
-/// A choice that is ready to be looked at.
+/// A compiled metric selector.
 #[derive(Debug, Default)]
-struct Chosen {
-    names: Option<Texts>,
+struct MetricMatcher {
+    names: Option<StringMatcher>,
     types: Vec<MetricType>,
 }
 
-impl Chosen {
-    fn new(choice: Option<&Choice>) -> Result<Self, String> {
-        let Some(choice) = choice else {
+impl MetricMatcher {
+    fn new(filter: Option<&MetricFilter>) -> Result<Self, String> {
+        let Some(filter) = filter else {
             return Ok(Self::default());
         };
-        let names = choice.names();
+        let names = filter.names();
         Ok(Self {
             names: names.map_err(|(name, reason)| format!("{name} {reason}"))?,
-            types: choice.metric_types.clone(),
+            types: filter.metric_types.clone(),
         })
     }
 
-    /// Whether the name of a metric is among those of the choice, and its type; none if it has none.
+    /// Returns whether the name and the type match. Each is `None` if it is not configured.
     fn has(&self, metric: Metric<'_>) -> (Option<bool>, Option<bool>) {
         let is_of = |of: &MetricType| match of {
             MetricType::Sum => metric.kind() == Some(MetricKind::Sum),
@@ -161,29 +163,29 @@ impl Chosen {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes metrics.
+    /// Accepts metrics.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Converts totals and hands them on.
+/// The `otelcol.processor.cumulativetodelta` component.
 pub struct Component {
     ctx: ComponentContext,
     max_staleness: Duration,
     initial_value: InitialValue,
-    /// Included and excluded metrics.
-    chosen: Arc<(Chosen, Chosen)>,
-    kept: Arc<Kept>,
+    /// The include and exclude selectors.
+    matchers: Arc<(MetricMatcher, MetricMatcher)>,
+    state: Arc<ReloadState>,
     output: Arc<dyn Consumer>,
 }
 
-/// What one instance leaves to the next one.
+/// State that is kept across reloads.
 #[derive(Default)]
-struct Kept {
-    tenants: Tenants<Deltas>,
+struct ReloadState {
+    tenants: TenantStates<Deltas>,
     journals: Journals,
 }
 
@@ -208,10 +210,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let age = Some(self.max_staleness).filter(|age| !age.is_zero());
-        let journals = self.kept.journals.merge(&self.ctx, age, stop.clone());
+        let journals = self.state.journals.merge(&self.ctx, age, stop.clone());
         let sweep = async {
             match age {
-                Some(age) => self.kept.tenants.sweep(age, stop).await,
+                Some(age) => self.state.tenants.sweep(age, stop).await,
                 None => stop.cancelled().await,
             }
         };
@@ -222,7 +224,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.take(batch))
+        Box::pin(self.accept(batch))
     }
 }
 
@@ -232,44 +234,45 @@ impl Component {
         ctx: ComponentContext,
         output: Arc<dyn Consumer>,
     ) -> Result<Self, String> {
-        let include = Chosen::new(arguments.include.as_ref())?;
-        let exclude = Chosen::new(arguments.exclude.as_ref())?;
+        let include = MetricMatcher::new(arguments.include.as_ref())?;
+        let exclude = MetricMatcher::new(arguments.exclude.as_ref())?;
         Ok(Self {
             max_staleness: arguments.max_staleness,
             initial_value: arguments.initial_value,
-            chosen: Arc::new((include, exclude)),
-            kept: ctx.reload_state(),
+            matchers: Arc::new((include, exclude)),
+            state: ctx.reload_state(),
             output,
             ctx,
         })
     }
 
-    async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn accept(&self, batch: Batch) -> Result<Staged, Refusal> {
         let tenant = batch.context.tenant.clone();
-        let deltas = self.kept.tenants.of(&tenant);
-        let journal = self.kept.journals.of(&self.ctx, &tenant, &deltas).await?;
+        let deltas = self.state.tenants.of(&tenant);
+        let journal = self.state.journals.of(&self.ctx, &tenant, &deltas).await?;
         let first = match self.initial_value {
             InitialValue::Auto => First::Since(journal.begun()),
             InitialValue::Keep => First::Kept,
             InitialValue::Drop => First::Dropped,
         };
-        let chosen = self.chosen.clone();
+        let matchers = self.matchers.clone();
         let converted = convert(&self.ctx, &batch, move |body| {
-            let is_chosen = |metric: Metric<'_>| is_chosen(&chosen, metric);
-            let totals = totals(&body, is_chosen).map_or(body.clone(), Bytes::from);
-            let (converted, parts) = lock(&deltas).convert(&body, first, is_chosen);
-            // Nobody may be there any more to take this.
-            (totals, converted, Sending::new(deltas, parts))
+            let is_selected = |metric: Metric<'_>| is_selected(&matchers, metric);
+            let totals = totals(&body, is_selected).map_or(body.clone(), Bytes::from);
+            let (converted, parts) = lock(&deltas).convert(&body, first, is_selected);
+            // The guard is created here so that the change is rolled back if the caller is
+            // cancelled.
+            (totals, converted, PendingChange::new(deltas, parts))
         });
-        let (totals, converted, sending) = converted.await?;
+        let (totals, converted, pending_change) = converted.await?;
         let mut staged = forward(&self.ctx, &*self.output, batch, converted).await?;
-        staged.merge(journal.note(&tenant, totals));
-        staged.effects.then(move || sending.arrive());
+        staged.merge(journal.stage(&tenant, totals));
+        staged.effects.then(move || pending_change.commit());
         Ok(staged)
     }
 }
 
-fn is_chosen((include, exclude): &(Chosen, Chosen), metric: Metric<'_>) -> bool {
+fn is_selected((include, exclude): &(MetricMatcher, MetricMatcher), metric: Metric<'_>) -> bool {
     let (named, typed) = include.has(metric);
     let is_included = named != Some(false) && typed != Some(false);
     is_included && !matches!(exclude.has(metric), (Some(true), _) | (_, Some(true)))

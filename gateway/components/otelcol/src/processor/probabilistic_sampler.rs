@@ -1,9 +1,9 @@
-//! Keeps a share of the spans and log records, and drops the others.
+//! Keeps a percentage of spans and log records and drops the rest.
 //!
-//! Which ones is decided by a random number that all spans of a trace have in common, so that a trace is
-//! kept whole, and the same one by every gateway. What is kept says how likely that was, in its
-//! `tracestate` or its attributes, so that backends can count what it stands for. What is dropped is
-//! counted by reason in `corten_ledger_items_total`.
+//! The decision is based on randomness that all spans of a trace share, so every gateway keeps the
+//! same, complete traces. Kept items record their sampling probability in `tracestate` or in
+//! attributes, so that backends can compute adjusted counts. Dropped items are counted by reason in
+//! `corten_ledger_items_total`.
 //!
 //! ```alloy
 //! otelcol.processor.probabilistic_sampler "tenth" {
@@ -26,6 +26,7 @@ mod tracestate;
 
 use std::{borrow::Cow, sync::Arc};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     graph::{ComponentContext, Port, Processing, Processor},
@@ -45,64 +46,64 @@ use super::{
     edited::{Edited, rewrite},
 };
 
-/// Attributes in which a log record says how it was sampled so far.
+/// The attributes that hold a log record's sampling state.
 const THRESHOLD: &str = "sampling.threshold";
 const RANDOMNESS: &str = "sampling.randomness";
 
-/// The attribute by which a span asks to be kept, or not to be.
+/// The attribute with which a span overrides the sampling decision.
 const PRIORITY: &str = "sampling.priority";
 
-/// The field of a span that holds its trace state.
+/// The field number of a span's trace state.
 const TRACE_STATE: u32 = 3;
 
-/// How much is kept, and by what it is decided.
+/// Arguments of `otelcol.processor.probabilistic_sampler`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether log records are told apart by their trace's id (`traceID`) or by `from_attribute` alone
-    /// (`record`), with `mode = "hash_seed"`.
+    /// Source of randomness for log records in `hash_seed` mode: `traceID`, or `record` to use only
+    /// `from_attribute`.
     #[attr(default = AttributeSource::TraceId)]
     attribute_source: AttributeSource,
-    /// Whether items are dropped of which it cannot be decided: those without a random number, with a
-    /// broken `tracestate`, or that were sampled before in a way that `mode` does not go on with.
-    /// Otherwise they are kept.
+    /// Whether to drop items that cannot be sampled: those without randomness, with an invalid
+    /// `tracestate`, or sampled earlier in a way that is incompatible with `mode`. If `false`, they
+    /// are kept.
     #[attr(default = true)]
     fail_closed: bool,
-    /// The attribute by which log records without a trace are told apart, with `mode = "hash_seed"`.
+    /// Attribute to hash for log records without a trace ID, in `hash_seed` mode.
     #[attr(default)]
     from_attribute: String,
-    /// What is hashed with each trace's id. Gateways that are to keep the same traces need the same
-    /// number, and one behind the other that are to keep a share each need different ones.
+    /// Seed for hashing trace IDs. Gateways that must keep the same traces need the same seed.
+    /// Successive sampling tiers need different seeds.
     #[attr(default = 0)]
     hash_seed: u32,
-    /// `hash_seed` decides by a hash of the trace's id, `proportional` and `equalizing` by the random
-    /// number in it, as OpenTelemetry's samplers do: `proportional` keeps the stated share of what comes,
-    /// `equalizing` the stated share of what there was before anybody sampled. (Alloy's page names
-    /// another default; its code has this one.)
+    /// Sampling mode. `hash_seed` hashes the trace ID. `proportional` and `equalizing` use the
+    /// trace's randomness, like OpenTelemetry SDK samplers: `proportional` keeps the percentage of
+    /// the incoming items, and `equalizing` the percentage of the original, unsampled items. The
+    /// default matches Alloy's behavior rather than its documentation.
     #[attr(default = Mode::HashSeed)]
     mode: Mode,
-    /// The share that is kept, in per cent; from 100 on everything is.
+    /// Percentage of items to keep. 100 or more keeps everything.
     #[attr(default = 0.0)]
     sampling_percentage: f32,
-    /// Hexadecimal digits of the thresholds that items carry, from 1 to 14.
+    /// Number of hexadecimal digits used to encode sampling thresholds, from 1 to 14.
     #[attr(default = 4)]
     sampling_precision: u32,
-    /// The attribute in which log records state a share of their own, in per cent up to 100. Other values
-    /// do not count.
+    /// Log record attribute that overrides the sampling percentage for that record. Values outside
+    /// the range up to 100 are ignored.
     #[attr(default)]
     sampling_priority: String,
-    /// Where spans and log records go. Metrics are refused: there is no sampling of them.
+    /// Where to send spans and log records. Metrics cannot be sampled and are refused.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// By what log records are told apart.
+/// The source of randomness for log records.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttributeSource {
-    /// Their trace's id, if they have one.
+    /// The trace ID, if there is one.
     #[keyword("traceID")]
     TraceId,
     /// An attribute.
@@ -110,46 +111,46 @@ pub enum AttributeSource {
     Record,
 }
 
-/// How it is decided.
+/// A sampling mode.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// By a hash.
+    /// Hashes the trace ID with a seed.
     #[keyword("hash_seed", "")]
     HashSeed,
-    /// By the random number of the trace, as a share of what there was at first.
+    /// Samples to a fraction of the original, unsampled items.
     #[keyword("equalizing")]
     Equalizing,
-    /// By the random number of the trace, as a share of what comes.
+    /// Samples a fraction of the incoming items.
     #[keyword("proportional")]
     Proportional,
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let share = f64::from(self.sampling_percentage) / 100.0;
         if !share.is_finite() || share < 0.0 {
-            return Err(("sampling_percentage", "must be 0 or more".to_owned()));
+            return Err(("sampling_percentage", "must not be negative".to_owned()));
         }
         if share > 0.0 && share < PROBABILITY_MIN {
-            let reason = "is too small to be stated with 14 hexadecimal digits";
+            let reason = "is too small to encode in 14 hexadecimal digits";
             return Err(("sampling_percentage", reason.to_owned()));
         }
         match (1..=DIGITS).contains(&self.sampling_precision) {
             true => Ok(()),
-            false => Err(("sampling_precision", "must be from 1 to 14".to_owned())),
+            false => Err(("sampling_precision", "must be between 1 and 14".to_owned())),
         }
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes logs and traces.
+    /// Accepts logs and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Decides and hands on what is kept.
+/// The `otelcol.processor.probabilistic_sampler` component.
 pub type Component = Processing<Sampler>;
 
 impl Processor for Sampler {
@@ -178,7 +179,7 @@ impl Processor for Sampler {
     ) -> Result<(), Refusal> {
         let (signal, items) = (batch.payload.otlp()?.signal(), batch.items());
         if signal == Signal::Metrics {
-            let message = "metrics cannot be sampled: lead them past the probabilistic_sampler";
+            let message = "metrics cannot be sampled; route them around the probabilistic_sampler";
             return Err(Refusal::invalid("not_sampled", message));
         }
         let mut dropped = Dropped::default();
@@ -188,7 +189,7 @@ impl Processor for Sampler {
             Some(Edited { body, items })
         })?;
         let tenant = &batch.context.tenant;
-        for (reason, name) in Reason::ALL {
+        for (reason, name) in DropReason::ALL {
             effects.dropped(ctx.id(), signal, tenant, name, dropped[reason as usize]);
         }
         Ok(())
@@ -197,16 +198,16 @@ impl Processor for Sampler {
 
 /// Why an item is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reason {
-    /// Its random number does not reach the threshold.
+enum DropReason {
+    /// Its randomness is below the threshold.
     Sampled,
-    /// It asks for it.
+    /// Its priority attribute requests it.
     Priority,
-    /// It cannot be decided.
+    /// No decision is possible.
     Undecided,
 }
 
-impl Reason {
+impl DropReason {
     const ALL: [(Self, &'static str); 3] = [
         (Self::Sampled, "sampled"),
         (Self::Priority, "sampling_priority"),
@@ -214,16 +215,16 @@ impl Reason {
     ];
 }
 
-/// Items that were dropped, by reason.
-type Dropped = [u64; Reason::ALL.len()];
+/// Number of dropped items per reason.
+type Dropped = [u64; DropReason::ALL.len()];
 
-/// The rules, ready to be applied.
+/// The compiled sampling settings.
 #[derive(Debug)]
 pub struct Sampler {
     method: Method,
     fail_closed: bool,
     precision: u32,
-    /// Whether log records are told apart by their trace.
+    /// Whether log records are sampled by trace ID.
     by_trace: bool,
     from_attribute: String,
     priority: String,
@@ -237,31 +238,31 @@ enum Method {
     Proportional(f64),
 }
 
-/// How an item says that it was sampled so far.
+/// The sampling state that an item carries from earlier samplers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Past {
+struct SamplingState {
     threshold: Option<Threshold>,
     randomness: Option<Randomness>,
 }
 
-/// What is known of an item.
+/// The sampling inputs of an item.
 #[derive(Default)]
 struct Item<'a> {
-    /// None if it cannot be read.
-    past: Option<Past>,
+    /// `None` if it is invalid.
+    state_before: Option<SamplingState>,
     trace_id: Option<&'a [u8; 16]>,
-    /// What else tells it from others.
+    /// The value to hash if there is no trace ID.
     attribute: Option<Cow<'a, [u8]>>,
-    /// The threshold that it asks for.
-    wish: Option<Threshold>,
+    /// The threshold from its priority attribute.
+    priority_threshold: Option<Threshold>,
 }
 
-/// What becomes of an item: it is kept with this past, or as it is, or dropped.
-type Fate = Result<Option<Past>, Reason>;
+/// The decision for an item: keep it with a new sampling state, keep it unchanged, or drop it.
+type Decision = Result<Option<SamplingState>, DropReason>;
 
 impl Sampler {
     fn of(arguments: &Arguments) -> Self {
-        // A share above everything is everything.
+        // Percentages above 100 keep everything.
         let percentage = arguments.sampling_percentage.min(100.0);
         let share = f64::from(percentage) / 100.0;
         let method = match arguments.mode {
@@ -273,7 +274,7 @@ impl Sampler {
             Mode::Proportional => Method::Proportional(share),
             Mode::HashSeed => {
                 const BUCKETS: u16 = 1 << 14;
-                // In single precision and cut off, as the Collector has always done it.
+                // Use single precision and truncate, to match the Collector.
                 let kept = (percentage * (f32::from(BUCKETS) / 100.0)) as u64;
                 match kept {
                     0 => Method::Never,
@@ -294,7 +295,7 @@ impl Sampler {
         }
     }
 
-    /// What is kept of a request, or none if it stays as it is.
+    /// Returns the sampled request, or `None` if nothing changes.
     fn edit(&self, signal: Signal, body: &[u8], dropped: &mut Dropped) -> Option<Vec<u8>> {
         edit(signal, body, |resource| {
             resource.each(&mut |scope| {
@@ -310,24 +311,25 @@ impl Sampler {
         let span = Span::new(message.bytes());
         let mut state = TraceState::parse(span.trace_state());
         let item = Item {
-            past: state.as_ref().map(|state| Past {
+            state_before: state.as_ref().map(|state| SamplingState {
                 threshold: state.threshold,
                 randomness: state.randomness,
             }),
             trace_id: trace_id(span.trace_id()),
             attribute: None,
-            wish: span
+            priority_threshold: span
                 .attributes()
                 .get(PRIORITY)
-                .and_then(|value| wish(&value)),
+                .and_then(|value| priority_threshold(&value)),
         };
         match (self.decide(&item, true), &mut state) {
             (Err(reason), _) => {
                 dropped[reason as usize] += 1;
                 message.remove();
             }
-            (Ok(Some(past)), Some(state)) => {
-                (state.threshold, state.randomness) = (past.threshold, past.randomness);
+            (Ok(Some(state_before)), Some(state)) => {
+                (state.threshold, state.randomness) =
+                    (state_before.threshold, state_before.randomness);
                 let text = state.text();
                 if text != span.trace_state() {
                     message.set_text(TRACE_STATE, text);
@@ -340,15 +342,15 @@ impl Sampler {
     fn log_record(&self, message: &mut Message<'_, '_>, dropped: &mut Dropped) {
         let record = LogRecord::new(message.bytes());
         let attribute = |key: &str| record.attributes().get(key);
-        let past = past(attribute(THRESHOLD), attribute(RANDOMNESS));
+        let state_before = state_before(attribute(THRESHOLD), attribute(RANDOMNESS));
         let item = Item {
-            past,
+            state_before,
             trace_id: trace_id(record.trace_id()).filter(|_| self.by_trace || !self.hashes()),
             attribute: match &*self.from_attribute {
                 "" => None,
                 key => attribute(key).and_then(|value| bytes(&value)),
             },
-            wish: match &*self.priority {
+            priority_threshold: match &*self.priority {
                 "" => None,
                 key => attribute(key).and_then(|value| self.share(&value)),
             },
@@ -358,7 +360,7 @@ impl Sampler {
                 dropped[reason as usize] += 1;
                 message.remove();
             }
-            Ok(Some(new)) if Some(new) != past => message.attributes(|list| {
+            Ok(Some(new)) if Some(new) != state_before => message.attributes(|list| {
                 if let Some(threshold) = new.threshold {
                     list.set(THRESHOLD, Encoded::from(&*threshold.text()));
                 }
@@ -374,55 +376,59 @@ impl Sampler {
         matches!(self.method, Method::Hash { .. })
     }
 
-    /// Decides, in the steps of the Collector's sampler. A span says by which number it was decided even
-    /// if it had none.
-    fn decide(&self, item: &Item<'_>, is_span: bool) -> Fate {
-        let (mut past, randomness) = self.randomness(item, is_span);
-        let mut is_decidable = randomness.is_some() && item.past.is_some();
+    /// Decides with the same steps as the Collector's sampler. A span records the randomness used
+    /// even if it had none.
+    fn decide(&self, item: &Item<'_>, is_span: bool) -> Decision {
+        let (mut state_before, randomness) = self.randomness(item, is_span);
+        let mut is_decidable = randomness.is_some() && item.state_before.is_some();
         if self.hashes() {
-            // Who sampled before by another method would be counted wrong.
-            is_decidable &= item.past == Some(Past::default());
+            // Hashing on top of another sampler would give wrong adjusted counts.
+            is_decidable &= item.state_before == Some(SamplingState::default());
         }
         let number = randomness.unwrap_or(Randomness::KEPT);
-        if let Some(past) = &mut past
+        if let Some(state_before) = &mut state_before
             && is_decidable
-            && past
+            && state_before
                 .threshold
                 .is_some_and(|threshold| !threshold.keeps(number))
         {
-            // It should have been dropped before: its threshold is a lie.
-            past.threshold = None;
+            // The threshold is inconsistent: it should already have dropped the item.
+            state_before.threshold = None;
             is_decidable = false;
         }
         let threshold = match (is_decidable, self.fail_closed) {
-            (true, _) => self.threshold(past.unwrap_or_default()),
+            (true, _) => self.threshold(state_before.unwrap_or_default()),
             (false, true) => Threshold::NEVER,
             (false, false) => Threshold::ALWAYS,
         };
-        let threshold = item.wish.unwrap_or(threshold);
+        let threshold = item.priority_threshold.unwrap_or(threshold);
         if !threshold.keeps(number) {
-            return Err(match (item.wish, is_decidable) {
-                (Some(_), _) => Reason::Priority,
-                (None, true) => Reason::Sampled,
-                (None, false) => Reason::Undecided,
+            return Err(match (item.priority_threshold, is_decidable) {
+                (Some(_), _) => DropReason::Priority,
+                (None, true) => DropReason::Sampled,
+                (None, false) => DropReason::Undecided,
             });
         }
-        Ok(past.map(|past| Past {
-            // What was left out before cannot come back.
-            threshold: past.threshold.max(Some(threshold)),
-            ..past
+        Ok(state_before.map(|state_before| SamplingState {
+            // The threshold can only increase.
+            threshold: state_before.threshold.max(Some(threshold)),
+            ..state_before
         }))
     }
 
-    /// The random number of an item, and its past as it is to be gone on with, if it is.
-    fn randomness(&self, item: &Item<'_>, is_span: bool) -> (Option<Past>, Option<Randomness>) {
-        let past = item.past;
+    /// Returns the sampling state to update, if any, and the item's randomness.
+    fn randomness(
+        &self,
+        item: &Item<'_>,
+        is_span: bool,
+    ) -> (Option<SamplingState>, Option<Randomness>) {
+        let state_before = item.state_before;
         let seed = match self.method {
-            Method::Never => return (past, Some(Randomness::KEPT)),
+            Method::Never => return (state_before, Some(Randomness::KEPT)),
             Method::Equalizing(_) | Method::Proportional(_) => {
-                let stated = past.and_then(|past| past.randomness);
-                let of_trace = || past.and(item.trace_id).map(Randomness::of_trace);
-                return (past, stated.or_else(of_trace));
+                let stated = state_before.and_then(|state_before| state_before.randomness);
+                let of_trace = || state_before.and(item.trace_id).map(Randomness::of_trace);
+                return (state_before, stated.or_else(of_trace));
             }
             Method::Hash { seed, .. } => seed,
         };
@@ -430,30 +436,32 @@ impl Sampler {
         let hashed = trace_id.or(item.attribute.as_deref());
         let hashed = hashed.map(|bytes| Randomness::of_hash(bytes, seed));
         let stated = hashed.or(is_span.then_some(Randomness::KEPT));
-        let past = past
-            .filter(|past| *past == Past::default())
-            .map(|past| Past {
+        let state_before = state_before
+            .filter(|state_before| *state_before == SamplingState::default())
+            .map(|state_before| SamplingState {
                 randomness: stated,
-                ..past
+                ..state_before
             });
-        (past, hashed)
+        (state_before, hashed)
     }
 
-    /// The threshold for an item with this past.
-    fn threshold(&self, past: Past) -> Threshold {
+    /// Returns the threshold for an item with the given sampling state.
+    fn threshold(&self, state_before: SamplingState) -> Threshold {
         match self.method {
             Method::Never => Threshold::NEVER,
             Method::Hash { threshold, .. } => threshold,
-            Method::Equalizing(threshold) => past.threshold.map_or(threshold, |p| p.max(threshold)),
+            Method::Equalizing(threshold) => state_before
+                .threshold
+                .map_or(threshold, |p| p.max(threshold)),
             Method::Proportional(share) => {
-                let before = past.threshold.map_or(1.0, Threshold::probability);
+                let before = state_before.threshold.map_or(1.0, Threshold::probability);
                 let threshold = Threshold::of_probability(before * share, self.precision);
                 threshold.unwrap_or(Threshold::NEVER)
             }
         }
     }
 
-    /// The threshold for the share that a log record asks for.
+    /// Converts a log record's priority percentage to a threshold.
     fn share(&self, value: &AttributeValue<'_>) -> Option<Threshold> {
         let percentage = match value {
             AttributeValue::Int(value) => *value as f64,
@@ -464,14 +472,14 @@ impl Sampler {
     }
 }
 
-/// The id of a trace, if it is one.
+/// Returns the trace ID if it is valid.
 fn trace_id(bytes: &[u8]) -> Option<&[u8; 16]> {
     let id: Option<&[u8; 16]> = bytes.try_into().ok();
     id.filter(|id| **id != [0; 16])
 }
 
-/// Whether a span asks to be kept or dropped. Who sent it may have lost the type.
-fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
+/// Interprets a span's `sampling.priority`. Some senders encode it as a string.
+fn priority_threshold(value: &AttributeValue<'_>) -> Option<Threshold> {
     let number = match value {
         AttributeValue::Int(value) => *value as f64,
         AttributeValue::Double(value) => *value,
@@ -485,11 +493,11 @@ fn wish(value: &AttributeValue<'_>) -> Option<Threshold> {
     }
 }
 
-/// How a log record says that it was sampled; none if it says something broken.
-fn past(
+/// Parses a log record's sampling attributes. Returns `None` if they are invalid.
+fn state_before(
     threshold: Option<AttributeValue<'_>>,
     randomness: Option<AttributeValue<'_>>,
-) -> Option<Past> {
+) -> Option<SamplingState> {
     let text = |value: Option<AttributeValue<'_>>| match value {
         Some(AttributeValue::Text(text)) if !text.is_empty() => Some(text.to_owned()),
         _ => None,
@@ -498,14 +506,14 @@ fn past(
     let randomness = text(randomness).map(|text| Randomness::parse(&text));
     match (threshold, randomness) {
         (Some(None), _) | (_, Some(None)) => None,
-        (threshold, randomness) => Some(Past {
+        (threshold, randomness) => Some(SamplingState {
             threshold: threshold.flatten(),
             randomness: randomness.flatten(),
         }),
     }
 }
 
-/// What of an attribute is hashed.
+/// Returns the bytes of an attribute to hash.
 fn bytes<'a>(value: &AttributeValue<'a>) -> Option<Cow<'a, [u8]>> {
     let bytes = match value {
         AttributeValue::Bytes(bytes) => Cow::Borrowed(*bytes),

@@ -1,9 +1,8 @@
-//! The log of one container: read from the position on, through breaks of the connection, rotations, and
-//! restarts of the container.
+//! Tails one container's log across disconnects, log rotations and container restarts.
 //!
-//! A position is the time of the last line that was taken, how many lines in a row had it, and the instance
-//! of the container that wrote it. An API server gives lines from the beginning of a second on, so those up to
-//! the position come again, and are passed by.
+//! A position consists of the last ingested line's timestamp, the number of consecutive lines with
+//! that timestamp, and the container instance that wrote it. The API server resumes only at whole
+//! seconds, so lines up to the position are received again and skipped.
 
 use std::{
     pin::Pin,
@@ -29,103 +28,103 @@ use super::{
         pending::{Line, Pending},
         positions::Position,
         readers::Reader,
-        seen::{Seen, since},
+        resume::{ResumeFilter, since},
     },
-    Container, Pods, Status,
-    lines::{Found, Lines},
-    silence::Silence,
+    Container, PodLogSource, Status,
+    idle_timeout::IdleTimeout,
+    lines::{LineDecoder, TimestampedLine},
 };
 
-/// How long the API server may take to begin to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for the API server's response headers.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The first pause before something is asked again, and the longest where nothing is wrong: a container that
-/// has ended may begin again.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// Minimum and maximum delay between polls without errors, for example while a stopped container
+/// may restart.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 
-/// The longest pause where something is wrong.
-const TROUBLE_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Maximum backoff after errors.
+const ERROR_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
-/// A reader of a log.
-pub(in super::super) struct Log {
-    pods: Arc<Pods>,
+/// The tailer of one container.
+pub(in super::super) struct ContainerTailer {
+    pods: Arc<PodLogSource>,
     container: Container,
     pending: Pending<3>,
-    toll: LoadMeter,
-    rest: Rest,
-    /// What is wrong, as it was said last.
-    complained: String,
+    load: LoadMeter,
+    rest: ReusableState,
+    /// The last logged error.
+    last_error: String,
 }
 
-/// What goes on when the labels of a container change, or where its lines go.
-pub(in super::super) struct Rest {
-    answer: Option<Answer>,
-    silence: Silence,
-    /// The instance whose log was read to its end after it had ended.
+/// State that survives a change of the container's labels or receivers.
+pub(in super::super) struct ReusableState {
+    log_stream: Option<LogStream>,
+    idle_timeout: IdleTimeout,
+    /// The terminated instance whose log has been fully read.
     ended: Option<u64>,
-    /// Nothing more will come.
-    is_over: bool,
+    /// The container will produce no more logs.
+    is_finished: bool,
     status: Status,
 }
 
-/// A log on its way here.
-struct Answer {
+/// An open log stream.
+struct LogStream {
     stream: Pin<Box<dyn AsyncBufRead + Send>>,
-    lines: Lines,
-    about: About,
+    lines: LineDecoder,
+    instance_log: InstanceLog,
     opened: Instant,
-    seen: Seen,
+    seen: ResumeFilter,
 }
 
-/// Which log it is.
+/// Identifies the log of one container instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct About {
-    /// The instance of the container.
+struct InstanceLog {
+    /// Hash of the container ID.
     instance: u64,
-    /// Whether that has ended, so that no more is written.
+    /// Whether the instance has terminated.
     has_ended: bool,
-    /// Whether another one will come.
+    /// Whether the container will be restarted.
     has_next: bool,
-    /// The one that is there now, if this is the one before it.
+    /// The current instance, if this is the previous one.
     successor: Option<u64>,
 }
 
-/// How an answer ends.
+/// How a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// There is no more of it.
+enum StreamEnd {
+    /// The server closed it.
     Closed,
-    /// It was silent for so long that the connection may be dead.
+    /// It was idle for so long that the connection may be dead.
     Silent,
 }
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
-    /// Ask again.
+enum NextStep {
+    /// Reconnect immediately.
     Again,
-    /// Ask again in a while.
+    /// Reconnect after a delay.
     Later,
-    /// Nothing more will come.
+    /// Stop: the container will produce no more logs.
     Over,
 }
 
-impl Log {
+impl ContainerTailer {
     pub(super) fn new(
-        pods: Arc<Pods>,
+        pods: Arc<PodLogSource>,
         container: Container,
         position: Position<3>,
-        rest: Option<Rest>,
-        toll: LoadMeter,
+        rest: Option<ReusableState>,
+        load: LoadMeter,
     ) -> Self {
         let labels = container.labels.clone();
-        let rest = rest.unwrap_or_else(|| Rest {
-            answer: None,
-            silence: Silence::new(Instant::now()),
+        let rest = rest.unwrap_or_else(|| ReusableState {
+            log_stream: None,
+            idle_timeout: IdleTimeout::new(Instant::now()),
             ended: None,
-            is_over: false,
+            is_finished: false,
             status: Status::default(),
         });
         pods.note(&container, rest.status.clone());
@@ -133,53 +132,54 @@ impl Log {
             pending: Pending::new(pods.outlet.clone(), labels, position),
             pods,
             container,
-            toll,
+            load,
             rest,
-            complained: String::new(),
+            last_error: String::new(),
         }
     }
 
-    /// Reads until there is a reason to ask anew.
-    async fn read(&mut self) -> Result<Next, String> {
-        if self.rest.answer.is_none() {
+    /// Reads until the stream has to be reopened.
+    async fn read(&mut self) -> Result<NextStep, String> {
+        if self.rest.log_stream.is_none() {
             let pods = self.pods.clone();
-            // An error would say that it is closed, which it never is.
+            // The semaphore is never closed.
             let _turn = pods.opening.acquire().await;
-            let opened = timeout(ANSWER_LIMIT, self.open()).await;
+            let opened = timeout(RESPONSE_TIMEOUT, self.open()).await;
             if let Some(next) =
-                opened.map_err(|_| format!("no answer within {ANSWER_LIMIT:?}"))??
+                opened.map_err(|_| format!("request timed out after {RESPONSE_TIMEOUT:?}"))??
             {
                 return Ok(next);
             }
         }
         let end = self.drain().await;
-        let Some(mut answer) = self.rest.answer.take() else {
-            return Ok(Next::Again);
+        let Some(mut log_stream) = self.rest.log_stream.take() else {
+            return Ok(NextStep::Again);
         };
-        let about = answer.about;
+        let instance_log = log_stream.instance_log;
         match end? {
-            End::Silent => return Ok(Next::Again),
-            End::Closed if !about.has_ended => {
-                // Half a line comes again as a whole, or when it is certain that it has no end.
-                self.pending.offer().await;
-                return Ok(Next::Later);
+            StreamEnd::Silent => return Ok(NextStep::Again),
+            StreamEnd::Closed if !instance_log.has_ended => {
+                // An incomplete line is read again later, once it is complete or the container has
+                // terminated.
+                self.pending.flush().await;
+                return Ok(NextStep::Later);
             }
-            End::Closed => {}
+            StreamEnd::Closed => {}
         }
-        if let Some(found) = answer.lines.rest() {
-            answer.take(found, &mut self.pending);
+        if let Some(found) = log_stream.lines.rest() {
+            log_stream.ingest(found, &mut self.pending);
         }
-        self.pending.offer().await;
-        if let Some(successor) = about.successor {
-            self.go_on_with(successor);
-            return Ok(Next::Again);
+        self.pending.flush().await;
+        if let Some(successor) = instance_log.successor {
+            self.advance_to(successor);
+            return Ok(NextStep::Again);
         }
-        self.rest.ended = Some(about.instance);
-        Ok(about.next())
+        self.rest.ended = Some(instance_log.instance);
+        Ok(instance_log.next())
     }
 
-    /// Opens the log that is to be read next; or says what to do if there is none.
-    async fn open(&mut self) -> Result<Option<Next>, String> {
+    /// Opens the next log to read. If there is none, returns what to do instead.
+    async fn open(&mut self) -> Result<Option<NextStep>, String> {
         let name = &self.container.pod.clone();
         let client = self.pods.client.clone();
         let api: Api<Pod> = Api::namespaced(client, &self.container.namespace);
@@ -189,19 +189,19 @@ impl Log {
         };
         let is_mine = |pod: &Pod| text(&pod.metadata.uid) == self.container.uid;
         let Some(pod) = pod.filter(is_mine) else {
-            return Ok(Some(Next::Over));
+            return Ok(Some(NextStep::Over));
         };
         let position = self.pending.position().get();
-        let Some(about) = About::find(&pod, &self.container.name, position) else {
-            return Ok(Some(Next::Later));
+        let Some(instance_log) = InstanceLog::find(&pod, &self.container.name, position) else {
+            return Ok(Some(NextStep::Later));
         };
-        if about.has_ended && self.rest.ended == Some(about.instance) {
-            return Ok(Some(about.next()));
+        if instance_log.has_ended && self.rest.ended == Some(instance_log.instance) {
+            return Ok(Some(instance_log.next()));
         }
         let [time, lines, _] = match position {
             Some(position) => position,
             None => {
-                let start = [self.pods.start(&self.container), 0, about.instance];
+                let start = [self.pods.start(&self.container), 0, instance_log.instance];
                 self.pending.position().set(start);
                 start
             }
@@ -209,160 +209,163 @@ impl Log {
         let since = i64::try_from(since(time) / NANOSECONDS).unwrap_or(i64::MAX);
         let asked = LogParams {
             container: Some(self.container.name.clone()),
-            follow: about.successor.is_none(),
-            previous: about.successor.is_some(),
+            follow: instance_log.successor.is_none(),
+            previous: instance_log.successor.is_some(),
             since_time: Timestamp::from_second(since).ok().filter(|_| since > 0),
             timestamps: true,
             ..LogParams::default()
         };
-        let stream = match (api.log_stream(name, &asked).await, about.successor) {
+        let stream = match (api.log_stream(name, &asked).await, instance_log.successor) {
             (Ok(stream), _) => stream,
             (Err(error), Some(successor)) if is_gone(&error) => {
                 let place = self.container.place();
-                tracing::warn!(place, "what it wrote before its restart is gone: {error}");
-                self.go_on_with(successor);
-                return Ok(Some(Next::Again));
+                tracing::warn!(
+                    place,
+                    "logs from before the container's restart are no longer available: {error}"
+                );
+                self.advance_to(successor);
+                return Ok(Some(NextStep::Again));
             }
             (Err(error), _) => return Err(self.explain(&error)),
         };
-        self.pods.problems.remove(&self.container.namespace);
+        self.pods.health.remove(&self.container.namespace);
         self.pending.clear();
-        self.rest.answer = Some(Answer {
+        self.rest.log_stream = Some(LogStream {
             stream: Box::pin(stream),
-            lines: Lines::default(),
-            about,
+            lines: LineDecoder::default(),
+            instance_log,
             opened: Instant::now(),
-            seen: Seen::up_to([time, lines]),
+            seen: ResumeFilter::up_to([time, lines]),
         });
         Ok(None)
     }
 
-    /// All was read that the instance before this one has written, and nothing of this one.
-    fn go_on_with(&self, instance: u64) {
+    /// Moves the position to the start of the next instance.
+    fn advance_to(&self, instance: u64) {
         self.pending.position().set([0, 0, instance]);
     }
 
-    /// Takes lines for as long as they come.
-    async fn drain(&mut self) -> Result<End, String> {
-        let Rest {
-            answer: Some(answer),
-            silence,
+    /// Ingests lines until the stream ends or goes idle.
+    async fn drain(&mut self) -> Result<StreamEnd, String> {
+        let ReusableState {
+            log_stream: Some(log_stream),
+            idle_timeout,
             ..
         } = &mut self.rest
         else {
-            return Ok(End::Closed);
+            return Ok(StreamEnd::Closed);
         };
         loop {
-            let silent = silence.deadline(answer.opened);
-            // What comes at once is handed on together.
+            let silent = idle_timeout.deadline(log_stream.opened);
+            // Batch the data that is available immediately.
             let until = match self.pending.is_empty() {
                 true => silent,
                 false => Instant::now(),
             };
-            let bytes = match timeout_at(until, answer.stream.fill_buf()).await {
+            let bytes = match timeout_at(until, log_stream.stream.fill_buf()).await {
                 Err(_) if !self.pending.is_empty() => {
-                    self.pending.offer().await;
+                    self.pending.flush().await;
                     continue;
                 }
-                Err(_) => return Ok(End::Silent),
-                Ok(Err(error)) => return Err(format!("it broke off: {error}")),
-                Ok(Ok([])) => return Ok(End::Closed),
+                Err(_) => return Ok(StreamEnd::Silent),
+                Ok(Err(error)) => return Err(format!("log stream was interrupted: {error}")),
+                Ok(Ok([])) => return Ok(StreamEnd::Closed),
                 Ok(Ok(bytes)) => bytes,
             };
-            answer.lines.push(bytes);
+            log_stream.lines.push(bytes);
             let length = bytes.len();
-            answer.stream.consume_unpin(length);
-            self.toll.add(length as u64);
+            log_stream.stream.consume_unpin(length);
+            self.load.add(length as u64);
             let mut last = None;
-            while let Some(found) = answer.lines.next() {
+            while let Some(found) = log_stream.lines.next() {
                 last = Some(found.time);
-                answer.take(found, &mut self.pending);
+                log_stream.ingest(found, &mut self.pending);
                 self.pending.forward_full().await;
             }
             if let Some(time) = last {
-                silence.ends(Instant::now());
+                idle_timeout.record_line(Instant::now());
                 let time = Some(UNIX_EPOCH + Duration::from_nanos(time));
                 let status = Status { time, error: None };
                 self.pods.note(&self.container, status);
             }
-            if let Some(message) = answer.lines.messages.drain(..).next_back() {
-                let error = format!("the kubelet says: {message}");
+            if let Some(message) = log_stream.lines.messages.drain(..).next_back() {
+                let error = format!("kubelet error: {message}");
                 self.pods.note(&self.container, Status::trouble(error));
             }
         }
     }
 
-    /// What the server says is wrong. Where a namespace is forbidden, one line for all of its containers is enough.
+    /// Describes an API error. Authorization errors are logged once per namespace.
     fn explain(&mut self, error: &kube::Error) -> String {
         let why = explain(error);
         if matches!(error, kube::Error::Api(status) if matches!(status.code, 401 | 403)) {
-            self.complained.clone_from(&why);
+            self.last_error.clone_from(&why);
             self.pods.refused(&self.container.namespace, &why);
         }
         why
     }
 
-    /// Says what is wrong, once for as long as it is the same.
-    fn complain(&mut self, why: String) {
+    /// Reports an error, logging it only when it changes.
+    fn report_error(&mut self, why: String) {
         let place = self.container.place();
         self.pods
             .note(&self.container, Status::trouble(why.clone()));
-        if why != self.complained {
-            tracing::warn!(place, "cannot read the log of a container: {why}");
-            self.complained = why;
+        if why != self.last_error {
+            tracing::warn!(place, "failed to read container logs: {why}");
+            self.last_error = why;
         }
     }
 }
 
-impl Reader for Log {
-    type Rest = Rest;
+impl Reader for ContainerTailer {
+    type ReusableState = ReusableState;
 
     async fn follow(&mut self) {
-        if self.rest.answer.is_none() {
-            // Lines of the reader before may be under way. They are settled before the log answers; an error
-            // says so, too.
+        if self.rest.log_stream.is_none() {
+            // The previous reader's entries may be in flight. An empty commit waits for them, even
+            // if it fails.
             let _ = self.pods.wal.commit(Vec::new()).await;
         }
-        let (first, longest) = PAUSES;
+        let (first, longest) = BACKOFF;
         let mut pause = first;
-        while !self.rest.is_over {
+        while !self.rest.is_finished {
             let before = self.pending.position().get();
             let next = self.read().await;
             if self.pending.position().get() != before {
                 pause = first;
             }
             match next {
-                Ok(Next::Again) => {
-                    self.complained.clear();
+                Ok(NextStep::Again) => {
+                    self.last_error.clear();
                     continue;
                 }
-                Ok(Next::Over) => {
-                    self.rest.is_over = true;
+                Ok(NextStep::Over) => {
+                    self.rest.is_finished = true;
                     return;
                 }
-                Ok(Next::Later) => {
-                    self.complained.clear();
+                Ok(NextStep::Later) => {
+                    self.last_error.clear();
                     pause = pause.min(longest);
                 }
-                Err(why) => self.complain(why),
+                Err(why) => self.report_error(why),
             }
-            // When the server is back not all are to come at once.
+            // Add jitter, so that tailers do not all reconnect at once.
             sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = (pause * 2).min(TROUBLE_PAUSE_MAX);
+            pause = (pause * 2).min(ERROR_BACKOFF_MAX);
         }
     }
 
-    fn rest(mut self) -> Option<Rest> {
+    fn rest(mut self) -> Option<ReusableState> {
         self.rest.status = self.pods.forget(&self.container);
-        // Of lines that are under way it is not known whether they were taken: they are read again.
+        // Buffered lines may or may not have been committed, so reopen the stream at the position.
         self.pending.is_empty().then_some(self.rest)
     }
 }
 
-impl Answer {
-    /// Adds a line to those that are to be taken, if it was not before.
-    fn take(&mut self, found: Found, pending: &mut Pending<3>) {
-        let Found { time, line } = found;
+impl LogStream {
+    /// Buffers a line unless it was already ingested.
+    fn ingest(&mut self, found: TimestampedLine, pending: &mut Pending<3>) {
+        let TimestampedLine { time, line } = found;
         if !self.seen.is_new(time) {
             return;
         }
@@ -372,14 +375,14 @@ impl Answer {
             metadata: Vec::new(),
         };
         let [time, lines] = self.seen.last();
-        let end = [time, lines, self.about.instance];
+        let end = [time, lines, self.instance_log.instance];
         pending.add(Line { entry, end });
     }
 }
 
-impl About {
-    /// The log to be read next of a container that was read up to a position: what the instance before the
-    /// last one has written comes first if it may not all have been taken. None if it has not begun.
+impl InstanceLog {
+    /// Chooses the next log to read. The previous instance comes first if it may not have been
+    /// fully ingested. Returns `None` if the container has not started.
     fn find(pod: &Pod, container: &str, position: Option<[u64; 3]>) -> Option<Self> {
         let status = status(pod, container)?;
         let state = status.state.as_ref();
@@ -396,14 +399,14 @@ impl About {
             (true, _) => id(&status.container_id),
             (false, ended) => ended.and_then(|ended| id(&ended.container_id)),
         };
-        // While it waits to be started again there is the log of the last instance.
+        // While a container waits to restart, the API serves the last instance's log.
         let (instance, ended) = match present {
             Some(present) => (present, ended),
             None => (previous?, last),
         };
         let is_known = match position {
             None => true,
-            // It is known only about when somebody has read it.
+            // Only the approximate time of the position is known.
             Some([time, _, 0]) => {
                 let end = last.and_then(|last| last.finished_at.as_ref());
                 end.is_none_or(|end| end.0.as_nanosecond() < i128::from(time))
@@ -427,16 +430,16 @@ impl About {
         })
     }
 
-    /// What to do once it was read to its end.
-    fn next(self) -> Next {
+    /// What to do once the log has been fully read.
+    fn next(self) -> NextStep {
         match self.has_next {
-            true => Next::Later,
-            false => Next::Over,
+            true => NextStep::Later,
+            false => NextStep::Over,
         }
     }
 }
 
-/// Whether an answer says that there is no such log.
+/// Whether the error means that the log does not exist.
 fn is_gone(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 404))
 }
@@ -447,7 +450,7 @@ mod tests {
 
     use super::*;
 
-    fn about(state: Value, last: Value, position: Option<[u64; 3]>) -> Option<About> {
+    fn instance_log(state: Value, last: Value, position: Option<[u64; 3]>) -> Option<InstanceLog> {
         let pod = json!({
             "metadata": {},
             "spec": { "restartPolicy": "Always", "containers": [{ "name": "app" }] },
@@ -456,7 +459,7 @@ mod tests {
                 "containerID": "c://2", "state": state, "lastState": last,
             }] },
         });
-        About::find(&serde_json::from_value(pod).unwrap(), "app", position)
+        InstanceLog::find(&serde_json::from_value(pod).unwrap(), "app", position)
     }
 
     fn ended(id: &str) -> Value {
@@ -464,22 +467,33 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_a_restart_is_read_first() {
+    fn previous_instance_is_read_first_after_restart() {
         let [one, two] = ["c://1", "c://2"].map(|id| xxh64(id.as_bytes(), 0));
         let runs = || json!({ "running": {} });
         let found = |position| {
-            let about = about(runs(), ended("c://1"), position).unwrap();
-            (about.instance, about.has_ended, about.successor)
+            let instance_log = instance_log(runs(), ended("c://1"), position).unwrap();
+            (
+                instance_log.instance,
+                instance_log.has_ended,
+                instance_log.successor,
+            )
         };
-        assert_eq!(found(None), (two, false, None), "nobody has read it before");
+        assert_eq!(found(None), (two, false, None), "no saved position");
         assert_eq!(found(Some([9, 1, one])), (one, true, Some(two)));
         assert_eq!(found(Some([9, 1, two])), (two, false, None));
-        assert_eq!(found(Some([9, 1, 0])), (two, false, None), "long ago");
-        // One that waits to be started again has the log of the last.
-        let waits = about(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
-        assert_eq!((waits.instance, waits.next()), (one, Next::Later));
-        let is_over = about(ended("c://2"), json!({}), None).unwrap();
-        assert!(is_over.has_ended && is_over.has_next);
-        assert_eq!(about(json!({ "waiting": {} }), json!({}), None), None);
+        assert_eq!(
+            found(Some([9, 1, 0])),
+            (two, false, None),
+            "position without an instance"
+        );
+        // A container that waits to restart serves the last instance's log.
+        let waits = instance_log(json!({ "waiting": {} }), ended("c://1"), None).unwrap();
+        assert_eq!((waits.instance, waits.next()), (one, NextStep::Later));
+        let is_finished = instance_log(ended("c://2"), json!({}), None).unwrap();
+        assert!(is_finished.has_ended && is_finished.has_next);
+        assert_eq!(
+            instance_log(json!({ "waiting": {} }), json!({}), None),
+            None
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! What is removed and masked.
+//! The rules that remove and mask attributes.
 
 use std::{borrow::Cow, collections::HashSet};
 
+use common::ArgumentError;
 use engine::relabel::search;
 use protos::{
     Attribute, AttributeValue, Fields, Signal, Span,
@@ -14,22 +15,22 @@ use super::{
     Arguments,
     mask::Mask,
     sanitizers::Sanitizers,
-    summary::{ATTRIBUTES, BODY, Done, Summary},
+    summary::{ATTRIBUTES, BODY, RedactionReport, Summary},
 };
 
-/// The field of a log record that holds its body.
+/// The field number of a log record's body.
 const BODY_FIELD: u32 = 5;
 
-/// The field of a span that holds its name.
+/// The field number of a span's name.
 const NAME_FIELD: u32 = 5;
 
-/// The fields of a value that hold a list or attributes.
+/// The field numbers of an `AnyValue`'s array and map.
 const LIST: u32 = 5;
 const MAP: u32 = 6;
 
 #[derive(Debug)]
 pub(super) struct Rules {
-    /// None if all are.
+    /// `None` if all keys are allowed.
     allowed_keys: Option<HashSet<String>>,
     ignored_keys: HashSet<String>,
     ignored_key_patterns: Vec<Regex>,
@@ -42,19 +43,19 @@ pub(super) struct Rules {
     summary: Summary,
 }
 
-/// What is looked at in one go. Senders may write the fields of a message in any order, and a request is edited in
-/// that of its bytes.
+/// One pass over a request. Separate passes are needed because fields may be encoded in any order,
+/// and edits follow the byte order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Resources,
     Scopes,
     /// Log records, spans or data points.
     Items,
-    /// What happened during spans, and what they are linked with.
+    /// Span events and links.
     PartsOfSpans,
 }
 
-/// What becomes of a part of a value.
+/// The outcome for one element of an array or map.
 enum Part {
     Kept,
     Changed(Vec<u8>),
@@ -62,11 +63,11 @@ enum Part {
 }
 
 impl Rules {
-    pub(super) fn new(arguments: &Arguments) -> Result<Self, (&'static str, String)> {
+    pub(super) fn new(arguments: &Arguments) -> Result<Self, ArgumentError> {
         let patterns = |name: &'static str, list: &[String]| {
             let patterns = list.iter().map(|pattern| search(pattern));
             let patterns = patterns.collect::<Result<Vec<Regex>, _>>();
-            patterns.map_err(|error| (name, format!("cannot be used: {error}")))
+            patterns.map_err(|error| (name, format!("is invalid: {error}")))
         };
         let allowed_keys = arguments.allowed_keys.iter().cloned();
         let said = ATTRIBUTES.into_iter().chain(BODY);
@@ -95,7 +96,7 @@ impl Rules {
         })
     }
 
-    /// The request with nothing in it that must not be seen; none if it had nothing.
+    /// Returns the redacted request, or `None` if nothing changes.
     pub(super) fn apply(&self, signal: Signal, body: &[u8]) -> Option<Vec<u8>> {
         let mut edited = None;
         for step in [
@@ -141,20 +142,20 @@ impl Rules {
     }
 
     fn redact(&self, list: &mut AttributeList<'_>) {
-        let mut done = Done::nothing(self.summary);
+        let mut report = RedactionReport::nothing(self.summary);
         let system = self
             .sanitizers
             .system(|key| list.get(key).map(Encoded::view));
         list.retain(|key| {
             let stays = self.ignores(key) || self.allows(key);
             if !stays {
-                done.removed.note(key);
+                report.removed.record(key);
             }
             stays
         });
         list.update(|key, value| {
             if self.ignores(key) {
-                done.ignored.note(key);
+                report.ignored.record(key);
                 return None;
             }
             let text = match value {
@@ -163,58 +164,61 @@ impl Rules {
                 _ => Cow::Borrowed(""),
             };
             if has(&self.allowed_values, &text) {
-                done.allowed.note(key);
+                report.allowed.record(key);
                 return None;
             }
             let masked = match has(&self.blocked_key_patterns, key) {
-                true => self.mask.cover(&text),
+                true => self.mask.mask_all(&text),
                 false => self.masked(&text, |text| {
                     self.sanitizers.attribute(key, text, system.as_deref())
                 })?,
             };
-            done.masked.note(key);
+            report.masked.record(key);
             Some(Encoded::from(&*masked))
         });
-        done.say(list, ATTRIBUTES);
+        report.write_summary(list, ATTRIBUTES);
     }
 
     fn log_record(&self, record: &mut Message<'_, '_>) {
-        let mut done = Done::nothing(self.summary);
+        let mut report = RedactionReport::nothing(self.summary);
         let body = Fields::new(record.bytes()).filter(|field| field.number == BODY_FIELD);
         let body = body.last().and_then(|field| field.value.bytes());
-        let body = body.and_then(|body| self.value("", body, &mut done));
+        let body = body.and_then(|body| self.value("", body, &mut report));
         record.attributes(|list| {
             self.redact(list);
-            done.say(list, BODY);
+            report.write_summary(list, BODY);
         });
         if let Some(body) = body {
             record.set_message(BODY_FIELD, body);
         }
     }
 
-    /// What stands in the place of a value in a body, if something does. Its path is empty for the body itself.
-    fn value(&self, path: &str, value: &[u8], done: &mut Done) -> Option<Vec<u8>> {
+    /// Returns the replacement for a value in a body, if it changes. `path` is empty for the body
+    /// itself.
+    fn value(&self, path: &str, value: &[u8], report: &mut RedactionReport) -> Option<Vec<u8>> {
         match AttributeValue::new(value) {
             AttributeValue::Map(_) => rewrite(value, MAP, |pair| {
                 let Attribute { key, value } = Attribute::new(pair);
                 let path = join(path, key);
                 if self.ignores(key) {
-                    done.ignored.note(&path);
+                    report.ignored.record(&path);
                     return Part::Kept;
                 }
                 if !self.allows(key) {
-                    done.removed.note(&path);
+                    report.removed.record(&path);
                     return Part::Removed;
                 }
                 let changed = match has(&self.blocked_key_patterns, key) {
                     true => {
-                        done.masked.note(&path);
-                        Some(text(&self.mask.cover(value.as_str().unwrap_or_default())))
+                        report.masked.record(&path);
+                        Some(text(
+                            &self.mask.mask_all(value.as_str().unwrap_or_default()),
+                        ))
                     }
                     false => {
                         let value = Fields::new(pair).filter(|field| field.number == 2);
                         let value = value.last().and_then(|field| field.value.bytes());
-                        value.and_then(|value| self.value(&path, value, done))
+                        value.and_then(|value| self.value(&path, value, report))
                     }
                 };
                 changed.map_or(Part::Kept, |changed| {
@@ -229,7 +233,7 @@ impl Rules {
                 rewrite(value, LIST, |element| {
                     let path = join(path, &format!("[{place}]"));
                     place += 1;
-                    let changed = self.value(&path, element, done);
+                    let changed = self.value(&path, element, report);
                     changed.map_or(Part::Kept, Part::Changed)
                 })
             }
@@ -238,12 +242,12 @@ impl Rules {
                 let is_body = path.is_empty();
                 if has(&self.allowed_values, &shown) {
                     if !is_body {
-                        done.allowed.note(path);
+                        report.allowed.record(path);
                     }
                     return None;
                 }
                 let masked = self.masked(&shown, |text| self.sanitizers.body(text))?;
-                done.masked.note(if is_body { "body" } else { path });
+                report.masked.record(if is_body { "body" } else { path });
                 Some(text(&masked))
             }
         }
@@ -258,7 +262,7 @@ impl Rules {
         self.ignored_keys.contains(key) || has(&self.ignored_key_patterns, key)
     }
 
-    /// The text with masks in it and sanitized, if it needs that.
+    /// Masks and sanitizes a string. Returns `None` if it does not change.
     fn masked<'t>(
         &self,
         text: &'t str,
@@ -267,7 +271,7 @@ impl Rules {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.blocked_values {
             if pattern.is_match(&masked) {
-                masked = Cow::Owned(self.mask.cover_found(pattern, &masked));
+                masked = Cow::Owned(self.mask.mask_matches(pattern, &masked));
             }
         }
         let masked = sanitize(masked);
@@ -286,14 +290,14 @@ fn join(path: &str, part: &str) -> String {
     }
 }
 
-/// A text as an encoded value.
+/// Encodes a string as an `AnyValue`.
 fn text(text: &str) -> Vec<u8> {
     let mut value = Vec::new();
     write::bytes(&mut value, 1, text.as_bytes());
     value
 }
 
-/// An encoded value with other parts in the list that is in field `number`; none if they are the same.
+/// Rewrites the elements of the array or map in field `number`. Returns `None` if nothing changes.
 fn rewrite(value: &[u8], number: u32, mut change: impl FnMut(&[u8]) -> Part) -> Option<Vec<u8>> {
     let list = Fields::new(value).filter(|field| field.number == number);
     let list = list.last()?.value.bytes()?;

@@ -1,5 +1,5 @@
-//! What is done with the spans of one tenant: reads them in the log when they come, decides about traces
-//! when it is time, reads the spans of those that are sampled once more, and hands them on.
+//! Processes one tenant's spans: indexes them as they reach the WAL, decides traces when they are
+//! due, and rereads and forwards the sampled spans.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -29,126 +29,131 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     journal::Journal,
-    meters::Meters,
+    meters::SamplingMetrics,
     policies::{Policies, Verdict},
-    traces::{Decisions, End, Fate, Reason, Record, Rules, Trace, Traces},
+    traces::{Decisions, Reason, Record, Rules, SpanOutcome, Trace, TraceStatus, Traces},
 };
 use crate::sharing::Sharing;
 
-/// How often it is looked which traces are to be decided, as in the Collector.
+/// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Bytes of records that are read again at once.
+/// Maximum bytes of records to reread at once.
 const READ_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes up to which spans of several records are handed on as one batch.
+/// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Batches that are handed on at once: their commits share a sync.
+/// Number of batches forwarded concurrently, so that their commits share an fsync.
 const BATCHES_AT_ONCE: usize = 8;
 
-/// The part of all open traces that is decided early when there are too many: each round costs a sync.
+/// On overflow, `num_traces` divided by this number are decided early, because each round costs an
+/// fsync.
 const EARLY_PART: usize = 10;
 
-/// For how long traces are looked for that are another node's, after the cluster's members have changed or
-/// one was not reached: until all nodes agree who owns what.
-const MOVING: Duration = Duration::from_secs(10);
+/// How long to keep handing off other nodes' traces after a membership change or a failed forward,
+/// until all nodes agree on ownership.
+const REBALANCE_WINDOW: Duration = Duration::from_secs(10);
 
-/// How long to wait before a log that cannot be read is tried again.
+/// Delay before retrying a failed WAL read.
 const READ_RETRY: Duration = Duration::from_secs(1);
 
-/// What the workers of all tenants have in common.
-pub(super) struct Common {
+/// State shared by the workers of all tenants.
+pub(super) struct SharedState {
     pub(super) ctx: ComponentContext,
     pub(super) intake: Intake,
-    /// Where the spans of sampled traces go.
+    /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
     pub(super) sharing: Option<Sharing>,
     pub(super) rules: Rules,
-    /// For all tenants together, so that what limits a rate limits the component's.
+    /// Shared by all tenants, so that rate limits apply to the whole component.
     pub(super) policies: Mutex<Policies>,
-    /// The reasons for which spans are dropped, by the numbers of policies.
+    /// The ledger reason for each policy, by index.
     pub(super) drop_reasons: Vec<String>,
-    pub(super) meters: Meters,
+    pub(super) meters: SamplingMetrics,
     /// Undecided traces of all tenants.
     pub(super) open: AtomicUsize,
     pub(super) open_max: usize,
-    /// Whether reading waits when there are too many, instead of some being decided early.
+    /// The number of tenants that have undecided traces.
+    pub(super) tenants: AtomicUsize,
+    /// Wakes all workers when `open` exceeds `open_max`.
+    pub(super) overflow: watch::Sender<()>,
+    /// Whether reading pauses on overflow instead of deciding traces early.
     pub(super) blocks: bool,
 }
 
-/// Told to stop before it was done.
+/// The worker was cancelled.
 struct Stopped;
 
 pub(super) struct Worker {
-    common: Arc<Common>,
+    common: Arc<SharedState>,
     key: QueueKey,
     queue: wal::Queue,
     traces: Traces,
     journal: Journal,
     /// The last record that was read.
     read: wal::Position,
-    /// Whether spans were handed on of which the journal does not know that they were.
+    /// Whether spans were forwarded since the last journal page.
     carried_out: bool,
-    /// Traces of this tenant that are counted in `Common::open`.
+    /// This tenant's contribution to `SharedState::open`.
     counted: usize,
-    moving: Option<Moving>,
+    rebalance: Option<Rebalance>,
     stop: CancellationToken,
 }
 
-/// Which traces are another node's.
-struct Moving {
+/// Tracks when traces need to be handed off to other nodes.
+struct Rebalance {
     sharing: Sharing,
     owners: watch::Receiver<Arc<Owners>>,
-    /// Until when they are looked for.
+    /// The end of the current handoff period.
     until: Option<Instant>,
-    /// Spans that this node has taken for others, when it was last looked.
+    /// The number of spans accepted on behalf of other nodes, as of the last check.
     taken_for_others: u64,
-    /// Whether this node has owned anything yet: what it finds in its log when it starts may be its own
-    /// again in a moment.
+    /// Whether this node has been a ring member yet. Traces recovered at startup may soon be its
+    /// own again.
     was_member: bool,
 }
 
-/// Spans on their way, all to the same place and with the same context.
-struct Lot {
+/// A batch of spans with the same destination and context.
+struct SpanBatch {
     to: u64,
     context: Context,
-    /// Encoded requests, and how many bytes and spans these are.
+    /// The encoded requests, with their total size and span count.
     bodies: Vec<Bytes>,
     bytes: usize,
     spans: u64,
-    /// The records out of which they are.
+    /// The records that the spans come from.
     records: Vec<u32>,
 }
 
-/// Where spans go.
-enum Way {
-    /// To the component's output, whatever their number is.
+/// The destination of spans.
+enum Destination {
+    /// The component's output, regardless of the destination index.
     On,
-    /// To the member of the cluster with their number.
+    /// The cluster member at the destination index.
     Members(Vec<String>),
 }
 
-/// Spans that did not arrive.
+/// Spans that could not be delivered.
 struct Failure {
     to: u64,
     records: Vec<u32>,
-    /// What becomes of them; none if they stay here.
-    end: Option<End>,
+    /// Their outcome, or `None` if they stay pending on this node.
+    end: Option<SpanOutcome>,
 }
 
-/// The number of spans that nobody wants.
-const NOBODY: u64 = u64::MAX;
+/// The destination index of spans without a destination.
+const NO_DESTINATION: u64 = u64::MAX;
 
 // === impl Worker ===
 
 impl Worker {
-    /// Takes up what an earlier life has left in the log.
+    /// Creates a worker and recovers its journal.
     ///
     /// # Errors
-    /// If the log cannot give it out.
+    /// Fails if the WAL cannot be read.
     pub(super) async fn new(
-        common: Arc<Common>,
+        common: Arc<SharedState>,
         key: QueueKey,
         queue: wal::Queue,
         stop: CancellationToken,
@@ -159,11 +164,11 @@ impl Worker {
             key.journal_name(common.ctx.id()),
         );
         let keep = rules.sampled_max + rules.not_sampled_max;
-        let (journal, past) = Journal::open(log, name, keep).await?;
-        let moving = common.sharing.clone().map(|sharing| {
+        let (journal, recovered) = Journal::open(log, name, keep).await?;
+        let rebalance = common.sharing.clone().map(|sharing| {
             let mut owners = sharing.owners();
             owners.mark_changed();
-            Moving {
+            Rebalance {
                 sharing,
                 owners,
                 until: None,
@@ -172,7 +177,7 @@ impl Worker {
             }
         });
         Ok(Self {
-            traces: Traces::new(rules, past, Instant::now()),
+            traces: Traces::new(rules, recovered, Instant::now()),
             common,
             key,
             queue,
@@ -180,15 +185,15 @@ impl Worker {
             read: wal::Position::default(),
             carried_out: false,
             counted: 0,
-            moving,
+            rebalance,
             stop,
         })
     }
 
-    /// Works until told to stop. What is not decided then stays in the log.
+    /// Runs until cancelled. Undecided spans stay in the WAL.
     ///
     /// # Errors
-    /// If the log cannot be read; a new worker can try again.
+    /// Fails if the WAL cannot be read. A new worker can retry.
     pub(super) async fn run(mut self) -> Result<(), String> {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval(TICK);
@@ -196,6 +201,7 @@ impl Worker {
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
         let mut questions = ctx.services().trail().decider(ctx.id());
+        let mut overflow = self.common.overflow.subscribe();
         loop {
             let ended = tokio::select! {
                 biased;
@@ -205,9 +211,13 @@ impl Worker {
                     self.answer(question);
                     Ok(())
                 }
-                entry = reader.next(), if !self.waits_for_room() => {
+                Ok(()) = overflow.changed() => self.handle_overflow().await,
+                entry = reader.next(), if !self.is_blocked() => {
                     self.take(&entry.map_err(|error| error.to_string())?)?;
-                    self.make_room().await
+                    if self.common.is_overflowing() {
+                        self.common.overflow.send_replace(());
+                    }
+                    Ok(())
                 }
             };
             if ended.is_err() {
@@ -217,16 +227,16 @@ impl Worker {
         }
     }
 
-    /// Says what is known of a trace.
+    /// Responds to a query about a trace.
     fn answer(&self, question: Question) {
-        let fate = self.traces.fate(&question.trace, Instant::now());
-        // Who asked may not wait any more.
+        let trace_status = self.traces.trace_status(&question.trace, Instant::now());
+        // The caller may have stopped waiting.
         let _ = question
             .answer
-            .send(fate.map(|fate| self.common.tell(fate)));
+            .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
     }
 
-    /// Notes what is in a record.
+    /// Indexes the spans of a record.
     fn take(&mut self, entry: &wal::Entry) -> Result<(), String> {
         let batch = batch_of(&self.key, &entry.record)?;
         let body = batch.payload.otlp().and_then(|otlp| {
@@ -241,29 +251,29 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether nothing more is read until traces are decided.
-    fn waits_for_room(&self) -> bool {
+    /// Whether reading is paused until traces are decided.
+    fn is_blocked(&self) -> bool {
         self.common.blocks && self.common.open.load(Ordering::Relaxed) >= self.common.open_max
     }
 
-    /// Decides early about those that have waited longest, if there are too many traces.
-    async fn make_room(&mut self) -> Result<(), Stopped> {
+    /// Decides the oldest traces early if there are too many and this tenant has more than an equal
+    /// share of them. A flood from one tenant therefore never shortens the wait of a quiet one.
+    async fn handle_overflow(&mut self) -> Result<(), Stopped> {
         let common = &self.common;
-        if common.blocks || common.open.load(Ordering::Relaxed) <= common.open_max {
+        let share = common.open_max / common.tenants.load(Ordering::Relaxed).max(1);
+        if !common.is_overflowing() || self.traces.len() <= share {
             return Ok(());
         }
-        let early = (common.open_max / EARLY_PART).max(1).min(self.traces.len());
-        if early == 0 {
-            return Ok(());
-        }
+        let excess = self.traces.len() - (share - share / EARLY_PART);
+        let early = (common.open_max / EARLY_PART).max(1).min(excess);
         common.meters.early.inc_by(early as u64);
-        self.traces.hasten(early);
+        self.traces.expedite(early);
         self.round().await
     }
 
-    /// Decides about the traces whose time has come, and carries it out.
+    /// Decides the due traces and forwards the sampled ones.
     async fn round(&mut self) -> Result<(), Stopped> {
-        self.move_away().await?;
+        self.hand_off().await?;
         let due = self.traces.due(Instant::now());
         if !due.is_empty() || self.carried_out {
             let ended = self.decide(due).await;
@@ -275,16 +285,18 @@ impl Worker {
     }
 
     async fn decide(&mut self, due: Vec<(TraceId, Trace)>) -> Result<(), Stopped> {
-        let (ended, decisions, reasons) = self.ask_policies(due);
-        // Without it a crash in this moment may decide again, about a part of a trace: no reason to stop.
+        let (ended, decisions, reasons) = self.evaluate(due);
+        // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.note(self.read, &decisions).await {
             let component = self.common.ctx.id();
-            tracing::warn!(%component, "decisions are not on the disk: {error}");
+            tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
-        let sampled = ended.iter().filter(|(.., end)| *end == End::HandedOn);
+        let sampled = ended
+            .iter()
+            .filter(|(.., end)| *end == SpanOutcome::Forwarded);
         let sampled: Vec<_> = sampled.map(|(id, trace, _)| (*id, 0, trace)).collect();
         self.carried_out = false;
-        let failures = self.carry(&sampled, &Way::On).await?;
+        let failures = self.carry(&sampled, &Destination::On).await?;
         self.carried_out = !sampled.is_empty();
         let failed = ends(&failures);
         for (_, trace, end) in &ended {
@@ -296,11 +308,11 @@ impl Worker {
         Ok(())
     }
 
-    /// What becomes of each trace, and which of it was decided just now, with the reason for each decision.
-    fn ask_policies(
+    /// Returns each trace's outcome, and the new decisions with their reasons.
+    fn evaluate(
         &self,
         due: Vec<(TraceId, Trace)>,
-    ) -> (Vec<(TraceId, Trace, End)>, Decisions, Vec<Reason>) {
+    ) -> (Vec<(TraceId, Trace, SpanOutcome)>, Decisions, Vec<Reason>) {
         let now = Instant::now();
         let mut policies = self
             .common
@@ -311,16 +323,16 @@ impl Worker {
         let mut decide = |(id, trace): (TraceId, Trace)| {
             let by = |policy| u16::try_from(policy).map_or(Reason::Unknown, Reason::Policy);
             let (end, reason) = match trace.end {
-                Some(End::HandedOn) => return (id, trace, End::HandedOn),
+                Some(SpanOutcome::Forwarded) => return (id, trace, SpanOutcome::Forwarded),
                 Some(end) => (end, Reason::TooLarge),
-                None => match policies.decide(&id, &trace.facts, now) {
-                    Verdict::Sampled(policy) => (End::HandedOn, by(policy)),
-                    Verdict::NotSampled => (End::NotSampled, Reason::NoPolicy),
-                    Verdict::Dropped(policy) => (End::Dropped(policy), by(policy)),
+                None => match policies.decide(&id, &trace.summary, now) {
+                    Verdict::Sampled(policy) => (SpanOutcome::Forwarded, by(policy)),
+                    Verdict::NotSampled => (SpanOutcome::NotSampled, Reason::NoPolicy),
+                    Verdict::Dropped(policy) => (SpanOutcome::Dropped(policy), by(policy)),
                 },
             };
             reasons.push(reason);
-            decisions.push((id, end == End::HandedOn));
+            decisions.push((id, end == SpanOutcome::Forwarded));
             self.common.meters.decided(end);
             (id, trace, end)
         };
@@ -329,11 +341,11 @@ impl Worker {
         (ended, decisions, reasons)
     }
 
-    /// Reads the spans of these traces once more and takes each to the number beside it.
+    /// Rereads the spans of `traces` and sends each to its destination index.
     async fn carry(
         &self,
         traces: &[(TraceId, u64, &Trace)],
-        way: &Way,
+        destination: &Destination,
     ) -> Result<Vec<Failure>, Stopped> {
         let wanted: HashMap<TraceId, u64> = traces.iter().map(|(id, to, _)| (*id, *to)).collect();
         let wanted = Arc::new(wanted);
@@ -343,7 +355,7 @@ impl Worker {
             let record = self.traces.record(number)?;
             Some((record.position, (number, record.bytes)))
         });
-        // In the order of the log, in which the disk has them.
+        // Read in WAL order, which is the order on disk.
         let mut records: BTreeMap<wal::Position, (u32, usize)> = records.collect();
         let mut failures = Vec::new();
         while !records.is_empty() {
@@ -354,8 +366,10 @@ impl Worker {
                 bytes += length;
                 at_once.insert(position, number);
             }
-            let lots = self.gather(at_once, wanted.clone(), &mut failures).await?;
-            let deliveries = lots.into_iter().map(|lot| self.deliver(lot, way));
+            let span_batches = self.gather(at_once, wanted.clone(), &mut failures).await?;
+            let deliveries = span_batches
+                .into_iter()
+                .map(|span_batch| self.deliver(span_batch, destination));
             let mut deliveries = stream::iter(deliveries).buffer_unordered(BATCHES_AT_ONCE);
             while let Some(delivered) = deliveries.next().await {
                 failures.extend(delivered?);
@@ -364,42 +378,47 @@ impl Worker {
         Ok(failures)
     }
 
-    /// The wanted spans of some records, in lots. Records that are damaged are added to the failures.
+    /// Extracts the wanted spans from records into batches. Corrupt records are added to
+    /// `failures`.
     async fn gather(
         &self,
         records: BTreeMap<wal::Position, u32>,
         wanted: Arc<HashMap<TraceId, u64>>,
         failures: &mut Vec<Failure>,
-    ) -> Result<Vec<Lot>, Stopped> {
+    ) -> Result<Vec<SpanBatch>, Stopped> {
         loop {
             let (queue, key) = (self.queue.clone(), self.key.clone());
             let (numbers, wanted) = (records.clone(), wanted.clone());
             let gather = move || gather(&queue, &key, &numbers, &wanted);
             let gathered = tokio::task::spawn_blocking(gather).await;
             match gathered.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok((lots, damaged)) => {
+                Ok((span_batches, damaged)) => {
                     failures.extend(damaged);
-                    return Ok(lots);
+                    return Ok(span_batches);
                 }
                 Err(error) => {
                     let component = self.common.ctx.id();
-                    tracing::error!(%component, "cannot read sampled spans again: {error}");
+                    tracing::error!(%component, "failed to reread sampled spans from the WAL: {error}");
                     self.pause(READ_RETRY).await?;
                 }
             }
         }
     }
 
-    /// Takes a lot where it belongs. To the output it is taken again and again until it is durable there,
-    /// or refused for good; a member of the cluster is asked once.
-    async fn deliver(&self, lot: Lot, way: &Way) -> Result<Option<Failure>, Stopped> {
-        let (to, records) = (lot.to, lot.records);
-        let body = protos::merge(&lot.bodies);
+    /// Sends a batch. The output is retried until it accepts or permanently refuses; a cluster
+    /// member gets one attempt.
+    async fn deliver(
+        &self,
+        span_batch: SpanBatch,
+        destination: &Destination,
+    ) -> Result<Option<Failure>, Stopped> {
+        let (to, records) = (span_batch.to, span_batch.records);
+        let body = protos::merge(&span_batch.bodies);
         let batch = Batch {
-            context: lot.context,
-            payload: Payload::Otlp(Otlp::plain(Signal::Traces, lot.spans, body)),
+            context: span_batch.context,
+            payload: Payload::Otlp(Otlp::plain(Signal::Traces, span_batch.spans, body)),
         };
-        if let Way::Members(members) = way {
+        if let Destination::Members(members) = destination {
             let given = match (&self.common.sharing, members.get(to as usize)) {
                 (Some(sharing), Some(member)) => sharing.give(member, &batch).await.is_ok(),
                 _ => false,
@@ -418,13 +437,13 @@ impl Worker {
                 refusal.kind
             else {
                 let component = self.common.ctx.id();
-                tracing::error!(%component, "permanent error, sampled spans are dropped: {refusal}");
-                let end = Some(End::Refused(refusal.reason));
+                tracing::error!(%component, "dropping sampled spans after a permanent error: {refusal}");
+                let end = Some(SpanOutcome::Refused(refusal.reason));
                 return Ok(Some(Failure { to, records, end }));
             };
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.ctx.id();
-                tracing::warn!(%component, "sampled spans stay queued in the WAL: {refusal}");
+                tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
             }
             self.pause(retry_after).await?;
         }
@@ -437,10 +456,10 @@ impl Worker {
         }
     }
 
-    /// Hands undecided traces to the nodes that own them now. What does not arrive stays here, and is
-    /// decided here if its time comes first.
-    async fn move_away(&mut self) -> Result<(), Stopped> {
-        let Some(owners) = self.moving.as_mut().and_then(Moving::look) else {
+    /// Hands undecided traces off to their current owners. Traces that fail to transfer stay here,
+    /// and are decided here if they become due first.
+    async fn hand_off(&mut self) -> Result<(), Stopped> {
+        let Some(owners) = self.rebalance.as_mut().and_then(Rebalance::active_owners) else {
             return Ok(());
         };
         let Some((me, ring)) = owners.shared() else {
@@ -456,31 +475,32 @@ impl Worker {
         if leaving.is_empty() {
             return Ok(());
         }
-        let to = |id: &TraceId| owner(id).map_or(NOBODY, |index| index as u64);
+        let to = |id: &TraceId| owner(id).map_or(NO_DESTINATION, |index| index as u64);
         let traces: Vec<_> = leaving
             .iter()
             .map(|(id, trace)| (*id, to(id), trace))
             .collect();
-        let way = Way::Members(ring.members().to_vec());
-        let failures = self.carry(&traces, &way).await?;
+        let destination = Destination::Members(ring.members().to_vec());
+        let failures = self.carry(&traces, &destination).await?;
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
         let failed = ends(&failures);
         for (id, trace) in leaving {
             match staying.contains(&to(&id)) {
                 true => self.traces.put_back(id, trace),
-                false => self.close(&trace, End::HandedOn, &failed),
+                false => self.close(&trace, SpanOutcome::Forwarded, &failed),
             }
         }
         self.count();
         Ok(())
     }
 
-    /// Takes the spans of a trace off their records, but for those of which something else became.
-    fn close(&mut self, trace: &Trace, end: End, failed: &HashMap<u32, End>) {
+    /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
+    /// it.
+    fn close(&mut self, trace: &Trace, end: SpanOutcome, failed: &HashMap<u32, SpanOutcome>) {
         for (record, spans) in &trace.pieces {
             let end = match end {
-                End::HandedOn => failed.get(record).copied().unwrap_or(end),
+                SpanOutcome::Forwarded => failed.get(record).copied().unwrap_or(end),
                 end => end,
             };
             let settled = self.traces.end(*record, *spans, end);
@@ -488,7 +508,7 @@ impl Worker {
         }
     }
 
-    /// Settles a record of which nothing is left.
+    /// Acknowledges a completed record.
     fn settle(&self, record: Option<Record>) {
         let Some(record) = record else {
             return;
@@ -505,34 +525,44 @@ impl Worker {
         self.queue.settle(record.position, outcome);
     }
 
-    /// Keeps the number of open traces of all tenants.
+    /// Updates the count of undecided traces across all tenants.
     fn count(&mut self) {
-        let open = &self.common.open;
-        open.fetch_add(self.traces.len(), Ordering::Relaxed);
+        self.set_count(self.traces.len());
+    }
+
+    fn set_count(&mut self, traces: usize) {
+        let (open, tenants) = (&self.common.open, &self.common.tenants);
+        open.fetch_add(traces, Ordering::Relaxed);
         let all = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
-        self.counted = self.traces.len();
+        if self.counted == 0 && traces > 0 {
+            tenants.fetch_add(1, Ordering::Relaxed);
+        } else if self.counted > 0 && traces == 0 {
+            tenants.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.counted = traces;
         self.common.meters.open.set(all as i64);
     }
 
-    /// Lets others have what is theirs, and sees to it that nothing is handed on twice.
+    /// Hands off other nodes' traces and completes the journal, so that a restart forwards nothing
+    /// twice.
     async fn end(&mut self) {
-        // Stopped is what it is already.
-        let _ = self.move_away().await;
+        // The worker is already stopping.
+        let _ = self.hand_off().await;
         if self.carried_out {
             let _ = self.journal.note(self.read, &[]).await;
         }
-        self.common.open.fetch_sub(self.counted, Ordering::Relaxed);
+        self.set_count(0);
     }
 }
 
-impl Moving {
-    /// Who owns what, if there may be traces here that are another node's.
-    fn look(&mut self) -> Option<Arc<Owners>> {
+impl Rebalance {
+    /// Returns the current ownership if this node may hold other nodes' traces.
+    fn active_owners(&mut self) -> Option<Arc<Owners>> {
         let now = Instant::now();
         let taken = self.sharing.taken_for_others();
         let were_taken = std::mem::replace(&mut self.taken_for_others, taken) != taken;
         if were_taken || self.owners.has_changed().unwrap_or_default() {
-            self.until = Some(now + MOVING);
+            self.until = Some(now + REBALANCE_WINDOW);
         }
         let owners = self.owners.borrow_and_update().clone();
         let is_member = owners.shared().is_none_or(|(me, ring)| {
@@ -545,17 +575,22 @@ impl Moving {
     }
 }
 
-impl Common {
-    /// What is known of a trace, in words.
-    fn tell(&self, fate: Fate) -> Decision {
-        let (is_sampled, reason) = match fate {
-            Fate::Waits { spans, left } => {
+impl SharedState {
+    /// Whether traces must be decided early.
+    fn is_overflowing(&self) -> bool {
+        !self.blocks && self.open.load(Ordering::Relaxed) > self.open_max
+    }
+
+    /// Describes the state of a trace for users.
+    fn describe(&self, trace_status: TraceStatus) -> Decision {
+        let (is_sampled, reason) = match trace_status {
+            TraceStatus::Waits { spans, left } => {
                 let left = left.as_secs();
                 return Decision::Waits(format!(
-                    "has {spans} spans of it and decides about them in {left} s"
+                    "holds {spans} of its spans and will decide in {left} s"
                 ));
             }
-            Fate::Decided(is_sampled, reason) => (is_sampled, reason),
+            TraceStatus::Decided(is_sampled, reason) => (is_sampled, reason),
         };
         let name = |number: u16| {
             let policies = self.policies.lock();
@@ -565,51 +600,51 @@ impl Common {
         };
         match (is_sampled, reason) {
             (true, Reason::Policy(number)) => {
-                Decision::Kept(format!("has sampled it: its policy {} does", name(number)))
+                Decision::Kept(format!("sampled it by the policy {}", name(number)))
             }
-            (true, _) => Decision::Kept("has sampled it".to_owned()),
+            (true, _) => Decision::Kept("sampled it".to_owned()),
             (false, Reason::Policy(number)) => {
-                Decision::Dropped(format!("has dropped it: its policy {} does", name(number)))
+                Decision::Dropped(format!("dropped it by the policy {}", name(number)))
             }
             (false, Reason::TooLarge) => Decision::Dropped(
-                "has not sampled it: it is larger than maximum_trace_size_bytes".to_owned(),
+                "did not sample it: it is larger than maximum_trace_size_bytes".to_owned(),
             ),
             (false, Reason::NoPolicy) => {
-                Decision::Dropped("has not sampled it: no policy does".to_owned())
+                Decision::Dropped("did not sample it: no policy matched".to_owned())
             }
-            (false, Reason::Unknown) => Decision::Dropped("has not sampled it".to_owned()),
+            (false, Reason::Unknown) => Decision::Dropped("did not sample it".to_owned()),
         }
     }
 
-    /// The reason under which the log counts spans that were not handed on.
-    fn reason(&self, end: End) -> &str {
+    /// The ledger reason for spans that were not forwarded.
+    fn reason(&self, end: SpanOutcome) -> &str {
         match end {
-            End::HandedOn => "",
-            End::NotSampled => "not_sampled",
-            End::Dropped(policy) => self
+            SpanOutcome::Forwarded => "",
+            SpanOutcome::NotSampled => "not_sampled",
+            SpanOutcome::Dropped(policy) => self
                 .drop_reasons
                 .get(policy)
                 .map_or("dropped", String::as_str),
-            End::TooLarge => "trace_too_large",
-            End::Damaged => "damaged",
-            End::Refused(reason) => reason,
+            SpanOutcome::TooLarge => "trace_too_large",
+            SpanOutcome::Damaged => "damaged",
+            SpanOutcome::Refused(reason) => reason,
         }
     }
 }
 
-/// Reads records once more, and cuts the wanted spans out of them.
+/// Rereads records and extracts the wanted spans.
 fn gather(
     queue: &wal::Queue,
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
     wanted: &HashMap<TraceId, u64>,
-) -> Result<(Vec<Lot>, Option<Failure>), String> {
+) -> Result<(Vec<SpanBatch>, Option<Failure>), String> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
         .read_again(&positions)
         .map_err(|error| error.to_string())?;
     let mut missing = numbers.clone();
-    let mut lots: Vec<Lot> = Vec::new();
+    let mut span_batches: Vec<SpanBatch> = Vec::new();
     for (position, record) in records {
         let Some(number) = missing.remove(&position) else {
             continue;
@@ -622,36 +657,40 @@ fn gather(
         let body = otlp.bytes().map_err(|error| error.to_string())?;
         let parts = protos::split(Signal::Traces, &body, Grain::Entry, |span| {
             let to = wanted.get(&trace_id(Span::new(span)));
-            to.copied().unwrap_or(NOBODY)
+            to.copied().unwrap_or(NO_DESTINATION)
         });
-        for part in parts.into_iter().filter(|part| part.bucket != NOBODY) {
-            add(&mut lots, &batch.context, number, part);
+        for part in parts
+            .into_iter()
+            .filter(|part| part.bucket != NO_DESTINATION)
+        {
+            add(&mut span_batches, &batch.context, number, part);
         }
     }
     let damaged = (!missing.is_empty()).then(|| Failure {
-        to: NOBODY,
+        to: NO_DESTINATION,
         records: missing.into_values().collect(),
-        end: Some(End::Damaged),
+        end: Some(SpanOutcome::Damaged),
     });
-    Ok((lots, damaged))
+    Ok((span_batches, damaged))
 }
 
-/// Adds a part of a record to the last lot that goes to the same place, if the two may be one batch.
-fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
+/// Appends part of a record to the last compatible batch, or starts a new batch.
+fn add(span_batches: &mut Vec<SpanBatch>, context: &Context, record: u32, part: Part) {
     let bytes = part.body.len();
-    let fits = |lot: &&mut Lot| {
-        lot.to == part.bucket
-            && lot.bytes + bytes <= BATCH_BYTES
-            && (&lot.context.metadata, lot.context.merging) == (&context.metadata, context.merging)
+    let fits = |span_batch: &&mut SpanBatch| {
+        span_batch.to == part.bucket
+            && span_batch.bytes + bytes <= BATCH_BYTES
+            && (&span_batch.context.metadata, span_batch.context.merging)
+                == (&context.metadata, context.merging)
     };
-    if let Some(lot) = lots.iter_mut().rev().find(fits) {
-        lot.bodies.push(part.body);
-        lot.bytes += bytes;
-        lot.spans += part.items;
-        lot.records.push(record);
+    if let Some(span_batch) = span_batches.iter_mut().rev().find(fits) {
+        span_batch.bodies.push(part.body);
+        span_batch.bytes += bytes;
+        span_batch.spans += part.items;
+        span_batch.records.push(record);
         return;
     }
-    lots.push(Lot {
+    span_batches.push(SpanBatch {
         to: part.bucket,
         context: context.clone(),
         bodies: vec![part.body],
@@ -661,8 +700,8 @@ fn add(lots: &mut Vec<Lot>, context: &Context, record: u32, part: Part) {
     });
 }
 
-/// What became of the spans of records that did not arrive.
-fn ends(failures: &[Failure]) -> HashMap<u32, End> {
+/// Maps each record with undelivered spans to their outcome.
+fn ends(failures: &[Failure]) -> HashMap<u32, SpanOutcome> {
     let ends = failures
         .iter()
         .filter_map(|failure| Some((failure.end?, &failure.records)));

@@ -1,0 +1,196 @@
+//! Shards a component's work across the cluster, and hands state off when an item changes owner.
+
+mod handoff;
+mod router;
+
+use std::{sync::Arc, time::Duration};
+
+use engine::{
+    cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
+    graph::{ComponentContext, Health},
+};
+pub use handoff::{HandoffInbox, Handoffs, Letter, parcel};
+pub use router::{ShardFormat, ShardRouter};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+/// How long a handoff is retried. A node that has just started may not run the component yet. This
+/// is shorter than a graceful shutdown.
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Delay between handoff attempts.
+const HANDOFF_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Distributes the component's work across the nodes of the cluster. Has no effect without
+/// `--cluster.enabled`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Clustering {
+    /// Whether to distribute the work across the cluster.
+    #[attr]
+    pub enabled: bool,
+}
+
+/// This node's shard of a component's work. Without clustering it covers everything and never
+/// changes.
+pub struct Share {
+    component: Arc<str>,
+    clustered: Option<(ClusterNode, watch::Receiver<Arc<Owners>>)>,
+}
+
+/// The outcome of a handoff.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Left {
+    /// There was no state to hand off, or no other owner.
+    Nothing,
+    /// The new owner accepted the state.
+    Taken,
+    /// The new owner did not accept the state in time.
+    Lost,
+}
+
+impl Share {
+    pub fn new(ctx: &ComponentContext, clustering: Option<&Clustering>) -> Self {
+        let (tier, component) = (ctx.services().tier(), ctx.id().clone());
+        let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
+        Self {
+            component,
+            clustered: is_clustered.then(|| (tier.clone(), tier.owners())),
+        }
+    }
+
+    /// Records the cost of items, so that heavy ones can be pinned to less loaded nodes.
+    pub fn workload(&self) -> Workload {
+        let tier = self.clustered.as_ref().map(|(tier, _)| tier);
+        tier.map_or_else(Workload::default, |tier| tier.workload().clone())
+    }
+
+    /// Hands an item's state off to its new owner.
+    pub fn leave<L>(&self, key: RingKey, state: L) -> impl Future<Output = Left> + use<L>
+    where
+        L: Future<Output = Option<PeerRequest>>,
+    {
+        let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
+        let successor = tier.zip(self.other(key));
+        async move {
+            let Some((tier, successor)) = successor else {
+                return Left::Nothing;
+            };
+            let Some(parcel) = state.await else {
+                return Left::Nothing;
+            };
+            let offer = async {
+                while tier.send(&successor, parcel.clone()).await.is_err() {
+                    sleep(HANDOFF_RETRY_INTERVAL).await;
+                }
+            };
+            match timeout(HANDOFF_TIMEOUT, offer).await {
+                Ok(()) => Left::Taken,
+                Err(_) => Left::Lost,
+            }
+        }
+    }
+
+    /// The seed for the offsets of targets within the scrape interval. It is the same on all nodes
+    /// of a cluster, so a target keeps its schedule when it moves.
+    pub fn seed(&self) -> Vec<u8> {
+        match &self.clustered {
+            Some((tier, _)) if tier.is_clustered() => tier.cluster().as_bytes().to_vec(),
+            _ => hostname::get().unwrap_or_default().into_encoded_bytes(),
+        }
+    }
+
+    /// Whether other nodes may own some of the items.
+    pub fn has_others(&self) -> bool {
+        let owners = self.clustered.as_ref().map(|(_, owners)| owners.borrow());
+        owners.is_some_and(|owners| owners.shared().is_some())
+    }
+
+    /// The owner of an item, unless it is this node.
+    pub fn other(&self, key: RingKey) -> Option<String> {
+        let (_, owners) = self.clustered.as_ref()?;
+        let owners = owners.borrow();
+        let (me, ring) = owners.shared()?;
+        ring.owner(key)
+            .filter(|owner| *owner != me)
+            .map(str::to_owned)
+    }
+
+    /// Whether another node owns the item and runs this component.
+    pub fn is_with_others(&self, key: RingKey) -> bool {
+        let other = self.other(key);
+        let works = |other: String| {
+            let (tier, _) = self.clustered.as_ref()?;
+            Some(tier.works_on(&other, &self.component))
+        };
+        other.and_then(works).unwrap_or_default()
+    }
+
+    /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
+    pub async fn take(&mut self, keys: &[RingKey]) -> Vec<bool> {
+        let Some((tier, owners)) = &mut self.clustered else {
+            return vec![true; keys.len()];
+        };
+        let owners = owners.borrow_and_update().clone();
+        let owned: Vec<bool> = keys.iter().map(|key| owners.has(*key)).collect();
+        let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
+        let mine = Claim::of(mine.map(|(key, _)| *key));
+        let all = Claim::of(keys.iter().copied());
+        tier.claim(&self.component, mine, all).await;
+        owned
+    }
+
+    /// Waits until ownership may have changed.
+    pub async fn changed(&mut self) {
+        if let Some((_, owners)) = &mut self.clustered
+            && owners.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+
+    /// Runs `work` on exactly one node of the cluster, restarting it when ownership changes. The
+    /// other nodes report `elsewhere` as their health message.
+    ///
+    /// # Errors
+    ///
+    /// If `work` fails.
+    pub async fn alone<W>(
+        ctx: &ComponentContext,
+        elsewhere: &str,
+        stop: &CancellationToken,
+        work: impl Fn() -> W,
+    ) -> Result<(), String>
+    where
+        W: Future<Output = Result<(), String>>,
+    {
+        let mut share = Self::new(ctx, Some(&Clustering { enabled: true }));
+        let key = RingKey::of(ctx.id().as_bytes());
+        let result = loop {
+            if !share.take(&[key]).await.contains(&true) {
+                ctx.report(Health::healthy(elsewhere));
+                tokio::select! {
+                    () = stop.cancelled() => break Ok(()),
+                    () = share.changed() => continue,
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => break Ok(()),
+                () = share.changed() => {}
+                ended = work() => break ended,
+            }
+        };
+        share.give_back().await;
+        result
+    }
+
+    /// Withdraws this node's claim on the component's items.
+    pub async fn give_back(&self) {
+        if let Some((tier, _)) = &self.clustered {
+            tier.withdraw(&self.component).await;
+        }
+    }
+}

@@ -1,0 +1,455 @@
+//! Runs a component graph in isolation, with a simulated clock.
+//!
+//! Components use tokio's paused clock, but the WAL's writer thread runs in real time. The clock
+//! therefore advances in steps, and after each step that wrote data the harness waits until the
+//! graph is idle.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+        mpsc,
+    },
+    time::Duration,
+};
+
+use protos::prometheus::Written;
+use syntax::{Object, SourceFile, Value, did_you_mean};
+use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep};
+
+use crate::{
+    batch::{
+        Batch, Context, MemoryBudget, Payload, Prometheus, QueueKey, RefusalKind, Signal, Tenant,
+    },
+    components::{
+        self,
+        test_mode::{self, Family, StandIn, text},
+    },
+    delivery::{Intake, body_of},
+    graph::{ComponentContext, Engine, Part, Stability, Tap, TestMode},
+    services::Services,
+    telemetry::{Level, LogSettings, Logs},
+};
+
+/// Memory budget for in-flight data.
+const MEMORY_BYTES: u64 = 256 << 20;
+
+/// Clock step. It is small enough that a one-second timer fires on every tick.
+const STEP: Duration = Duration::from_secs(1);
+
+/// Maximum number of steps per advance.
+const STEPS_MAX: u32 = 3600;
+
+/// The first part of each step, which lets work started by the previous step finish.
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// Real-time interval between idle checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Number of consecutive idle checks after which the graph counts as settled.
+const IDLE_POLLS: usize = 12;
+
+/// Maximum number of idle checks.
+const POLLS_MAX: usize = 5000;
+
+/// The captured output of a component.
+type CapturedOutput = Arc<Mutex<Vec<Batch>>>;
+
+pub(super) struct TestHarness {
+    engine: Engine,
+    services: Services,
+    /// Each component's type and test role, by ID.
+    parts: BTreeMap<Arc<str>, (String, Part)>,
+    captured: HashMap<String, CapturedOutput>,
+    /// WAL readers and the number of records each has read, by queue name.
+    readers: HashMap<String, (wal::Reader, u64)>,
+    /// Number of input batches that have not been accepted yet.
+    waiting: Arc<AtomicU64>,
+    /// Errors for input batches that were refused.
+    refusals: Arc<Mutex<Vec<String>>>,
+    /// Held except while the clock advances.
+    paused_clock: Option<PausedClock>,
+}
+
+/// Stops tokio from auto-advancing its paused clock, by keeping a blocking task alive.
+pub(super) struct PausedClock {
+    _end: mpsc::Sender<()>,
+}
+
+impl PausedClock {
+    pub(super) fn begin() -> Self {
+        let (end, ended) = mpsc::channel();
+        spawn_blocking(move || ended.recv());
+        Self { _end: end }
+    }
+}
+
+impl TestHarness {
+    /// Builds and starts a configuration.
+    ///
+    /// # Errors
+    /// Returns all diagnostics, rendered as text.
+    pub(super) async fn build(
+        files: &[SourceFile],
+        stability: Stability,
+        test_mode: TestMode,
+        log: wal::Log,
+        paused_clock: PausedClock,
+    ) -> Result<Self, String> {
+        let logs = Logs::start();
+        logs.apply(LogSettings {
+            level: Level::Warn,
+            ..LogSettings::default()
+        });
+        let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
+        services.open(log);
+        let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
+        let given = test_mode.exports.clone();
+        let engine = engine.rehearsing(test_mode);
+        engine.load(files).await.map_err(|found| {
+            let mut found = components::alloy::note(files, found);
+            found.sort();
+            found.render()
+        })?;
+        let views = engine.view().await;
+        let mut parts = BTreeMap::new();
+        for view in &views {
+            let mut part = test_mode::part(&view.name);
+            // An exporter that could not be built, for example because a file is missing, is
+            // mocked.
+            if part == Part::Serves && !view.can_be_watched {
+                part = Part::Stands;
+            }
+            if part == Part::Stands {
+                let stand_in = StandIn::new(&engine, &view.id).await;
+                engine.stand_in(&view.id, Arc::new(stand_in)).await;
+            }
+            parts.insert(view.id.clone(), (view.name.clone(), part));
+        }
+        let harness = Self {
+            engine,
+            services,
+            parts,
+            captured: HashMap::new(),
+            readers: HashMap::new(),
+            waiting: Arc::default(),
+            refusals: Arc::default(),
+            paused_clock: Some(paused_clock),
+        };
+        for (id, exports) in given {
+            harness.check_exports(&id, &exports)?;
+        }
+        harness.settle().await;
+        Ok(harness)
+    }
+
+    /// Checks that the component has all of these exports.
+    fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
+        let definition = components::VOCABULARY.definition(self.part(id)?.0);
+        let schema = definition.map(|definition| (definition.exports)());
+        let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
+        match exports.keys().find(|name| !has(name)) {
+            Some(name) => Err(format!("{id} has no export named {name}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a component's type and test role.
+    ///
+    /// # Errors
+    /// Fails if no component has this ID.
+    fn part(&self, id: &str) -> Result<(&str, Part), String> {
+        // An ID may end in `#endpoint`.
+        let component = id.split('#').next().unwrap_or(id);
+        if let Some((kind, part)) = self.parts.get(component) {
+            return Ok((kind, *part));
+        }
+        let known = self.parts.keys().map(|id| &**id);
+        let note = did_you_mean(component, known).map_or(String::new(), |it| format!("; {it}"));
+        Err(format!("unknown component {component}{note}"))
+    }
+
+    // === Input ===
+
+    /// Parses the strings and sends them to a component.
+    ///
+    /// # Errors
+    /// Fails if the component does not exist or does not accept such data.
+    pub(super) async fn send_input(
+        &self,
+        id: &str,
+        texts: &[String],
+        tenant: &str,
+    ) -> Result<(), String> {
+        let definition = components::VOCABULARY.definition(self.part(id)?.0);
+        let family = definition.and_then(Family::of);
+        let port = self.engine.port(id).await;
+        let (Some(family), Some(port)) = (family, port) else {
+            return Err(format!(
+                "{id} does not accept log lines, samples or requests"
+            ));
+        };
+        let payloads = text::payloads(family, texts).map_err(|why| format!("{id}: {why}"))?;
+        let tenant = Tenant::new(tenant).map_err(|error| format!("{id}: {error}"))?;
+        for payload in payloads {
+            let context = Context {
+                tenant: tenant.clone(),
+                ..Context::default()
+            };
+            let batch = Batch { context, payload };
+            let ctx = ComponentContext::alone("test", self.services.clone());
+            let intake = Intake::new(&ctx);
+            let (waiting, refusals) = (self.waiting.clone(), self.refusals.clone());
+            let (port, id) = (port.clone(), id.to_owned());
+            waiting.fetch_add(1, Ordering::Relaxed);
+            tokio::spawn(async move {
+                // Retry on backpressure, as a real source does.
+                let refused = loop {
+                    match intake.submit(&*port, batch.clone()).await {
+                        Ok(accepted) if accepted.rejected > 0 => {
+                            let why = accepted.message.unwrap_or_default();
+                            break Some(format!("{} items: {why}", accepted.rejected));
+                        }
+                        Ok(_) => break None,
+                        Err(refusal) => match refusal.kind {
+                            RefusalKind::Unavailable { retry_after }
+                            | RefusalKind::Throttled { retry_after } => sleep(retry_after).await,
+                            _ => break Some(refusal.to_string()),
+                        },
+                    }
+                };
+                let refused = refused.map(|why| format!("{id} refused the input: {why}"));
+                lock(&refusals).extend(refused);
+                waiting.fetch_sub(1, Ordering::Relaxed);
+            });
+            self.settle().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the errors for refused and still pending input.
+    pub(super) fn refusals(&self) -> Vec<String> {
+        let mut refusals = lock(&self.refusals).clone();
+        if self.waiting.load(Ordering::Relaxed) > 0 {
+            refusals
+                .push("a component has not accepted its input by the end of the test".to_owned());
+        }
+        refusals
+    }
+
+    // === Output ===
+
+    /// Starts capturing a component's output.
+    ///
+    /// # Errors
+    /// Fails if the component does not exist or has no output.
+    pub(super) async fn watch(&mut self, id: &str) -> Result<(), String> {
+        let (_, part) = self.part(id)?;
+        if self.captured.contains_key(id) {
+            return Ok(());
+        }
+        let captured = CapturedOutput::default();
+        if part != Part::Serves {
+            let port = self.engine.port(id).await;
+            let port = port.ok_or_else(|| format!("{id} has no data output"))?;
+            let tap = match part {
+                Part::Runs => port.handed_on(),
+                _ => port.tap(),
+            };
+            tokio::spawn(listen(tap, captured.clone()));
+        }
+        self.captured.insert(id.to_owned(), captured);
+        Ok(())
+    }
+
+    /// Returns the output captured since it was last cleared.
+    ///
+    /// # Errors
+    /// Fails if the WAL cannot be read.
+    pub(super) async fn output(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+        let captured = self.captured.get(id).cloned().unwrap_or_default();
+        if self.part(id)?.1 == Part::Serves {
+            let new = self.read_queued(id).await?;
+            lock(&captured).extend(new);
+        }
+        let batches = lock(&captured).clone();
+        Ok(batches)
+    }
+
+    /// Clears a component's captured output.
+    pub(super) fn clear_output(&self, id: &str) {
+        if let Some(captured) = self.captured.get(id) {
+            lock(captured).clear();
+        }
+    }
+
+    /// Reads the new data in an exporter's queue. With several endpoints, it reads the one in the
+    /// ID, or else the first.
+    async fn read_queued(&mut self, id: &str) -> Result<Vec<Batch>, String> {
+        let log = self.services.log().clone();
+        let queues = log.queues().into_iter();
+        let queues: Vec<(String, String, QueueKey, u64)> = queues
+            .filter_map(|queue| {
+                let (owner, key) = QueueKey::parse(&queue.name)?;
+                let rest = owner.strip_prefix(id)?;
+                let is_own = rest.is_empty() || rest.starts_with('#');
+                let owner = owner.to_owned();
+                is_own.then_some((owner, queue.name, key, queue.records))
+            })
+            .collect();
+        let first = queues.iter().map(|(owner, ..)| owner).min().cloned();
+        let mut batches = Vec::new();
+        for (_, name, key, records) in queues
+            .into_iter()
+            .filter(|it| Some(&it.0) == first.as_ref())
+        {
+            if !self.readers.contains_key(&name) {
+                let queue = log.find_queue(&name).ok_or("the queue no longer exists")?;
+                let reader = queue.reader().map_err(|error| error.to_string())?;
+                self.readers.insert(name.clone(), (reader, 0));
+            }
+            let Some((reader, read)) = self.readers.get_mut(&name) else {
+                continue;
+            };
+            while *read < records {
+                let entry = reader.next().await.map_err(|error| error.to_string())?;
+                let (context, body) = body_of(&key, &entry.record)?;
+                let payload = match key.signal {
+                    Signal::Logs => Payload::Loki(text::streams(&body)),
+                    _ => Payload::Prometheus(Prometheus::new(body, Written::default())),
+                };
+                batches.push(Batch { context, payload });
+                *read += 1;
+            }
+        }
+        Ok(batches)
+    }
+
+    /// Whether this data should be compared as targets.
+    pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
+        let kind = self.part(id).ok().map(|(kind, _)| kind);
+        let definition = kind.and_then(|it| components::VOCABULARY.definition(it));
+        are_targets(data) || definition.is_some_and(|it| Family::of(it).is_none())
+    }
+
+    /// Returns the targets that a component exports or, failing that, its `targets` argument.
+    ///
+    /// # Errors
+    /// Fails if the component does not exist or has no targets.
+    pub(super) async fn targets(&self, id: &str) -> Result<Vec<Object>, String> {
+        self.part(id)?;
+        let exports = self.engine.exports(id).await.and_then(|it| it.as_object());
+        let export = |name| exports.as_ref().and_then(|it| it.get(name).cloned());
+        let targets = match export("output").or_else(|| export("targets")) {
+            Some(targets) => Some(targets),
+            None => self.engine.argument(id, &["targets"]).await,
+        };
+        match targets {
+            Some(Value::Array(targets)) => {
+                Ok(targets.iter().filter_map(Value::as_object).collect())
+            }
+            _ => Err(format!("{id} has no targets")),
+        }
+    }
+
+    /// Returns the number of items that each component received.
+    pub(super) async fn taken(&self) -> Vec<(Arc<str>, u64)> {
+        let views = self.engine.view().await.into_iter();
+        let taken = views.map(|view| (view.id, view.taken.iter().sum::<u64>()));
+        taken.filter(|(_, items)| *items > 0).collect()
+    }
+
+    // === Clock ===
+
+    /// Advances the clock. Tokio advances it only while all tasks are idle, and stops at each
+    /// timer.
+    pub(super) async fn pass(&mut self, time: Duration) {
+        let step = STEP.max(time / STEPS_MAX);
+        let mut left = time;
+        while !left.is_zero() {
+            for part in [MOMENT, step - MOMENT] {
+                let (next, before) = (left.min(part), self.progress());
+                self.paused_clock = None;
+                sleep(next).await;
+                self.paused_clock = Some(PausedClock::begin());
+                if self.is_busy() || self.progress() != before {
+                    self.settle().await;
+                }
+                left -= next;
+            }
+        }
+        self.settle().await;
+    }
+
+    /// Waits until the graph is idle, without advancing the clock.
+    pub(super) async fn settle(&self) {
+        let (mut calm, mut before) = (0, self.progress());
+        for _ in 0..POLLS_MAX {
+            // The clock does not advance while a blocking task runs.
+            let active = spawn_blocking(|| {
+                std::thread::sleep(POLL_INTERVAL);
+                super::threads::others_are_active()
+            });
+            let active = active.await.unwrap_or_default();
+            let progress = self.progress();
+            let is_calm = !active && progress == before && !self.is_busy();
+            calm = if is_calm { calm + 1 } else { 0 };
+            if calm == IDLE_POLLS {
+                return;
+            }
+            before = progress;
+        }
+    }
+
+    /// Returns counters that change whenever the graph makes progress.
+    fn progress(&self) -> (u64, u64, usize) {
+        let written = self.services.log().written_bytes();
+        let captured = self
+            .captured
+            .values()
+            .map(|captured| lock(captured).len())
+            .sum();
+        (written, self.waiting.load(Ordering::Relaxed), captured)
+    }
+
+    /// Whether a WAL write is in progress, or a component has not started reading its queue.
+    fn is_busy(&self) -> bool {
+        let log = self.services.log();
+        let is_unread = |queue: wal::QueueStats| {
+            let owner = QueueKey::parse(&queue.name).map(|(owner, _)| owner);
+            let part = owner.and_then(|owner| self.parts.get(owner));
+            let runs = part.is_some_and(|(_, part)| *part == Part::Runs);
+            let found = log
+                .find_queue(&queue.name)
+                .filter(|_| runs && queue.records > 0);
+            found.is_some_and(|it| it.handed_out() == wal::Position::default())
+        };
+        log.waiting_bytes() > 0 || log.queues().into_iter().any(is_unread)
+    }
+}
+
+/// Whether the data is a list of targets.
+pub(super) fn are_targets(data: &[Value]) -> bool {
+    matches!(data.first(), Some(Value::Object(_)))
+}
+
+async fn listen(mut tap: Tap, captured: CapturedOutput) {
+    loop {
+        match tap.recv().await {
+            Ok(batch) => lock(&captured).push(batch),
+            Err(RecvError::Lagged(missed)) => {
+                tracing::error!(
+                    missed,
+                    "test output overflowed the capture buffer; batches were missed"
+                );
+            }
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic cannot leave these lists in an inconsistent state.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
