@@ -1,6 +1,6 @@
 //! Committing, reading, settling, and coming back after a restart.
 
-use super::{append, drain, folder, next, nothing, number, open, options, queue};
+use super::{append, drain, fill, folder, next, nothing, number, open, options, queue};
 use crate::{CommitError, Error, Log, OpenError, Outcome, Position, QueueLimits, Record};
 
 #[tokio::test]
