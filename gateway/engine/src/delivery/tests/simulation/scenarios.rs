@@ -80,7 +80,11 @@ async fn poison_requests_block_nothing_else() {
                 gateway.missing(0),
                 gateway.totals(0)
             );
-            gateway.submit(0, 0..5, |_| false).await;
+            // Poison becomes a dead letter only while the backend accepts other data.
+            for _ in 0..30 {
+                gateway.submit(0, 0..5, |_| false).await;
+                sleep(Duration::from_secs(1)).await;
+            }
             drain(&gateway).await;
             assert_eq!(gateway.dead_letters(0).await.len(), 17, "{context}");
             gateway.stop().await;
