@@ -215,9 +215,13 @@ impl Verdict {
         )
     }
 
-    /// Whether the backend stored the request, or the valid part of it.
-    pub(super) fn is_accepted(&self) -> bool {
-        matches!(self, Self::Delivered | Self::Partial { .. })
+    /// Whether the request reached the backend's storage, which is the only part that can reject a
+    /// sample as out of order.
+    pub(super) fn reached_storage(&self) -> bool {
+        match self {
+            Self::Refused(rejection) => rejection.fault == Fault::Stale,
+            verdict => matches!(verdict, Self::Delivered | Self::Partial { .. }),
+        }
     }
 
     /// Whether the backend may have stored any of the request.

@@ -193,8 +193,7 @@ impl Progress {
 
     /// Whether only single items are left that keep failing while the backend accepts other data.
     pub(crate) fn is_proven_poison(&self, accepted: u64) -> bool {
-        self.pending()
-            .all(|sub| sub.isolation != Isolation::None && sub.failures.others_succeeded(accepted))
+        self.pending().all(|sub| sub.is_proven_poison(accepted))
     }
 
     /// Makes the isolated items due for one more attempt.

@@ -43,8 +43,8 @@ const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 const PARK_MIN: Duration = Duration::from_secs(1);
 const PARK_MAX: Duration = Duration::from_secs(30);
 
-/// Failed rounds after which newer samples may overtake a request that is not proven to be poison.
-const ROUNDS_BEFORE_OVERTAKING: u32 = 3;
+/// Failed rounds after which a request that blocks newer samples makes the consumer probe.
+const ROUNDS_BEFORE_PROBING: u32 = 2;
 
 pub(crate) struct BisectionQueue {
     waiting: VecDeque<Outgoing>,
@@ -148,27 +148,37 @@ impl BisectionQueue {
     }
 
     /// Holds a request whose bisection round ended with failures, until its next round. Newer
-    /// samples stop waiting for it once it is proven to be poison, or when they have waited through
-    /// several rounds: the backend has failed it just now, so an outage would fail them too.
+    /// samples stop waiting for it once it is proven to be poison.
+    ///
+    /// # Errors
+    /// Returns the failure if the request blocks the data that could prove that. The consumer must
+    /// then back off and probe.
     pub(crate) fn park(
         &mut self,
         (mut outgoing, failure): (Outgoing, RetryableFailure),
         accepted: u64,
         order: &mut InFlightOrder,
         is_blocked: bool,
-    ) {
+    ) -> Result<(), RetryableFailure> {
         outgoing.failed_rounds += 1;
-        let is_overdue = outgoing.failed_rounds >= ROUNDS_BEFORE_OVERTAKING
-            && (is_blocked || !self.waiting.is_empty());
-        if is_overdue || outgoing.progress.is_proven_poison(accepted) {
+        if outgoing.progress.is_proven_poison(accepted) {
             outgoing.leave(order);
         }
+        let needs_probe = outgoing.holds_order
+            && outgoing.failed_rounds >= ROUNDS_BEFORE_PROBING
+            && (is_blocked || !self.waiting.is_empty());
+        let result = if needs_probe {
+            Err(failure.clone())
+        } else {
+            Ok(())
+        };
         self.bytes += outgoing.request.stored_bytes();
         self.parked.push(Parked {
             outgoing,
             failure,
             since: Instant::now(),
         });
+        result
     }
 
     /// When the next parked request is due.

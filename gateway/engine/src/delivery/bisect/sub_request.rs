@@ -149,6 +149,11 @@ impl SubRequest {
         self.range.end - self.range.start
     }
 
+    /// Whether it is a single item that keeps failing while the backend accepts other data.
+    pub(crate) fn is_proven_poison(&self, accepted: u64) -> bool {
+        self.isolation != Isolation::None && self.failures.others_succeeded(accepted)
+    }
+
     /// Whether all of its items are probably rejected, so that they are sent one by one.
     pub(super) fn is_likely_rejected(&self) -> bool {
         self.route == Route::Suspect || self.is_late

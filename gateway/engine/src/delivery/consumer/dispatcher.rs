@@ -237,8 +237,10 @@ impl<'a> Dispatcher<'a> {
             Some(Unfinished::Parked(failure)) => {
                 let accepted = self.consumer.context.health.accepted();
                 let parked = (outgoing, failure);
-                self.bisections
-                    .park(parked, accepted, &mut self.order, self.is_blocked);
+                let (order, is_blocked) = (&mut self.order, self.is_blocked);
+                if let Err(failure) = self.bisections.park(parked, accepted, order, is_blocked) {
+                    self.fail(failure);
+                }
             }
         }
     }

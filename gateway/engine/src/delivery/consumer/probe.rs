@@ -125,7 +125,7 @@ impl Prober {
             let distance = 1 << ((self.overtook - 1) % 10);
             return Some(overtaking[overtaking.len().min(distance) - 1]);
         }
-        if safe.is_empty() {
+        if safe.is_empty() && (overtaking.is_empty() || self.sent % 16 == 15) {
             // An item that failed during an outage may succeed now.
             self.tried.clear();
         }
@@ -145,12 +145,15 @@ fn pick(candidates: &[Candidate], round: u32) -> Option<Candidate> {
 }
 
 /// Lists the items that can serve as probes, and gives each request an item order.
-fn candidates(format: PayloadFormat, scanned: &mut Scanned) -> Vec<Candidate> {
+fn candidates(format: PayloadFormat, scanned: &mut Scanned, accepted: u64) -> Vec<Candidate> {
     let is_order_free = format.passing() == Passing::Always || format == PayloadFormat::Profile;
     let (mut candidates, mut seen) = (Vec::new(), HashSet::new());
     for (index, (request, progress)) in scanned.iter_mut().enumerate() {
         let order = request.ensure_order(progress, None);
-        for sub in progress.pending() {
+        for sub in progress
+            .pending()
+            .filter(|sub| !sub.is_proven_poison(accepted))
+        {
             let has_failed = sub.retries > 0 || sub.failures.own > 0 || sub.rejection.is_some();
             let is_usable = !(sub.state.is_verifying() || has_failed && sub.items() == 1);
             for item in order.items(&sub.range) {
@@ -170,7 +173,7 @@ fn candidates(format: PayloadFormat, scanned: &mut Scanned) -> Vec<Candidate> {
 }
 
 impl QueueConsumer {
-    /// Sends a probe, and returns `Some` if the backend accepted it. `failure` is the failure that
+    /// Sends a probe, and returns `Some` if the backend processed it. `failure` is the failure that
     /// directly precedes it, if any.
     pub(super) async fn probe(
         &self,
@@ -185,8 +188,9 @@ impl QueueConsumer {
         let bytes = SCAN_BYTES_MIN << (prober.sent % SCAN_DOUBLINGS);
         let mut scanned = self.scan(state, bytes).await?;
         let bytes = scanned.iter().map(|(request, _)| request.plain_bytes());
+        let accepted = sender.health.accepted();
         let listed = offload(bytes.sum::<u64>() as usize, move || {
-            (candidates(format, &mut scanned), scanned)
+            (candidates(format, &mut scanned, accepted), scanned)
         });
         let (all, mut scanned) = listed.await.ok()?;
         let may_overtake = failure.is_some_and(|failure| may_overtake(format, failure, state));
@@ -204,7 +208,7 @@ impl QueueConsumer {
             items: 1,
         };
         let verdict = sender.transmit(&request, body, (false, 0)).await.verdict;
-        if verdict != Verdict::Delivered {
+        if !verdict.reached_storage() {
             prober.sent += 1;
             prober.was_unreachable = verdict.is_unreachable();
             if prober.tried.len() >= TRIED_MAX {
@@ -215,6 +219,10 @@ impl QueueConsumer {
         }
         sender.health.record_accepted(false);
         sender.health.suspect_poison();
+        if verdict != Verdict::Delivered {
+            // The rejection is handled when the item is sent with its request.
+            return Some(());
+        }
         progress.last = Some(request.last());
         progress.remove_item(item);
         if progress.is_done() {

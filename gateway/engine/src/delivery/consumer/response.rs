@@ -64,7 +64,7 @@ impl RequestSender {
         progress.reached_backend |= verdict.may_have_stored();
         if may_be_poison {
             sub.failures.record(accepted);
-        } else if verdict.is_accepted() {
+        } else if verdict.reached_storage() {
             self.health.record_accepted(sub.failures.own > 0);
         }
         let situation = self.situation(verdict, is_oversized, request, progress, &sub);

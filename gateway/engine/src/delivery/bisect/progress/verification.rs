@@ -94,6 +94,11 @@ impl Progress {
     /// verifiable. `samples` returns the samples of the request by item number.
     pub(crate) fn finish_verification(&mut self, samples: impl FnOnce() -> Vec<Sample>) {
         let verified = std::mem::take(&mut self.verification.verified);
+        if !self.has_dead_letters() {
+            for skipped in std::mem::take(&mut self.verification.skipped) {
+                self.lose_unconfirmed(&skipped, skipped.range.clone());
+            }
+        }
         if let Some(order) = self.order.clone() {
             let older: Vec<(&SubRequest, u64)> = verified
                 .iter()
@@ -124,7 +129,7 @@ impl Progress {
         let is_unexplained = |sub: &SubRequest| {
             sub.has_rejected || is_incomplete && sub.is_rejected_for(Fault::Stale)
         };
-        if verified.iter().any(is_unexplained) {
+        if !self.has_dead_letters() || verified.iter().any(is_unexplained) {
             return true;
         }
         let sample = |item: u64| samples.get(item as usize);
@@ -171,6 +176,11 @@ impl Progress {
                 missing -= 1;
             }
         }
+    }
+
+    /// Whether bisection has found anything that explains the rejection.
+    fn has_dead_letters(&self) -> bool {
+        self.losses.iter().any(|loss| loss.message.is_some())
     }
 
     fn lost_items(&self) -> u64 {
