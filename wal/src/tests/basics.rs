@@ -1,6 +1,6 @@
 //! Commit, read, acknowledge and restart.
 
-use super::{append, drain, folder, next, nothing, number, open, options, queue};
+use super::{append, drain, fill, folder, next, nothing, number, open, options, queue};
 use crate::{CommitError, Error, OpenError, Outcome, Position, QueueLimits, Record, Wal};
 
 #[tokio::test]
