@@ -1,7 +1,6 @@
-//! Dead letters and paused destinations as an operator meets them: in the metrics, through the admin server of
-//! a gateway that runs, and by command line.
+//! Dead letters and paused destinations, through metrics, the admin API and the command line.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     path::Path,
@@ -18,7 +17,7 @@ use serde_json::{Value, json};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// A backend that refuses poison while it is strict.
+/// A backend that rejects poison lines unless it is lenient.
 #[derive(Clone, Default)]
 struct Backend {
     lenient: Arc<AtomicBool>,
@@ -47,7 +46,7 @@ impl Backend {
         (StatusCode::OK, "")
     }
 
-    /// How often a word has arrived.
+    /// How many times a word has arrived.
     fn arrived(&self, word: &str) -> usize {
         let taken = self.taken.lock().unwrap();
         taken.iter().map(|body| count(body, word)).sum()
@@ -97,7 +96,7 @@ impl Gateway {
     }
 }
 
-/// The status and the body of an answer.
+/// Sends a request and returns the response status and body.
 async fn ask(
     address: &str,
     method: &str,
@@ -128,7 +127,7 @@ fn command(arguments: &[&str], data: &Path) -> (bool, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_refused_for_good_is_kept_looked_at_and_sent_once_more() {
+async fn rejected_items_are_kept_listed_and_replayed() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let backend = Backend::default();
@@ -159,7 +158,7 @@ async fn what_is_refused_for_good_is_kept_looked_at_and_sent_once_more() {
     assert_eq!(list[0]["reason"], "invalid");
     assert!(list[0]["body"].is_string());
 
-    // Nothing is changed by accident, or by a page of somebody else.
+    // Requests without a selection, and cross-site requests, change nothing.
     assert_eq!(gateway.admin("DELETE", "/api/v0/dead-letters").await.0, 400);
     let foreign = [("origin", "http://evil.example")];
     let path = "/api/v0/dead-letters/replay?all=true";
@@ -175,7 +174,7 @@ async fn what_is_refused_for_good_is_kept_looked_at_and_sent_once_more() {
         400
     );
 
-    // One is sent again, while the backend is as strict as before.
+    // Replay one dead letter while the backend still rejects it.
     let path = format!(
         "/api/v0/dead-letters/replay?id={}",
         list[0]["id"].as_str().unwrap()
@@ -214,7 +213,7 @@ async fn what_is_refused_for_good_is_kept_looked_at_and_sent_once_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_destination_gets_nothing_until_somebody_resumes_it() {
+async fn paused_destination_receives_nothing_until_resumed() {
     const DESTINATION: &str = "otelcol.exporter.otlphttp.out";
     let folder = tempfile::tempdir().unwrap();
     let backend = Backend::default();
@@ -242,7 +241,7 @@ async fn a_paused_destination_gets_nothing_until_somebody_resumes_it() {
     send(&gateway, "good 1").await;
     gateway.until("/metrics", &delivered(1)).await;
 
-    // Nobody does it by accident, and no page of somebody else.
+    // GET requests and cross-site requests cannot pause a destination.
     let path = format!("/api/v0/queues/pause?component={DESTINATION}");
     let foreign = [("origin", "http://evil.example")];
     let answer = ask(

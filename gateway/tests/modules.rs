@@ -1,6 +1,7 @@
-//! Modules in the program itself: the admin server shows what is in them, and their queues outlive it.
+//! Modules in the `corten` binary: the admin API lists their components, and their queues survive
+//! restarts.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -14,10 +15,10 @@ use loadtest::{ports, testkit};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// How long the program may take for anything: far more than it needs.
+/// A generous timeout for every operation.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The exporter inside of the custom component.
+/// The exporter inside the custom component.
 const EXPORTER: &str = "lib.to.backend/otelcol.exporter.otlphttp.default";
 
 const LIBRARY: &str = "
@@ -76,7 +77,7 @@ impl Gateway {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [receiver, backend] = ports::free(2).unwrap()[..] else {
-            panic!("two ports were asked for");
+            panic!("expected two ports");
         };
         std::fs::create_dir(folder.path().join("lib")).unwrap();
         std::fs::write(folder.path().join("lib/to.alloy"), LIBRARY).unwrap();
@@ -100,7 +101,7 @@ impl Gateway {
         serde_json::from_str(&text).unwrap()
     }
 
-    /// Sends one line of a log; the status of the answer.
+    /// Sends one log line and returns the response status.
     async fn send(&self, line: &str) -> u16 {
         let body = serde_json::json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [
             { "body": { "stringValue": line } }
@@ -112,7 +113,7 @@ impl Gateway {
     }
 }
 
-/// A backend that takes everything, and what it took.
+/// Starts a backend that accepts everything, and returns the request bodies.
 fn backend(address: SocketAddr) -> mpsc::Receiver<Vec<u8>> {
     let listener = TcpListener::bind(address).unwrap();
     let (sender, taken) = mpsc::channel();
@@ -156,14 +157,14 @@ fn holds(body: &[u8], line: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_admin_server_shows_modules_as_alloy_does() {
+async fn admin_api_lists_modules_as_alloy_does() {
     let gateway = Gateway::start().await;
     let all = gateway.json("/api/v0/web/components").await;
     let shown: Vec<_> = all.as_array().unwrap().iter().collect();
     assert_eq!(
         shown.len(),
         2,
-        "imports and what is in modules are not listed: {all}"
+        "imports and module contents must not be listed: {all}"
     );
     assert_eq!(shown[0]["localID"], "lib.to.backend");
     assert_eq!(shown[0]["moduleID"], "");
@@ -192,7 +193,7 @@ async fn the_admin_server_shows_modules_as_alloy_does() {
     assert_eq!((status, text.as_str()), (500, "module not found\n"));
     assert_eq!(gateway.get("/-/healthy").await.0, 200);
 
-    // A module that turns bad is named, and what was made of it goes on.
+    // An invalid module update is reported, and its components keep running.
     let library = gateway.folder.path().join("lib/to.alloy");
     std::fs::write(&library, "declare \"to\" {").unwrap();
     let mut healthy = gateway.get("/-/healthy").await;
@@ -211,7 +212,7 @@ async fn the_admin_server_shows_modules_as_alloy_does() {
 }
 
 #[tokio::test]
-async fn a_queue_of_a_component_in_a_module_outlives_the_process() {
+async fn queue_in_a_module_survives_a_kill() {
     let mut gateway = Gateway::start().await;
     assert_eq!(gateway.send("before the kill").await, 200);
     let (_, metrics) = gateway.get("/metrics").await;
@@ -236,7 +237,7 @@ async fn a_queue_of_a_component_in_a_module_outlives_the_process() {
 }
 
 #[tokio::test]
-async fn what_a_renamed_component_owes_is_delivered() {
+async fn backlog_of_renamed_component_is_delivered() {
     let gateway = Gateway::start().await;
     assert_eq!(gateway.send("before the reload").await, 200);
     let renamed = configuration(gateway.receiver, gateway.backend)
@@ -255,9 +256,9 @@ async fn what_a_renamed_component_owes_is_delivered() {
 }
 
 #[tokio::test]
-async fn what_is_committed_late_for_a_renamed_component_is_delivered() {
+async fn late_commit_for_renamed_component_is_delivered() {
     let gateway = Gateway::start().await;
-    // The request waits for this backend, and is committed after its answer.
+    // The request waits for this backend, and is committed after its response.
     let slow = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let unqueued = format!(
         "otelcol.exporter.otlphttp \"slow\" {{

@@ -1,6 +1,6 @@
-//! The program as an operator meets it: its commands, its signals, its admin server.
+//! The `corten` binary's commands, signals and admin server.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 #[path = "graph/repository.rs"]
 mod repository;
@@ -28,7 +28,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// How long the program may take to become ready or to end: far more than it needs.
+/// A generous timeout for startup and shutdown.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn corten(arguments: &[&str], input: &str) -> Output {
@@ -53,7 +53,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn validate_points_at_what_is_wrong() {
+fn validate_reports_error_positions() {
     let good = corten(&["validate", "-"], "otelcol.exporter.debug \"x\" { }\n");
     assert!(good.status.success(), "{}", text(&good.stderr));
     assert!(good.stdout.is_empty());
@@ -78,7 +78,7 @@ fn validate_points_at_what_is_wrong() {
 }
 
 #[test]
-fn what_convert_prints_is_valid() {
+fn convert_output_is_valid() {
     let source = "clients: [{url: http://loki:3100/loki/api/v1/push}]\nwall: 1\n";
     let refused = corten(&["convert", "-f", "promtail"], source);
     assert_eq!(refused.status.code(), Some(1));
@@ -92,7 +92,7 @@ fn what_convert_prints_is_valid() {
 }
 
 #[test]
-fn docs_prints_a_page_and_names_what_there_is() {
+fn docs_prints_pages_and_suggests_names() {
     let page = corten(&["docs", "otelcol.exporter.otlp"], "");
     assert!(text(&page.stdout).starts_with("# otelcol.exporter.otlp\n"));
     let block = corten(&["docs", "stage.json"], "");
@@ -110,7 +110,7 @@ fn docs_prints_a_page_and_names_what_there_is() {
 }
 
 #[test]
-fn the_language_server_speaks_on_standard_input_and_output() {
+fn language_server_uses_stdio() {
     let message = |text: &str| format!("Content-Length: {}\r\n\r\n{text}", text.len());
     let messages = [
         r#"{"jsonrpc":"2.0","id":1,"method":"initialize","params":{"capabilities":{}}}"#,
@@ -129,7 +129,7 @@ fn the_language_server_speaks_on_standard_input_and_output() {
 }
 
 #[test]
-fn a_file_of_several_is_told_from_a_whole_configuration() {
+fn validating_one_of_several_files_suggests_the_directory() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -145,7 +145,7 @@ fn a_file_of_several_is_told_from_a_whole_configuration() {
     write("b.alloy", "loki.echo \"e\" { }\n");
     let said = text(&corten(&["validate", &one], "").stderr);
     assert!(said.contains("validate the directory"), "{said}");
-    // As it is given to `run`.
+    // `validate` accepts the flags of `run`.
     let all = folder.path().to_str().unwrap();
     let checked = corten(&["validate", "--storage.path", all, all], "");
     assert!(checked.status.success(), "{}", text(&checked.stdout));
@@ -182,7 +182,7 @@ fn fmt_prints_writes_and_tests() {
 }
 
 #[test]
-fn every_example_is_good_and_in_its_canonical_form() {
+fn examples_are_valid_and_formatted() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let mut files = Vec::new();
     find(&examples, &mut files);
@@ -222,7 +222,7 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
         .args(["run", "-"])
         .arg(format!("--server.http.listen-addr={admin}"))
         .arg(format!("--storage.path={}", folder.path().display()))
-        // As charts pass it, with a flag that has no effect.
+        // Flags as Helm charts pass them, including one that has no effect.
         .args(["--server.http.ui-path-prefix=/x/", "--disable-reporting"])
         .env("NOTIFY_SOCKET", &notify)
         .stdin(Stdio::piped())
@@ -236,7 +236,7 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
         .await
         .unwrap();
     drop(input);
-    // So systemd knows whether a start has succeeded.
+    // systemd is notified when startup has succeeded.
     let mut state = [0; 16];
     let told = tokio::time::timeout(PATIENCE, systemd.recv(&mut state));
     let length = told.await.unwrap().unwrap();
@@ -265,11 +265,11 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
         );
     }
     let (status, _) = fetch::get(&admin, "/").await.unwrap();
-    assert_eq!(status, 307, "it leads to the pages");
+    assert_eq!(status, 307, "the root must redirect to the UI");
 }
 
-/// Stands in for `ssh`: notes what it was told, lets in who is called `git`, and runs what it should run
-/// there right here.
+/// A fake `ssh` that records its arguments, admits only the user `git`, and runs the remote command
+/// locally.
 const SSH: &str = r#"#!/bin/sh
 for last; do :; done
 printf '%s\n' "$*" > "$(dirname "$0")/told"
@@ -280,7 +280,7 @@ esac
 "#;
 
 #[tokio::test]
-async fn a_module_comes_from_a_repository_behind_ssh() {
+async fn imports_module_over_ssh() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().unwrap();
@@ -346,7 +346,7 @@ async fn a_module_comes_from_a_repository_behind_ssh() {
     {
         assert!(
             tokio::time::Instant::now() < deadline,
-            "the module is not there"
+            "the module was not loaded"
         );
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
@@ -355,7 +355,7 @@ async fn a_module_comes_from_a_repository_behind_ssh() {
         told.contains("-o IdentitiesOnly=yes -i ") && !told.contains("sesame"),
         "{told}"
     );
-    // What was there for ssh alone is gone.
+    // The temporary files for ssh have been removed.
     let kept = std::fs::read_dir(storage.join("import.git")).unwrap();
     let kept = kept.map(|entry| entry.unwrap().path()).next().unwrap();
     let mut names: Vec<_> = std::fs::read_dir(kept)
@@ -379,12 +379,13 @@ impl Gateway {
         Self::start_at(&ports::free(1).unwrap()[0].to_string()).await
     }
 
-    /// With the files of an earlier one.
+    /// Starts a gateway on the files of an earlier one.
     async fn start_in(folder: tempfile::TempDir) -> Self {
         Self::start_with(folder, &ports::free(1).unwrap()[0].to_string()).await
     }
 
-    /// With its admin server at an address which this machine can reach as loopback.
+    /// Starts a gateway whose admin server listens on this address, which must be reachable over
+    /// loopback.
     async fn start_at(listen: &str) -> Self {
         Self::start_with(tempfile::tempdir().unwrap(), listen).await
     }
@@ -451,7 +452,7 @@ impl Gateway {
         }
     }
 
-    /// Waits for a number of loads that succeeded or failed.
+    /// Waits until `/metrics` has this line.
     async fn metric(&self, line: &str) {
         for _ in 0..400 {
             if self
@@ -543,7 +544,7 @@ async fn a_gateway_reloads_reports_and_drains() {
     assert!(ended.success(), "{ended}");
 }
 
-/// Targets with a label that would like to be a script, and a destination that is away, behind a password.
+/// A target label with an HTML injection, and an unreachable destination with credentials.
 const HOSTILE: &str = r#"
 discovery.relabel "r" {
     targets = [{ __address__ = "10.0.4.3:1", app = "<script>alert(1)</script>" }]
@@ -572,7 +573,7 @@ m "x" { }
 "#;
 
 #[tokio::test]
-async fn every_page_is_there_and_tells_no_secret() {
+async fn all_pages_render_without_secrets() {
     let gateway = Gateway::start().await;
     gateway.configure(&(configuration(gateway.grpc, "basic") + HOSTILE));
     assert_eq!(gateway.get("/-/reload").await.0, 200);
@@ -633,7 +634,7 @@ async fn every_page_is_there_and_tells_no_secret() {
         head.contains("content-security-policy: default-src 'none'"),
         "{head}"
     );
-    // What changes something is for nobody's page but these.
+    // State-changing requests are accepted only from the UI's own origin.
     let post = "POST /queues/remove?all=true HTTP/1.1";
     for (origin, expected) in [
         ("http://evil.example", " 403 "),
@@ -649,12 +650,12 @@ async fn every_page_is_there_and_tells_no_secret() {
 }
 
 #[tokio::test]
-async fn a_second_signal_does_not_wait_for_a_request_under_way() {
+async fn second_signal_does_not_wait_for_requests_in_flight() {
     let mut gateway = Gateway::start().await;
     let text = configuration(gateway.grpc, "basic").replace("grpc {", "http {");
     gateway.configure(&text);
     assert_eq!(gateway.get("/-/reload").await.0, 200);
-    // The request says how long it is and stops there, and a draining server waits for it.
+    // The request body is incomplete, so a draining server waits for it.
     let mut client = std::net::TcpStream::connect(gateway.grpc).unwrap();
     let head = "POST /v1/logs HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n\
                 Content-Length: 100\r\n\r\n{";
@@ -664,7 +665,7 @@ async fn a_second_signal_does_not_wait_for_a_request_under_way() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(
         gateway.process.exited().unwrap().is_none(),
-        "one signal waits for the request"
+        "the first signal must wait for the request"
     );
     let ended = gateway
         .process
@@ -679,7 +680,7 @@ async fn a_second_signal_does_not_wait_for_a_request_under_way() {
     );
 }
 
-/// The head and the body of an answer to a request of these lines.
+/// Sends a request made of these lines, and returns the raw response.
 fn ask(address: &str, lines: &[&str]) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n"));
@@ -690,7 +691,7 @@ fn ask(address: &str, lines: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn the_process_is_profiled_as_programs_in_go_are() {
+async fn pprof_endpoints_are_go_compatible() {
     let gateway = Gateway::start().await;
     let (status, text) = gateway.get("/debug/pprof/heap").await;
     assert!(
@@ -701,8 +702,11 @@ async fn the_process_is_profiled_as_programs_in_go_are() {
     assert_eq!(status, 400);
     let (status, text) = gateway.get("/debug/pprof/profile?seconds=1").await;
     match status {
-        200 => assert!(text.starts_with('\u{1f}'), "it is packed: {text}"),
-        // Whoever may not sample himself is told what to do.
+        200 => assert!(
+            text.starts_with('\u{1f}'),
+            "the profile must be gzip: {text}"
+        ),
+        // If sampling is not permitted, the error names the setting to change.
         _ => assert!(
             text.contains("kernel.perf_event_paranoid"),
             "{status} {text}"
@@ -711,7 +715,7 @@ async fn the_process_is_profiled_as_programs_in_go_are() {
 }
 
 #[tokio::test]
-async fn the_heap_is_profiled_where_the_environment_asks_for_it() {
+async fn heap_profiling_is_enabled_by_environment_variable() {
     let folder = tempfile::tempdir().unwrap();
     let rate = [("PPROF_ALLOC_SAMPLE_RATE", "4096")];
     let gateway = testkit::Gateway::start_in(CORTEN, folder.path(), "", &[], &rate);
@@ -734,7 +738,7 @@ async fn the_heap_is_profiled_where_the_environment_asks_for_it() {
 }
 
 #[tokio::test]
-async fn targets_that_are_down_are_named_and_make_nothing_unhealthy() {
+async fn down_targets_are_reported_but_not_unhealthy() {
     let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
     let configuration = format!(
         "prometheus.exporter.self \"s\" {{ }}
@@ -757,7 +761,7 @@ async fn targets_that_are_down_are_named_and_make_nothing_unhealthy() {
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_what_a_reload_fetches() {
+async fn shutdown_does_not_wait_for_a_reload_fetch() {
     let folder = tempfile::tempdir().unwrap();
     let gateway = testkit::Gateway::start(CORTEN, folder.path(), "", &[])
         .await
@@ -777,7 +781,7 @@ async fn a_stop_does_not_wait_for_what_a_reload_fetches() {
 }
 
 #[tokio::test]
-async fn tokens_in_addresses_are_in_no_metric_status_or_line_of_the_log() {
+async fn url_tokens_are_absent_from_metrics_status_and_logs() {
     let (folder, away) = (tempfile::tempdir().unwrap(), ports::free(1).unwrap()[0]);
     let configuration = format!(
         "prometheus.scrape \"s\" {{
@@ -843,11 +847,14 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
         gateway.configure(&text);
         let reloaded = gateway.get("/-/reload").await;
         assert_eq!(reloaded, (200, "config reloaded\n".to_owned()));
-        // The client is under way before, during and after each of them.
+        // The client keeps connecting before, during and after each reload.
         let before = connected.load(Ordering::Relaxed);
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while connected.load(Ordering::Relaxed) < before + 20 {
-            assert!(tokio::time::Instant::now() < deadline, "nobody connects");
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "the client stopped connecting"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -859,7 +866,7 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
 }
 
 #[tokio::test]
-async fn a_web_page_cannot_reload() {
+async fn cross_site_request_cannot_reload() {
     let gateway = Gateway::start().await;
     let admin = gateway.admin.to_string();
     let host = format!("Host: {admin}");
@@ -870,7 +877,7 @@ async fn a_web_page_cannot_reload() {
     }
     assert_eq!(gateway.get("/-/reload").await.0, 200);
 
-    // On all interfaces a GET is not enough, whoever sends it.
+    // Off loopback, a reload requires POST.
     let port = ports::free(1).unwrap()[0].port();
     let gateway = Gateway::start_at(&format!(":{port}")).await;
     let admin = gateway.admin.to_string();
@@ -891,7 +898,7 @@ async fn a_web_page_cannot_reload() {
 }
 
 #[tokio::test]
-async fn a_gateway_whose_port_is_taken_is_not_ready_until_it_is_free() {
+async fn not_ready_until_receiver_port_is_free() {
     let mut gateway = Gateway::start().await;
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let text = configuration(taken.local_addr().unwrap(), "basic");
@@ -910,11 +917,11 @@ async fn a_gateway_whose_port_is_taken_is_not_ready_until_it_is_free() {
     assert_eq!(status, 503);
     assert!(reason.contains(missing), "{reason}");
 
-    // The same at a first start.
+    // The same at startup.
     gateway.process.terminate(PATIENCE).await.unwrap();
     gateway.process.restart().unwrap();
     gateway.until_ready_is(503, missing).await;
-    // It says so right after the admin server does.
+    // The log line follows shortly after the admin server reports it.
     let is_said = async {
         while !gateway.log().contains("corten is not ready") {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -958,7 +965,7 @@ fn yaml_read_as_alloy_syntax_suggests_config_format() {
 }
 
 #[tokio::test]
-async fn a_first_configuration_with_an_error_does_not_run() {
+async fn invalid_initial_configuration_exits() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("config.alloy");
     std::fs::write(&path, "otelcol.exporter.otlp \"x\" { }").unwrap();
@@ -974,7 +981,7 @@ async fn a_first_configuration_with_an_error_does_not_run() {
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_when_it_is_killed_and_a_backend_is_away() {
+async fn demo_loses_nothing_with_kills_and_an_outage() {
     let mut options = loadtest::demo::Options::new(CORTEN.into());
     options.duration = Duration::from_secs(10);
     options.rate = 1000.0;
@@ -989,7 +996,7 @@ async fn nothing_acknowledged_is_lost_when_it_is_killed_and_a_backend_is_away() 
 }
 
 #[tokio::test]
-async fn what_is_owed_to_a_component_that_is_gone_is_named() {
+async fn backlog_of_removed_component_is_logged() {
     let folder = tempfile::tempdir().unwrap();
     let log = wal::Log::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let gone = "otelcol.exporter.otlp.gone/logs/";
@@ -1019,7 +1026,7 @@ async fn what_is_owed_to_a_component_that_is_gone_is_named() {
 }
 
 #[tokio::test]
-async fn what_runs_is_shown_on_the_command_line() {
+async fn status_and_tap_show_the_running_gateway() {
     let folder = tempfile::tempdir().unwrap();
     let port = ports::free(1).unwrap()[0];
     let configuration = format!(
@@ -1042,7 +1049,7 @@ async fn what_runs_is_shown_on_the_command_line() {
     let flags = ["--server.http.ui-path-prefix=/ui"];
     let gateway = testkit::Gateway::start(CORTEN, folder.path(), &configuration, &flags);
     let gateway = gateway.await.unwrap();
-    // Without a scheme it is that of a server without encryption.
+    // Without a scheme, the server URL defaults to HTTP.
     let server = format!("--server={}/ui", gateway.admin);
     let tap = |flags: &[&str]| {
         let mut tap = Command::new(CORTEN);
@@ -1050,7 +1057,7 @@ async fn what_runs_is_shown_on_the_command_line() {
         tap.stdout(Stdio::piped()).spawn().unwrap()
     };
     let mut taps = [tap(&["--count=1"]), tap(&["--count=1", "--json"]), tap(&[])];
-    // As `head` does once it has seen enough.
+    // Close the pipe early, as `head` does.
     drop(taps[2].stdout.take());
     let body = r#"{"streams":[{"stream":{"job":"shop"},"values":[["1790000000000000000","sold \u001b[2J"]]}]}"#;
     let receiver = port.to_string();

@@ -1,6 +1,6 @@
-//! `corten test` as its users meet it: the examples and the manual's tests pass, and what fails is explained.
+//! `corten test`: the examples and the manual's tests pass, and failures are explained.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use std::{
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// Runs the tests in a file or folder; gives the exit code and all that was said.
+/// Runs the tests in a file or directory, and returns the exit code and all output.
 fn test(path: &Path, flags: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_corten"));
     let output = command.arg("test").args(flags).arg(path).output().unwrap();
@@ -19,7 +19,7 @@ fn test(path: &Path, flags: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), said.concat())
 }
 
-/// The same for a text, in a folder with the examples.
+/// Runs tests given as text, in a directory with the example configurations.
 fn test_text(text: &str, flags: &[&str]) -> (Option<i32>, String) {
     let folder = tempfile::tempdir().unwrap();
     for file in examples("alloy") {
@@ -38,7 +38,7 @@ fn examples(ending: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_examples_do_what_their_tests_say() {
+fn example_tests_pass() {
     let (code, said) = test(&Path::new(ROOT).join("examples"), &[]);
     assert_eq!(code, Some(0), "{said}");
     for file in examples("test") {
@@ -49,7 +49,7 @@ fn the_examples_do_what_their_tests_say() {
 }
 
 #[test]
-fn the_manual_shows_tests_that_pass() {
+fn tests_in_the_manual_pass() {
     let manual =
         fs::read_to_string(Path::new(ROOT).join("docs/process/test-a-configuration.md")).unwrap();
     let tests: Vec<&str> = manual
@@ -97,7 +97,7 @@ test "bad" {
 "#;
 
 #[test]
-fn what_fails_is_explained() {
+fn failure_prints_a_diff() {
     let (code, said) = test_text(LEVELS, &[]);
     assert_eq!(code, Some(1), "{said}");
     for expected in [
@@ -118,7 +118,7 @@ fn what_fails_is_explained() {
 }
 
 #[test]
-fn what_cannot_be_run_is_another_matter() {
+fn unrunnable_tests_exit_with_2() {
     let process = "loki.process \"p\" {\n\tforward_to = []\n}\n";
     for (text, words) in [
         ("test \"a\" {", "a.test:1"),
@@ -145,7 +145,7 @@ fn what_cannot_be_run_is_another_matter() {
 }
 
 #[test]
-fn what_others_need_may_be_missing() {
+fn files_of_mocked_components_may_be_missing() {
     let text = r#"
 test "a_line_passes" {
 	config  = "gateway.alloy"
@@ -161,7 +161,7 @@ test "a_line_passes" {
 }
 
 #[test]
-fn a_module_that_is_fetched_is_a_file_in_a_test() {
+fn remote_module_is_replaced_by_a_file() {
     let text = r#"
 import.git "lib" {
 	repository = "http://127.0.0.1:9/lib.git"
@@ -207,7 +207,7 @@ declare "levels" {
 }
 
 #[test]
-fn what_is_wrong_with_all_tests_is_said_once() {
+fn shared_error_is_reported_once() {
     let text = "loki.process \"p\" { }\n\
         test \"a\" {\n\toutputs = {\"loki.process.p\" = []}\n}\n\
         test \"b\" {\n\toutputs = {\"loki.process.p\" = []}\n}";
@@ -218,7 +218,7 @@ fn what_is_wrong_with_all_tests_is_said_once() {
 }
 
 #[test]
-fn what_happens_at_intervals_does_so_to_the_second() {
+fn intervals_fire_at_exact_simulated_times() {
     let text = r#"
 otelcol.connector.spanmetrics "red" {
 	histogram {
@@ -251,7 +251,7 @@ test "three_times" {
 }
 
 #[test]
-fn time_passes_only_as_a_test_says() {
+fn clock_advances_only_as_specified() {
     let text = r#"
 loki.process "p" {
 	forward_to = []
@@ -308,7 +308,7 @@ test "rates_and_dates" {
 }
 
 #[test]
-fn nobody_is_asked_and_the_test_says_what_is_found() {
+fn mocked_components_export_values_from_the_test() {
     let text = r#"
 remote.http "path" {
 	url = "http://127.0.0.1:9/path"
@@ -374,7 +374,7 @@ test "found" {
     assert_eq!(code, Some(0), "{said}");
 }
 
-/// What `corten rehearse` answers to the web interface.
+/// Runs `corten rehearse`, as the web UI does, and returns its output.
 fn rehearse(before: &str, after: &str) -> serde_json::Value {
     let block = |stage: &str| {
         let head = "loki.process \"a\" {\n\tforward_to = [loki.echo.next.receiver]\n";
@@ -400,7 +400,7 @@ fn rehearse(before: &str, after: &str) -> serde_json::Value {
 }
 
 #[test]
-fn a_change_is_tried_out_beside_what_runs() {
+fn try_a_change_compares_before_and_after() {
     let drop = "stage.drop {\n\t\texpression = \"two\"\n\t}";
     let answer = rehearse("", drop);
     let (one, two) = (r#"{job="a"} one"#, r#"{job="a"} two"#);

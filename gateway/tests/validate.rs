@@ -1,9 +1,9 @@
-//! What a check finds in a configuration that nobody runs, with the real components.
+//! Diagnostics from validating configurations with the real components.
 
 use corten::{app, components::alloy, graph::Stability};
 use syntax::{Severity, SourceFile};
 
-/// The findings, a line each: `line severity message`.
+/// The diagnostics, each as `line severity message`.
 fn check(text: &str) -> Vec<String> {
     let files = [SourceFile::new("t.alloy", text)];
     let found = app::check(Stability::GenerallyAvailable, &files);
@@ -16,7 +16,7 @@ fn check(text: &str) -> Vec<String> {
     found.iter().map(line).collect()
 }
 
-/// Each finding must contain what is expected at its place, and there must be no other.
+/// Checks that the diagnostics match `expected` in order, with none left over.
 fn expect(text: &str, expected: &[&str]) {
     let found = check(text);
     assert_eq!(found.len(), expected.len(), "{text}\n{found:#?}");
@@ -33,7 +33,7 @@ fn expect(text: &str, expected: &[&str]) {
 const OUT: &str = "otelcol.exporter.debug \"out\" { }\n";
 
 #[test]
-fn what_only_alloy_has_is_named_once_and_the_rest_is_checked() {
+fn missing_alloy_component_is_reported_once_and_checking_continues() {
     let text = "\
 otelcol.exporter.datadog \"d\" { x = [otelcol.exporter.debug.y.input, otelcol.exporter.debug.f.input] }
 otelcol.receiver.otlp \"in\" {
@@ -62,7 +62,7 @@ otelcol.exporter.debug \"f\" { verbos = 1 }
 }
 
 #[test]
-fn who_writes_an_old_name_is_told_the_new_one() {
+fn renamed_component_suggests_new_name() {
     expect(
         "otelcol.exporter.logging \"x\" { }\n",
         &["1 error did you mean \"otelcol.exporter.debug\"?"],
@@ -70,7 +70,7 @@ fn who_writes_an_old_name_is_told_the_new_one() {
 }
 
 #[test]
-fn what_was_refused_is_no_second_error_where_it_is_used() {
+fn references_to_invalid_component_add_no_errors() {
     for refused in [
         "otelcol.exporter.otlp \"x\" { }",
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}",
@@ -85,12 +85,12 @@ fn what_was_refused_is_no_second_error_where_it_is_used() {
 }
 
 #[test]
-fn handles_of_the_wrong_kind_are_found_also_when_nothing_could_be_built() {
+fn wrong_handle_type_is_found_even_if_not_built() {
     let wrong = "capsule(otelcol.Consumer), got capsule(otelcol.Handler)";
     for credentials in [
         // Built.
         "client_auth {\n\t\tusername = \"a\"\n\t\tpassword = \"b\"\n\t}",
-        // Not built, since the file is not there.
+        // Not built, because the file is missing.
         "htpasswd {\n\t\tfile = \"/nonexistent/users\"\n\t\tinline = \"\"\n\t}",
     ] {
         let text = format!(
@@ -113,7 +113,7 @@ fn handles_of_the_wrong_kind_are_found_also_when_nothing_could_be_built() {
 }
 
 #[test]
-fn a_file_that_is_elsewhere_is_a_warning_and_what_needs_it_is_not_checked() {
+fn missing_file_warns_and_skips_dependents() {
     let text = "\
 local.file \"secret\" { filename = \"/nonexistent/secret\" }
 otelcol.auth.bearer \"b\" { token = local.file.secret.content }
@@ -147,7 +147,7 @@ otelcol.exporter.otlp \"x\" {
 }
 
 #[test]
-fn what_building_finds_is_found() {
+fn build_errors_are_reported() {
     expect(
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}\n",
         &["1 error is no address: write host:port"],
@@ -161,7 +161,7 @@ fn what_building_finds_is_found() {
 }
 
 #[test]
-fn old_names_are_a_warning() {
+fn deprecated_function_names_warn() {
     let text = "local.file \"a\" {\n\tfilename = env(\"PATH\") + \"/nonexistent\"\n}\n";
     let found = check(text);
     assert!(
@@ -178,7 +178,7 @@ fn old_names_are_a_warning() {
 }
 
 #[test]
-fn a_variable_that_is_not_set_is_a_warning_and_what_needs_it_is_not_checked() {
+fn unset_variable_warns_and_skips_dependents() {
     let text = "\
 otelcol.exporter.otlp \"x\" {
 	client {
@@ -198,7 +198,7 @@ otelcol.exporter.otlp \"x\" {
 }
 
 #[test]
-fn each_wrong_statement_is_named_at_its_line() {
+fn each_invalid_statement_is_reported_at_its_line() {
     let text = "\
 otelcol.processor.transform \"t\" {
 	log_statements {
@@ -217,13 +217,13 @@ otelcol.processor.transform \"t\" {
 }
 
 #[test]
-fn what_is_left_out_on_purpose_says_why() {
+fn excluded_components_give_the_reason() {
     let text = "prometheus.exporter.windows \"w\" { }\nprometheus.exporter.snowflake \"s\" { }\n";
     expect(text, &["1 error only Windows", "2 error a paid service"]);
 }
 
 #[test]
-fn of_a_module_that_is_elsewhere_nothing_is_known() {
+fn missing_module_skips_its_uses() {
     let text = "\
 import.file \"lib\" { filename = \"/nonexistent/lib.alloy\" }
 lib.backend \"x\" { url = 1 }
@@ -239,7 +239,7 @@ otelcol.receiver.otlp \"in\" {
 }
 
 #[test]
-fn what_comes_from_elsewhere_is_checked_without_asking_for_it() {
+fn remote_sources_are_checked_without_fetching() {
     let text = "\
 remotecfg {
 	url            = \"http://nowhere.invalid\"
@@ -279,10 +279,10 @@ a.pipe \"x\" {
     );
 }
 
-/// What Alloy starts with starts here: what has no effect, or not the one that it says, is a warning in its
-/// line, and no error.
+/// A configuration that starts in Alloy must start here, so an ignored argument is a warning and
+/// not an error.
 #[test]
-fn what_has_no_effect_is_a_warning_that_says_why() {
+fn ignored_arguments_warn_with_reason() {
     let endpoint = "url = \"http://127.0.0.1:3100/loki/api/v1/push\"";
     for (text, expected) in [
         (
@@ -332,7 +332,7 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
 }
 
 #[test]
-fn each_component_has_its_line() {
+fn report_has_one_line_per_component() {
     let text = "\
 loki.source.file \"a\" {
 	targets    = []

@@ -1,7 +1,7 @@
-//! The log as an operator meets it who looks after it: a client that repeats its request, a kill, and the
-//! commands for a log whose gateway does not run.
+//! WAL operations in the `corten` binary: deduplication, kills and the offline `corten wal`
+//! commands.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     fs::{self, File},
@@ -23,13 +23,13 @@ use serde_json::{Value, json};
 
 const CORTEN: &str = env!("CARGO_BIN_EXE_corten");
 
-/// The only queue that these tests fill: the backend is away.
+/// The only queue in these tests. Its backend is down.
 const QUEUE: &str = "otelcol.exporter.otlphttp.away/logs/";
 
 struct Gateway {
     program: testkit::Gateway,
     http: String,
-    /// Where nobody listens yet.
+    /// The backend's address, on which nothing listens yet.
     away: SocketAddr,
 }
 
@@ -61,7 +61,7 @@ impl Gateway {
         }
     }
 
-    /// Sends a log line, which must be taken.
+    /// Sends a log line, which must be accepted.
     async fn send(&self, line: &str) {
         let record = json!({ "body": { "stringValue": line } });
         let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
@@ -92,7 +92,7 @@ fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_work_shows_its_progress_on_a_terminal_and_nowhere_else() {
+async fn progress_is_shown_only_on_a_terminal() {
     let folder = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(folder.path()).await;
     gateway.send("one").await;
@@ -123,7 +123,7 @@ fn json_of(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_request_is_kept_once_also_when_the_gateway_was_killed_meanwhile() {
+async fn duplicate_request_is_stored_once_across_kills() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     for life in 1..=2 {
@@ -156,7 +156,7 @@ async fn a_repeated_request_is_kept_once_also_when_the_gateway_was_killed_meanwh
             code == Some(1) && words.contains("in use"),
             "{code:?} {words}"
         );
-        // What is counted without a commit is on the disk a few milliseconds later.
+        // Counts that have no commit of their own reach the disk a few milliseconds later.
         tokio::time::sleep(Duration::from_millis(500)).await;
         gateway.kill().await;
     }
@@ -169,7 +169,7 @@ async fn a_repeated_request_is_kept_once_also_when_the_gateway_was_killed_meanwh
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_is_listed_checked_exported_and_repaired() {
+async fn wal_is_listed_checked_exported_and_repaired() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     for command in ["list", "check", "export", "repair"] {
@@ -206,7 +206,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     let (code, words) = wal("export", &data, &["--queue=nobody"]);
     assert!(code == Some(1) && words.contains("nobody"), "{words}");
 
-    // Damage in the middle of what was acknowledged.
+    // Corrupt a record in the middle of the acknowledged data.
     let segments = fs::read_dir(data.join("segments")).unwrap();
     let segment = segments.map(|entry| entry.unwrap().path()).min().unwrap();
     let bytes = fs::read(&segment).unwrap();
@@ -222,7 +222,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
         "{check}"
     );
 
-    // The gateway runs with what is left, and says what is wrong.
+    // The gateway runs with the remaining data, and reports the corruption.
     let gateway = Gateway::start(folder.path()).await;
     let (status, words) = gateway.ask("/-/healthy").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
@@ -239,11 +239,11 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     assert_eq!(code, Some(0), "{repaired}");
     assert_eq!(
         repaired["putBack"]["records"], 0,
-        "the start has kept the rest"
+        "startup already kept the intact records"
     );
     assert!(data.join("quarantine/damage-1").join(name).exists());
     let (_, text) = wal("export", &data, &[]);
-    // Each line is there once.
+    // Each line appears once.
     let mut bodies: Vec<String> = text
         .lines()
         .map(|line| json_of(line)["body"].to_string())
@@ -253,7 +253,7 @@ async fn a_log_is_listed_checked_exported_and_repaired() {
     assert_eq!((text.lines().count(), bodies.len()), (39, 39));
 }
 
-/// Items that all queues of a log owe together.
+/// The pending items in all queues of a WAL.
 fn owed(data: &Path) -> u64 {
     let (code, listed) = wal("list", data, &["--output=json"]);
     assert_eq!(code, Some(0), "{listed}");
@@ -266,7 +266,7 @@ fn owed(data: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_dead_node_owes_is_taken_over_by_another() {
+async fn wal_adopt_delivers_pending_data_of_dead_node() {
     let folder = tempfile::tempdir().unwrap();
     let [dead, alive] = ["dead", "alive"].map(|name| folder.path().join(name));
     for (path, lines) in [(&dead, 3), (&alive, 1)] {
@@ -288,7 +288,7 @@ async fn what_a_dead_node_owes_is_taken_over_by_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_told_to_end_sends_what_it_owes_first_if_it_may() {
+async fn shutdown_drains_backlog_within_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--storage.drain-timeout=60s"];
     let mut gateway = Gateway::start_with(folder.path(), &flags).await;
@@ -298,14 +298,14 @@ async fn a_node_that_is_told_to_end_sends_what_it_owes_first_if_it_may() {
     gateway.program.process.ask_to_end().unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let ended = gateway.program.process.exited().unwrap();
-    assert_eq!(ended, None, "it owes something");
+    assert_eq!(ended, None, "it must wait for its backlog");
     let (status, words) = gateway.ask("/-/ready").await;
     assert!(
         status == 503 && words.contains("stopping"),
         "{status} {words}"
     );
     let refused = std::net::TcpStream::connect(&gateway.http);
-    assert!(refused.is_err(), "clients wait for an answer");
+    assert!(refused.is_err(), "new connections must be refused");
 
     let backend = Backend::start(Options {
         protocol: Protocol::Http,

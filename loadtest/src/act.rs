@@ -1,4 +1,4 @@
-//! What is done to a system under test, and when.
+//! Scheduled actions on a system under test.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -9,39 +9,38 @@ use crate::{
     units,
 };
 
-/// One thing done to the system under test or to a backend behind it.
+/// An action on the system under test or one of its backends.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
-    /// Kill it (SIGKILL) and start it again.
+    /// Kills it with SIGKILL and restarts it.
     Kill,
-    /// Kill another node of its cluster (SIGKILL) and start that again.
+    /// Kills another cluster node with SIGKILL and restarts it.
     KillPeer,
-    /// Start another node of its cluster that was not there before.
+    /// Adds a new node to the cluster.
     Join,
-    /// Ask it to end (SIGTERM) and start it again.
+    /// Stops it with SIGTERM and restarts it.
     Restart,
-    /// Stop its clock (SIGSTOP) for so long.
+    /// Suspends it with SIGSTOP for this long.
     Pause(Duration),
-    /// Change how the backend of this protocol behaves.
+    /// Changes the behaviour of the backend for this protocol.
     Fault(Protocol, Fault),
 }
 
-/// How often each thing was really done to the system under test.
+/// Counts of the actions that were carried out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Done {
-    /// Times it, or a node of it, was killed.
+    /// Kills of any node.
     pub kills: u64,
-    /// Nodes that joined it.
+    /// Nodes that joined.
     pub joins: u64,
-    /// Times it was asked to end and did so with success.
+    /// Clean shutdowns followed by a restart.
     pub restarts: u64,
-    /// Times it was stopped and let go on.
+    /// Suspensions.
     pub pauses: u64,
 }
 
 impl Act {
-    /// Whether it really happened, by what was done and what the backends counted. Without that,
-    /// passing the test means nothing.
+    /// Whether the action had an observable effect. If it had none, a passing test proves nothing.
     pub fn happened(&self, done: &Done, counts: &Counts) -> bool {
         let count = match self {
             Self::Kill | Self::KillPeer => done.kills,
@@ -68,7 +67,7 @@ impl fmt::Display for Act {
         match self {
             Self::Kill => out.write_str("kill"),
             Self::KillPeer => out.write_str("kill of another node"),
-            Self::Join => out.write_str("another node that joins"),
+            Self::Join => out.write_str("join of a new node"),
             Self::Restart => out.write_str("restart"),
             Self::Pause(time) => write!(out, "pause for {time:?}"),
             Self::Fault(protocol, fault) => write!(out, "the {protocol} backend {fault}"),
@@ -76,20 +75,20 @@ impl fmt::Display for Act {
     }
 }
 
-/// An act and the time since the start at which it is due.
+/// An action and its scheduled time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Due {
-    /// When.
+    /// The time since the start.
     pub at: Duration,
-    /// What.
+    /// The action.
     pub act: Act,
 }
 
 impl FromStr for Due {
     type Err = Error;
 
-    /// Reads `5s=kill`, `5s=restart`, `5s=pause:2s` or `5s=http=down`, with a backend's protocol
-    /// and [`Fault`] in the last form.
+    /// Parses `5s=kill`, `5s=restart`, `5s=pause:2s` or `5s=http=down`. The last form has a
+    /// backend's protocol and a [`Fault`].
     fn from_str(text: &str) -> Result<Self, Error> {
         let unknown = || {
             Error::new(format!(
@@ -119,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acts_are_read_from_words() {
+    fn parses_acts() {
         let down = Act::Fault(Protocol::Http, Fault::Down);
         let cases = [
             ("5s=kill", Some((5, Act::Kill))),

@@ -1,5 +1,5 @@
-//! A set of sequence numbers that stays small: blocks of 65,536 bits, of which only those partly
-//! filled are in memory. Streams fill up from the front, so that is a few blocks for each.
+//! A compact set of sequence numbers. Only partly filled blocks of 65,536 bits use memory, and
+//! because streams fill from the front, there are few of those.
 
 /// Bits in a block.
 const BLOCK_BITS: u64 = 1 << 16;
@@ -26,7 +26,7 @@ impl Block {
         }
     }
 
-    /// Sets bits `from..to`; how many of them were not set before.
+    /// Sets the bits `from..to`, and returns how many were previously unset.
     fn set(&mut self, from: u64, to: u64) -> u64 {
         if matches!(self, Self::Empty) {
             *self = Self::Part {
@@ -63,7 +63,7 @@ pub(crate) struct Bitmap {
 }
 
 impl Bitmap {
-    /// Adds `first..first + count`; how many of them are new.
+    /// Adds `first..first + count`, and returns how many numbers are new.
     pub(crate) fn insert(&mut self, first: u64, count: u64) -> u64 {
         let (mut at, end) = (first, first + count);
         let mut fresh = 0;
@@ -81,7 +81,7 @@ impl Bitmap {
         fresh
     }
 
-    /// How many numbers are in it.
+    /// The size of the set.
     pub(crate) fn len(&self) -> u64 {
         self.ones
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_agrees_with_a_set() {
+    fn matches_btree_set() {
         let mut rng = StdRng::seed_from_u64(4);
         let (mut sets, mut bitmaps) = (
             [BTreeSet::new(), BTreeSet::new()],

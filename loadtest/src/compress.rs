@@ -10,7 +10,7 @@ use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 
 use crate::{Error, error::Context};
 
-/// The most that a body may become: what OTLP's specification recommends servers to accept.
+/// The maximum decompressed body size, as the OTLP specification recommends.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Gzip's level: the default of the SDKs' and Collectors' libraries.
@@ -22,7 +22,7 @@ const ZSTD_LEVEL: i32 = 3;
 /// How a body is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Encoding {
-    /// As it is.
+    /// Uncompressed.
     Identity,
     /// One gzip member.
     Gzip,
@@ -55,10 +55,10 @@ impl Encoding {
         }
     }
 
-    /// What `body` is without this encoding, at most [`BODY_BYTES_MAX`].
+    /// Decompresses `body`, up to [`BODY_BYTES_MAX`].
     ///
-    /// A gzip body of several members is refused: most receivers read only the first, and what
-    /// they would lose must not look delivered here.
+    /// Multi-member gzip is an error. Most receivers read only the first member, so the rest must
+    /// not count as delivered here.
     pub fn decompress(self, body: &[u8]) -> Result<Vec<u8>, Error> {
         let doing = || format!("decompress {self}");
         let mut out = Vec::with_capacity((body.len() * 4).min(BODY_BYTES_MAX));
@@ -109,7 +109,7 @@ impl FromStr for Encoding {
     }
 }
 
-/// What a block of snappy holds, at most [`BODY_BYTES_MAX`]; none if it is malformed.
+/// Decompresses a snappy block, up to [`BODY_BYTES_MAX`]. Returns `None` if it is malformed.
 pub(crate) fn unsnap(body: &[u8]) -> Option<Vec<u8>> {
     let length = snap::raw::decompress_len(body).ok()?;
     if length > BODY_BYTES_MAX {
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compressed_comes_back() {
+    fn compression_round_trips() {
         let body: Vec<u8> = (0..10_000u32).flat_map(|n| (n * n).to_le_bytes()).collect();
         for encoding in [Encoding::Identity, Encoding::Gzip, Encoding::Zstd] {
             let compressed = encoding.compress(&body).unwrap();

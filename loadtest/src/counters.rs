@@ -1,8 +1,8 @@
-//! Sets of counters that many tasks add to and anybody reads at one moment.
+//! Sets of atomic counters with snapshots.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Default)]
 pub(crate) struct Counter(AtomicU64);
 

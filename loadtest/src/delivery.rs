@@ -1,4 +1,4 @@
-//! What one delivered request holds: which numbers, and what is wrong with the rest.
+//! The item numbers and invalid items in one delivered request.
 
 use opentelemetry_proto::tonic::collector::{
     logs::v1::ExportLogsServiceRequest, metrics::v1::ExportMetricsServiceRequest,
@@ -13,12 +13,12 @@ use crate::{
     wire::Malformed,
 };
 
-/// How closely a backend looks.
+/// How thoroughly a backend checks requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// Decode the message as a real backend does, and recompute each item's checksum.
     Verify,
-    /// Only walk it for the numbers: for benchmarks, where the backend must cost little.
+    /// Only scan for item numbers, so that the backend uses little CPU in benchmarks.
     Skim,
 }
 
@@ -27,20 +27,20 @@ pub enum Check {
 pub struct Run {
     /// The first number.
     pub first: Number,
-    /// How many.
+    /// The length of the run.
     pub count: u64,
 }
 
-/// The contents of one request, before any backend has judged it.
+/// The contents of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// Intact items, in the order of the request.
     pub runs: Vec<Run>,
     /// Items in the request, of any kind.
     pub items: u64,
-    /// Items that are not what their checksum says.
+    /// Items whose checksum does not match.
     pub corrupted: u64,
-    /// Items without a number: nobody here sent them.
+    /// Items without a number, which the generator did not send.
     pub strangers: u64,
 }
 
@@ -68,7 +68,7 @@ impl Delivery {
         Ok(delivery)
     }
 
-    /// Takes the last `count` intact items off, as a backend does that rejects some of a request.
+    /// Removes and returns the last `count` intact items, for a partial success.
     pub(crate) fn split_off(&mut self, count: u64) -> Self {
         let mut rejected = Self::default();
         while let Some(mut run) = self.runs.pop() {
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_item_without_a_number_is_a_stranger() {
+    fn item_without_a_number_is_counted_as_unknown() {
         let request = ExportLogsServiceRequest {
             resource_logs: vec![ResourceLogs {
                 scope_logs: vec![ScopeLogs {
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn only_verifying_decodes_as_a_backend_does() {
-        // A resource whose attribute key is not UTF-8: well formed on the wire, and still refused.
+        // A resource with a non-UTF-8 attribute key is valid on the wire, but fails to decode.
         let body = [0x0a, 7, 0x0a, 5, 0x0a, 3, 0x0a, 1, 0xff];
         assert_eq!(
             Delivery::read(Signal::Logs, &body, Check::Verify),

@@ -1,15 +1,16 @@
-//! The crate's one error: a sentence for a person. Nobody branches on it, so it has no variants.
+//! The crate's error type. It is only displayed, so it has no variants.
 
 use std::fmt;
 
-/// What could not be done, to what, and why, in lower case and without a full stop.
+/// An error message with the operation, its object and the cause, in lower case and without a full
+/// stop.
 #[derive(Debug)]
 pub struct Error {
     message: String,
 }
 
 impl Error {
-    /// An error that says `message`.
+    /// Creates an error with this message.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -25,7 +26,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Puts what was being done in front of what went wrong.
+/// Adds the failed operation to an error.
 pub(crate) trait Context<T> {
     /// The error becomes `"{doing}: {cause}"`.
     fn context(self, doing: impl FnOnce() -> String) -> Result<T, Error>;

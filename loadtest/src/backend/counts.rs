@@ -1,33 +1,33 @@
-//! What a backend has seen and done, so that a test can prove that its fault really happened.
+//! Backend counters, with which a test proves that its fault occurred.
 
 crate::counters::counters! {
-    /// A backend's counters at one moment.
+    /// A snapshot of a backend's counters.
     Counts of Counters {
         /// Connections accepted, refused ones included.
         connections,
-        /// Connections reset at once because the backend refuses them.
+        /// Connections reset immediately by the refuse-connections fault.
         connections_refused,
-        /// Established connections reset, by going down or by a fault in an answer.
+        /// Established connections reset by an outage or a response fault.
         connections_reset,
         /// Requests read.
         requests,
-        /// Requests that came compressed.
+        /// Compressed requests.
         compressed,
-        /// Items in the requests that were taken.
+        /// Items in accepted requests.
         items,
-        /// Bytes of request bodies, as they came.
+        /// Request body bytes, as received.
         bytes,
-        /// Requests that did not decode, all answered as bad data.
+        /// Requests rejected because they could not be decoded.
         undecodable,
-        /// Requests answered with a refusal.
+        /// Requests answered with an injected error.
         refused,
-        /// Requests left without an answer.
+        /// Requests that got no response.
         hung,
-        /// Requests answered late.
+        /// Requests with a delayed response.
         slowed,
-        /// Requests taken whose answer was cut off.
+        /// Accepted requests whose response was lost or truncated.
         responses_lost,
-        /// Requests of which some items were rejected.
+        /// Requests with a partial success.
         partial,
     }
 }

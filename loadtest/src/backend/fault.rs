@@ -1,4 +1,4 @@
-//! What a backend can be told to do wrong.
+//! Faults that can be injected into a backend.
 
 use std::{
     fmt,
@@ -11,49 +11,49 @@ use crate::{Error, client::Protocol, rpc::code, units};
 /// A backend's behaviour.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// None: it takes everything.
+    /// Accepts everything.
     Healthy,
     /// Its listener is closed and its connections are reset.
     Down,
-    /// It accepts connections only to reset them at once.
+    /// Resets each new connection immediately.
     RefuseConnections,
-    /// It reads requests and never answers.
+    /// Reads requests and never responds.
     Hang,
-    /// It answers after a delay.
+    /// Responds after a delay.
     Slow(Duration),
-    /// It answers with a status and takes nothing.
+    /// Returns an error status and stores nothing.
     Refuse(Refusal),
-    /// It resets the connection instead of answering, and has taken nothing.
+    /// Resets the connection without storing the request.
     Reset,
-    /// It takes the request and resets the connection instead of answering.
+    /// Stores the request, then resets the connection instead of responding.
     LoseResponse,
-    /// It takes the request and resets the connection in the middle of the answer.
+    /// Stores the request, then resets the connection in the middle of the response.
     ResetMidResponse,
-    /// It takes the request except for its last items, and says so.
+    /// Rejects the last items of each request with a partial success.
     PartialSuccess {
         /// How many items of each request are rejected.
         rejected: u64,
     },
 }
 
-/// A status to answer with, in the words of either protocol.
+/// An error status for both protocols.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
     /// The HTTP status.
     pub http: u16,
     /// The gRPC status.
     pub grpc: i32,
-    /// When to come back, if the answer says so.
+    /// The retry delay, if any.
     pub hint: Hint,
 }
 
-/// What a refusal says about coming back.
+/// The retry delay in an error response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Hint {
-    /// Nothing.
+    /// No delay.
     None,
-    /// So many seconds, as `Retry-After` or RetryInfo; may be negative or absurd. HTTP's seconds
-    /// are whole, so that a fraction is rounded up there.
+    /// A delay in seconds, sent as `Retry-After` or RetryInfo. It may be negative or excessive.
+    /// HTTP rounds it up to whole seconds.
     Seconds(f64),
     /// `Retry-After` as a date that far from now; over gRPC, RetryInfo with the same delay.
     Date(Duration),
@@ -62,7 +62,7 @@ pub enum Hint {
 }
 
 impl Refusal {
-    /// 429 and `RESOURCE_EXHAUSTED`: too much, for now if there is a hint.
+    /// 429 and `RESOURCE_EXHAUSTED`.
     pub const fn throttled(hint: Hint) -> Self {
         Self {
             http: 429,
@@ -80,7 +80,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal that an HTTP status stands for, with the gRPC status that means the same.
+    /// An HTTP status with its gRPC equivalent.
     pub const fn of_http(http: u16, hint: Hint) -> Self {
         let grpc = match http {
             400 => code::INVALID_ARGUMENT,
@@ -95,8 +95,8 @@ impl Refusal {
         Self { http, grpc, hint }
     }
 
-    /// Whether the sender is told that these very items can never be taken. Being told that it may
-    /// not, or not here (401, 403, 404), says nothing about the items: they stay owed.
+    /// Whether the status rejects the items permanently. Authentication and routing errors (401,
+    /// 403, 404) are not about the items, so these must still be delivered.
     pub(super) fn excuses(&self, protocol: Protocol) -> bool {
         match protocol {
             Protocol::Http => !matches!(self.http, 401 | 403 | 404 | 429 | 502..=504),
@@ -142,16 +142,16 @@ impl fmt::Display for Fault {
             Self::Healthy => out.write_str("is healthy"),
             Self::Down => out.write_str("is down, its port closed"),
             Self::RefuseConnections => out.write_str("resets every new connection"),
-            Self::Hang => out.write_str("does not answer"),
-            Self::Slow(delay) => write!(out, "answers after {delay:?}"),
+            Self::Hang => out.write_str("does not respond"),
+            Self::Slow(delay) => write!(out, "responds after {delay:?}"),
             Self::Refuse(refusal) => write!(
                 out,
-                "refuses everything (http {}, grpc {})",
+                "rejects everything (http {}, grpc {})",
                 refusal.http, refusal.grpc
             ),
-            Self::Reset => out.write_str("resets connections instead of answering"),
-            Self::LoseResponse => out.write_str("takes requests and loses its answers"),
-            Self::ResetMidResponse => out.write_str("takes requests and cuts its answers off"),
+            Self::Reset => out.write_str("resets connections instead of responding"),
+            Self::LoseResponse => out.write_str("accepts requests and loses the responses"),
+            Self::ResetMidResponse => out.write_str("accepts requests and truncates the responses"),
             Self::PartialSuccess { rejected } => {
                 write!(out, "rejects {rejected} items of each request")
             }
@@ -162,7 +162,7 @@ impl fmt::Display for Fault {
 impl FromStr for Fault {
     type Err = Error;
 
-    /// Reads `down`, `slow:200ms`, `partial:3`, or a status with or without a delay: `503`,
+    /// Parses `down`, `slow:200ms`, `partial:3`, or a status with an optional delay: `503`,
     /// `429:2s`.
     fn from_str(text: &str) -> Result<Self, Error> {
         let (name, argument) = match text.split_once(':') {
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_read_from_words() {
+    fn parses_faults() {
         let cases = [
             ("down", Some(Fault::Down)),
             ("slow:200ms", Some(Fault::Slow(Duration::from_millis(200)))),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_final_word_about_the_data_excuses() {
+    fn only_permanent_data_errors_excuse_items() {
         let cases = [
             (Refusal::of_http(400, Hint::None), true, true),
             (Refusal::of_http(413, Hint::None), true, true),

@@ -1,8 +1,7 @@
-//! A stand-in for an OTLP backend: it takes what it is sent, tells the oracle, and misbehaves on
-//! demand.
+//! A mock OTLP backend that reports received items to the oracle and supports fault injection.
 //!
-//! Connections linger for no time when they are closed, so that closing one is a reset: what a
-//! crashed backend or a lost route looks like to whoever was sending.
+//! Connections have a linger time of zero, so closing one sends a reset, as a crashed backend
+//! would.
 
 mod counts;
 mod fault;
@@ -30,24 +29,24 @@ pub use fault::{Fault, Hint, Refusal};
 use crate::{Error, client::Protocol, delivery::Check, error::Context, oracle::Destination};
 use counts::Counters;
 
-/// HTTP/2 windows, so large that a sender never waits for one.
+/// HTTP/2 window size, large enough never to block a sender.
 const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Requests that one HTTP/2 connection may have open.
+/// Maximum concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 1024;
 
-/// How many requests' times are remembered; the oldest are forgotten first.
+/// The number of recent request times to keep.
 const RECENT_MAX: usize = 4096;
 
-/// What a backend is.
+/// A backend's settings.
 pub struct Options {
-    /// The transport that it speaks.
+    /// The transport.
     pub protocol: Protocol,
-    /// Where it listens; port 0 takes a free one.
+    /// The listen address. Port 0 selects a free port.
     pub address: SocketAddr,
-    /// How closely it looks at what it gets.
+    /// How thoroughly requests are checked.
     pub check: Check,
-    /// Where it reports arrivals, if anywhere.
+    /// The oracle's destination to report items to, if any.
     pub destination: Option<Destination>,
 }
 
@@ -55,7 +54,7 @@ pub struct Options {
 pub struct Backend {
     shared: Arc<Shared>,
     address: SocketAddr,
-    /// Whether the listener shall be open; the other end tells whether it is.
+    /// Whether the listener should be open. `listening` reports whether it is.
     wanted: watch::Sender<bool>,
     listening: watch::Receiver<bool>,
     task: JoinHandle<()>,
@@ -65,20 +64,20 @@ struct Shared {
     options: Options,
     plan: Mutex<Plan>,
     counters: Counters,
-    /// When the last requests came.
+    /// The arrival times of recent requests.
     recent: Mutex<VecDeque<Instant>>,
-    /// Changes when every connection shall be reset.
+    /// Notified to reset all connections.
     reset: watch::Sender<()>,
 }
 
-/// The fault in force, and for how many more requests if not for all.
+/// The current fault, optionally limited to a number of requests.
 struct Plan {
     fault: Fault,
     remaining: Option<u64>,
 }
 
 impl Backend {
-    /// Starts to listen.
+    /// Starts listening.
     pub async fn start(options: Options) -> Result<Self, Error> {
         let doing = || format!("listen on {}", options.address);
         let listener = TcpListener::bind(options.address).await.context(doing)?;
@@ -111,29 +110,30 @@ impl Backend {
         })
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it has seen and done so far.
+    /// The current counters.
     pub fn counts(&self) -> Counts {
         self.shared.counters.snapshot()
     }
 
-    /// When the last few thousand requests came, oldest first: whether a sender waited for as long
-    /// as it was told to.
+    /// The arrival times of recent requests, oldest first. Tests use them to check that a sender
+    /// honoured a retry delay.
     pub fn recent_requests(&self) -> Vec<Instant> {
         self.shared.recent().iter().copied().collect()
     }
 
-    /// Behaves like this from now on. Returns when its listener is open or closed accordingly.
+    /// Applies a fault until further notice. Returns once the listener has been opened or closed to
+    /// match.
     pub async fn inject(&self, fault: Fault) -> Result<(), Error> {
         self.set(fault, None).await
     }
 
-    /// Behaves like this for the next `requests` requests, and is healthy afterwards. Only for
-    /// faults in requests: those in connections last until the next order.
+    /// Applies a fault to the next `requests` requests. Connection-level faults ignore the count
+    /// and last until the next injection.
     pub async fn inject_times(&self, fault: Fault, requests: u64) -> Result<(), Error> {
         self.set(fault, Some(requests)).await
     }
@@ -195,8 +195,8 @@ impl Shared {
     }
 }
 
-/// Accepts connections while wanted. Ends only with the backend, or when the address is taken by
-/// somebody else meanwhile, which whoever waits for the listener then learns.
+/// Accepts connections while the listener should be open. Ends if the address cannot be bound
+/// again, which fails a pending injection.
 async fn listen(
     shared: Arc<Shared>,
     listener: TcpListener,
@@ -240,7 +240,7 @@ async fn accept(listener: Option<&TcpListener>) -> TcpStream {
         return std::future::pending().await;
     };
     loop {
-        // The errors of accept are those of the connection that would have been: try the next.
+        // An accept error affects only one connection.
         if let Ok((stream, _)) = listener.accept().await {
             return stream;
         }
@@ -250,7 +250,7 @@ async fn accept(listener: Option<&TcpListener>) -> TcpStream {
 
 /// Serves a connection until the peer or a fault ends it.
 async fn connection(shared: Arc<Shared>, stream: TcpStream) {
-    // Without this small answers wait for the peer's delayed acknowledgement.
+    // Otherwise small responses wait for the peer's delayed ACK.
     drop(stream.set_nodelay(true));
     let io = TokioIo::new(stream);
     let abort = Arc::new(Notify::new());
@@ -263,7 +263,7 @@ async fn connection(shared: Arc<Shared>, stream: TcpStream) {
         })
     };
     let serving = async {
-        // How a connection ends is the sender's concern.
+        // Connection errors are for the sender to handle.
         match shared.options.protocol {
             Protocol::Grpc => drop(
                 hyper::server::conn::http2::Builder::new(TokioExecutor::new())

@@ -1,4 +1,4 @@
-//! One request to a backend, from its headers to its answer or its fault.
+//! Handles one backend request, applying the current fault.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -23,12 +23,13 @@ use crate::{
     rpc::{ExportResponse, PartialSuccess, Status, code},
 };
 
-/// How long after the first part of an answer its connection is reset: long enough to be sent.
+/// The delay between sending part of a response and resetting the connection, so that the part is
+/// sent first.
 const MID_RESPONSE: Duration = Duration::from_millis(20);
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Answers a request as the backend's fault of the moment wants it.
+/// Responds to a request according to the current fault.
 pub(super) async fn serve(
     shared: Arc<Shared>,
     abort: Arc<Notify>,
@@ -63,7 +64,7 @@ pub(super) async fn serve(
     };
     let counters = &shared.counters;
     match shared.next_fault() {
-        // A connection may carry one more request on the way down.
+        // One more request can arrive while the backend is going down.
         Fault::Down | Fault::RefuseConnections | Fault::Reset => {
             abort.notify_one();
             std::future::pending().await
@@ -107,15 +108,15 @@ pub(super) async fn serve(
     }
 }
 
-/// Why there is nothing to deliver.
+/// Why a request could not be read.
 enum Unread {
-    /// The sender left before its request was complete, which is not the request's fault.
+    /// The sender disconnected before the request was complete.
     Gone,
-    /// The request is bad data, and is refused like this.
+    /// The request is invalid, and gets this status.
     Bad(Refusal),
 }
 
-/// Reads, inflates and checks a request's body.
+/// Reads, decompresses and checks a request's body.
 async fn receive(
     shared: &Shared,
     signal: Signal,
@@ -167,7 +168,7 @@ async fn receive(
     read(&encoding.decompress(&body).map_err(|_| bad())?).map_err(|_| bad())
 }
 
-/// The body in a gRPC frame, and how it is encoded; none if it is not one whole frame.
+/// The body and encoding of a gRPC frame, or `None` if the bytes are not exactly one frame.
 fn unframe(encoding: Encoding, frame: &Bytes) -> Option<(Encoding, Bytes)> {
     let header = frame.get(..HEADROOM)?;
     let length = u32::from_be_bytes([header[1], header[2], header[3], header[4]]);
@@ -188,7 +189,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Takes a delivery, except for its last `rejected` items, and answers so.
+/// Accepts a delivery except for its last `rejected` items, and builds the response.
 fn accept(
     shared: &Shared,
     signal: Signal,
@@ -266,7 +267,7 @@ fn full(bytes: Vec<u8>) -> Body {
     Full::new(bytes.into()).boxed_unsync()
 }
 
-/// The head of a response and one byte of its body, and then the end of the connection.
+/// Sends the response head and one body byte, then resets the connection.
 fn cut(response: Response<Body>, abort: Arc<Notify>) -> Response<Body> {
     let first = stream::iter([Ok(Frame::data(Bytes::from_static(&[0])))]);
     let never = async move {

@@ -1,4 +1,4 @@
-//! The backend's tests: every fault as a plain client sees it, and counted as having happened.
+//! Checks each backend fault from a client's point of view, and that it is counted.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const ITEMS: u64 = 10;
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
 
-/// A backend, a client of it, and the oracle over both.
+/// A backend, a client and an oracle.
 struct Scene {
     backend: Backend,
     client: Client,
@@ -55,7 +55,7 @@ impl Scene {
         )
     }
 
-    /// Sends a new request; its numbers are owed if it is acknowledged in full.
+    /// Sends a new request. If it is fully acknowledged, the oracle expects its items.
     async fn send(&self) -> Answer {
         let (first, request) = self.request();
         let answer = self.client.send(&request).await;
@@ -102,7 +102,7 @@ async fn every_signal_and_encoding_arrives_whole() {
 }
 
 #[tokio::test]
-async fn refusals_are_seen_with_their_delays_and_counted() {
+async fn errors_carry_retry_delays_and_are_counted() {
     let second = Some(Duration::from_secs(1));
     let cases = [
         (Refusal::unavailable(Hint::None), (true, None), (true, None)),
@@ -181,7 +181,7 @@ async fn refusals_are_seen_with_their_delays_and_counted() {
 }
 
 #[tokio::test]
-async fn a_date_to_come_back_at_is_understood() {
+async fn retry_after_date_is_parsed() {
     let scene = Scene::new(Protocol::Http).await;
     let hint = Hint::Date(Duration::from_secs(100));
     scene
@@ -199,7 +199,7 @@ async fn a_date_to_come_back_at_is_understood() {
 }
 
 #[tokio::test]
-async fn a_backend_that_is_down_cannot_be_reached_and_comes_back() {
+async fn down_backend_is_unreachable_and_recovers() {
     for protocol in PROTOCOLS {
         let scene = Scene::new(protocol).await;
         assert_eq!(scene.send().await, acked());
@@ -228,7 +228,7 @@ async fn a_backend_that_is_down_cannot_be_reached_and_comes_back() {
 }
 
 #[tokio::test]
-async fn lost_answers_leave_what_was_taken() {
+async fn lost_responses_keep_accepted_items() {
     for protocol in PROTOCOLS {
         for (fault, taken) in [
             (Fault::Reset, 0),
@@ -264,7 +264,7 @@ async fn lost_answers_leave_what_was_taken() {
 }
 
 #[tokio::test]
-async fn hanging_and_slow_backends_take_their_time() {
+async fn hanging_and_slow_backends_delay_responses() {
     for protocol in PROTOCOLS {
         let mut scene = Scene::new(protocol).await;
         scene.client = Client::new(Target {
@@ -285,7 +285,7 @@ async fn hanging_and_slow_backends_take_their_time() {
         assert_eq!(scene.send().await, acked());
         assert!(before.elapsed() >= Duration::from_millis(60));
         assert_eq!(scene.backend.counts().slowed, 1);
-        // The client's patience began before its first request arrived.
+        // The client's timeout started before its first request arrived.
         let times = scene.backend.recent_requests();
         assert!(times.len() == 2 && times[1] - times[0] >= Duration::from_millis(150));
     }
@@ -316,7 +316,7 @@ async fn a_partial_success_excuses_only_what_it_rejects() {
 }
 
 #[tokio::test]
-async fn what_does_not_decode_is_refused_and_reported() {
+async fn undecodable_request_is_rejected_and_reported() {
     for protocol in PROTOCOLS {
         let scene = Scene::new(protocol).await;
         let (_, request) = scene.request();

@@ -1,5 +1,5 @@
-//! A cold backlog: how fast it grows while nobody takes it, how soon a gateway that was killed is
-//! ready with it, and how fast it is delivered then.
+//! The backlog benchmark: ingestion rate during an outage, startup time after a kill, and drain
+//! rate from a cold cache.
 
 use std::{
     fmt, fs,
@@ -28,48 +28,48 @@ use crate::{
     tier::Tier,
 };
 
-/// Items in a request: what a collector merges.
+/// Items per request, typical for a collector.
 const ITEMS: usize = 512;
 
-/// Connections, and requests in flight on each: enough for large groups.
+/// Connections, and requests in flight on each. Together they produce large commit groups.
 const CONNECTIONS: usize = 4;
 const IN_FLIGHT: usize = 8;
 
-/// How long the gateway may take to be ready, far beyond the second that is wanted.
+/// The startup timeout, far above the target of one second.
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the delivery may take for each gigabyte.
+/// The drain timeout per gigabyte.
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 
-/// How often is looked.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What a backlog showed.
+/// The results of the backlog benchmark.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backlog {
-    /// Bytes of bodies acknowledged.
+    /// Body bytes acknowledged.
     pub bytes: u64,
     /// Items acknowledged.
     pub items: u64,
-    /// How long they took to be acknowledged.
+    /// The time to ingest them.
     pub filled: Duration,
-    /// What that cost.
+    /// Resource usage during ingestion.
     pub filling: Usage,
-    /// Bytes that the storage takes up on disk.
+    /// The size of the storage directory.
     pub on_disk: u64,
-    /// From the start of the process until it was ready.
+    /// The time from restart to readiness.
     pub ready: Duration,
-    /// From then until the last item had arrived.
+    /// The time from readiness until the last item arrived.
     pub drained: Duration,
-    /// CPU time from the start until then.
+    /// CPU time from restart until the last item arrived.
     pub draining_cpu: Duration,
-    /// The largest resident memory of all.
+    /// Peak resident memory.
     pub resident_peak: u64,
     /// Items acknowledged that did not arrive.
     pub lost: u64,
 }
 
-/// Fills `bytes` of logs, kills the gateway, and lets it deliver them.
+/// Queues `bytes` of logs, kills the gateway, restarts it and measures the delivery.
 pub async fn backlog(
     program: PathBuf,
     bytes: u64,
@@ -121,7 +121,7 @@ pub async fn backlog(
     Ok(found)
 }
 
-/// Sends as fast as it is acknowledged until so many bytes are owed.
+/// Sends at the maximum rate until `bytes` are queued.
 async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
     let generator = Arc::new(Generator::new(Profile::new(Signal::Logs, ITEMS)));
     let (gauge, stop) = (Arc::new(Gauge::default()), watch::Sender::new(false));
@@ -145,7 +145,7 @@ async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), 
     stage.check_alive()
 }
 
-/// Adds up what all files take up, and asks the kernel to forget what it keeps of them in memory.
+/// Sums the disk usage of all files, and evicts them from the page cache.
 fn forget(directory: &Path, on_disk: &mut u64) {
     use std::os::unix::fs::MetadataExt;
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -156,7 +156,7 @@ fn forget(directory: &Path, on_disk: &mut u64) {
             *on_disk += entry
                 .metadata()
                 .map_or(0, |metadata| metadata.blocks() * 512);
-            // A hint: what is not forgotten only makes the delivery faster.
+            // Best effort: pages that stay cached only make the delivery faster.
             drop(file.sync_all());
             let _ = rustix::fs::fadvise(file.as_fd(), 0, None, Advice::DontNeed);
         }
@@ -171,7 +171,7 @@ impl fmt::Display for Backlog {
         writeln!(
             out,
             "backlog of {megabytes:.0} MB in {} items: acknowledged at {:.0} MB/s, {:.2} bytes \
-             written and {:.2} on disk for each, {:.2} CPU-s/GB",
+             written and {:.2} on disk per byte, {:.2} CPU-s/GB",
             self.items,
             rate(self.filled),
             self.filling.written as f64 / self.bytes as f64,

@@ -1,9 +1,8 @@
-//! The benchmark: systems side by side, each fed by the same generator into the same sink.
+//! Benchmarks several systems with the same generator and sink.
 //!
-//! What counts is the system's own CPU time for each item, from the first request until the last
-//! item has arrived, for everything shares the machine's cores: the rate on the clock says as much
-//! about the harness as about the system. Repeats are interleaved, so that a slow minute of the
-//! machine hits every system. A figure with an item lost is void.
+//! The main result is the system's CPU time per item, from the first request until the last item
+//! arrives. Wall-clock throughput also depends on the harness, which shares the CPUs. Repeats are
+//! interleaved, so that host noise affects all systems. A result with lost items is void.
 
 mod backlog;
 mod peer;
@@ -43,38 +42,38 @@ use crate::{
     tier::{self, Tier},
 };
 
-/// Requests that are made up beforehand when compressed ones are sent over and over.
+/// The number of precompressed requests that are sent repeatedly.
 const REPLAY: u64 = BODIES as u64;
 
-/// How long what was acknowledged may take to arrive after a load.
+/// The timeout for acknowledged items to arrive after the load ends.
 const DRAIN: Duration = Duration::from_secs(60);
 
-/// What to measure.
+/// Benchmark settings.
 pub struct Options {
-    /// The systems, each in every row.
+    /// The systems to compare.
     pub systems: Vec<System>,
     /// Signals.
     pub signals: Vec<Signal>,
-    /// Items in a request.
+    /// Items per request.
     pub items: Vec<usize>,
     /// Encodings.
     pub encodings: Vec<Encoding>,
-    /// How often each figure is taken; the table has medians.
+    /// Repeats of each measurement. The table shows medians.
     pub repeats: usize,
     /// How long each load lasts, after a warm-up of a fifth of that.
     pub duration: Duration,
     /// Connections.
     pub connections: usize,
-    /// Requests in flight on each.
+    /// Requests in flight per connection.
     pub in_flight: usize,
-    /// Items a second; none for as many as are taken.
+    /// Items per second, or `None` for the maximum rate.
     pub rate: Option<f64>,
 }
 
 /// One measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
-    /// Items acknowledged, in the time of `wall`.
+    /// Items acknowledged during `wall`.
     pub items: u64,
     /// Bytes of their bodies, as encoded.
     pub bytes: u64,
@@ -82,40 +81,40 @@ pub struct Sample {
     pub wall: Duration,
     /// The system's CPU time, until the last item had arrived.
     pub cpu: Duration,
-    /// The harness's own CPU time, generator and sink, in the same span.
+    /// The CPU time of the generator and sink in the same period.
     pub harness_cpu: Duration,
     /// The system's resident memory before any load.
     pub resident_idle: u64,
-    /// The system's largest resident memory.
+    /// The system's peak resident memory.
     pub resident_peak: u64,
     /// Bytes that the system wrote to storage.
     pub written: u64,
-    /// Latency of the acknowledgement, in the middle.
+    /// Median acknowledgement latency.
     pub p50: Duration,
-    /// Latency of the acknowledgement, for all but one of a hundred.
+    /// 99th percentile acknowledgement latency.
     pub p99: Duration,
-    /// Items acknowledged that did not arrive, or were refused for good.
+    /// Acknowledged items that did not arrive, plus permanently refused items.
     pub lost: u64,
 }
 
 impl Sample {
-    /// Items a second, by the clock.
+    /// Items per second of wall-clock time.
     pub fn rate(&self) -> f64 {
         self.items as f64 / self.wall.as_secs_f64()
     }
 
-    /// CPU seconds for each gigabyte of bodies.
+    /// CPU seconds per gigabyte of bodies.
     pub fn cpu_per_gigabyte(&self) -> f64 {
         self.cpu.as_secs_f64() / (self.bytes.max(1) as f64 / 1e9)
     }
 
-    /// Items for each second of the system's CPU time.
+    /// Items per second of the system's CPU time.
     pub fn rate_per_core(&self) -> f64 {
         self.items as f64 / self.cpu.as_secs_f64().max(0.001)
     }
 }
 
-/// Measures everything, telling `progress` about each measurement.
+/// Runs all measurements, and writes each result to `progress`.
 pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Table, Error> {
     let mut table = Table::default();
     for signal in &options.signals {
@@ -156,7 +155,7 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     Ok(table)
 }
 
-/// Distinct requests in an encoding, none of them known to an oracle.
+/// Precompresses distinct requests that no oracle tracks.
 fn compress(generator: &Generator, encoding: Encoding) -> Result<Arc<Vec<Prepared>>, Error> {
     let profile = generator.profile();
     let requests = (0..REPLAY).map(|turn| {
@@ -170,7 +169,7 @@ fn compress(generator: &Generator, encoding: Encoding) -> Result<Arc<Vec<Prepare
     Ok(Arc::new(requests.collect::<Result<_, _>>()?))
 }
 
-/// Measures one system once, in a life of its own.
+/// Measures one system once, in a new process.
 async fn measure(
     options: &Options,
     system: &System,
@@ -209,7 +208,7 @@ async fn measure(
     }
 }
 
-/// Puts a system that runs under load.
+/// Measures a running system under load.
 async fn sample(
     options: &Options,
     system: &System,
@@ -282,8 +281,8 @@ async fn drive(
     Ok(gauge)
 }
 
-/// Waits until as many items have arrived as were acknowledged, or for as long as there is
-/// patience for: what is missing then is lost.
+/// Waits until all acknowledged items have arrived. Items still missing at the timeout count as
+/// lost.
 async fn drain(stage: &mut Stage, sent: &[Sent]) -> Result<(), Error> {
     let acked: u64 = sent.iter().map(|sent| sent.acked).sum();
     let deadline = Instant::now() + DRAIN;

@@ -1,4 +1,4 @@
-//! Other gateways, configured to do what ours does: OTLP/gRPC in and out, in the same encoding.
+//! Other gateways, configured like Corten: OTLP/gRPC in and out, with the same encoding.
 
 use std::{ffi::OsString, path::Path};
 
@@ -6,20 +6,22 @@ use serde_json::{Value, json};
 
 use crate::{Encoding, sut::Wiring};
 
-/// A gateway of somebody else.
+/// A third-party gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// The dataflow engine of otel-arrow. Its durable buffer answers before the disk has the data.
+    /// otel-arrow's dataflow engine. Its durable buffer acknowledges before the fsync.
     Dataflow {
-        /// Cores that it uses; none is all, as it does by itself.
+        /// The number of cores to use. The default is all of them.
         cores: Option<usize>,
     },
-    /// The OpenTelemetry Collector. Its durable form syncs, and needs the extension `file_storage`.
+    /// The OpenTelemetry Collector. Its durable mode fsyncs, and needs the `file_storage`
+    /// extension.
     Collector,
 }
 
 impl Peer {
-    /// Its configuration in JSON, which is YAML too. Unless it is `durable` it answers when the backend has.
+    /// Its configuration as JSON, which is also valid YAML. Unless `durable`, it responds after the
+    /// backend does.
     pub(super) fn config(self, wiring: &Wiring, encoding: Encoding, durable: bool) -> Value {
         let compression = (encoding != Encoding::Identity).then(|| encoding.as_str());
         match self {

@@ -1,5 +1,5 @@
-//! The limit that a log is measured against: a plain file that is written over and over, in groups with
-//! a checksum, each synced before the next. No keys, no queues, nothing to read back.
+//! The upper bound for WAL performance: a plain file that is overwritten in checksummed groups,
+//! with one fsync per group.
 
 use std::{fmt, fs::File, os::unix::fs::FileExt, path::Path, time::Duration};
 
@@ -10,39 +10,39 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::own_usage;
 use crate::{Error, error::Context, histogram::Histogram};
 
-/// Bytes of the file: more than any disk's own cache writes back while one waits.
+/// The file size, larger than a disk's write cache.
 const FILE_BYTES: usize = 256 << 20;
 
-/// What a file did with groups of one size.
+/// The results for one group size.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainFile {
-    /// Bytes of a group.
+    /// Bytes per group.
     pub group: usize,
     /// Groups written and synced.
     pub groups: u64,
-    /// How long all of them took.
+    /// The total duration.
     pub wall: Duration,
-    /// The CPU time of that.
+    /// The CPU time used.
     pub cpu: Duration,
-    /// How long one took, in the middle.
+    /// Median latency per group.
     pub p50: Duration,
-    /// How long all but one of a hundred took.
+    /// 99th percentile latency per group.
     pub p99: Duration,
 }
 
-/// Writes groups into a file in `directory` for a while.
+/// Writes groups to a file in `directory` for `duration`.
 pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<PlainFile, Error> {
     let path = directory.join("plain-file");
     let doing = || format!("write {}", path.display());
     if group == 0 || group > FILE_BYTES {
         return Err(Error::new(format!(
-            "groups have 1 to {FILE_BYTES} bytes, not {group}"
+            "the group size must be 1 to {FILE_BYTES} bytes, got {group}"
         )));
     }
     let file = File::create(&path).context(doing)?;
     let mut body = vec![0; group + size_of::<u64>()];
     StdRng::seed_from_u64(1).fill_bytes(&mut body);
-    // A file that has all its blocks is what a log that uses its files again has.
+    // Allocate all blocks first, as in a WAL that reuses its files.
     let places = FILE_BYTES / body.len();
     for place in 0..places {
         write(&file, place, &mut body).context(doing)?;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_written_one_after_the_other_over_the_whole_file() {
+    fn writes_groups_and_removes_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let written = plain_file(folder.path(), 1 << 20, Duration::from_millis(1)).unwrap();
         assert!(written.groups > 0 && written.wall >= Duration::from_millis(1));

@@ -16,35 +16,35 @@ use crate::{
 pub struct System {
     /// Its name in the table.
     pub name: String,
-    /// What it is.
+    /// The kind of system.
     pub kind: Kind,
-    /// Nodes of it, among which the load is shared out.
+    /// The number of nodes that share the load.
     pub nodes: usize,
-    /// Who looks at its web interface meanwhile.
+    /// A simulated web UI user, if any.
     pub visitor: Option<Visitor>,
 }
 
-/// What a system under test is.
+/// The kind of a system under test.
 #[derive(Clone, Debug)]
 pub enum Kind {
     /// Any command; see [`Template`].
     Command(Template),
-    /// Our gateway, from OTLP/gRPC to OTLP/gRPC.
+    /// Corten, forwarding OTLP/gRPC.
     Gateway {
         /// Its executable.
         program: PathBuf,
-        /// Whether it answers when the data are in its log, or when the backend has answered.
+        /// Whether it acknowledges from the WAL instead of waiting for the backend.
         durable: bool,
-        /// Whether its nodes are a cluster, in which data go to the node that owns them.
+        /// Whether its nodes form a cluster and route data to its owner.
         clustered: bool,
     },
     /// Another gateway that does the same.
     Peer {
         /// Its executable.
         program: PathBuf,
-        /// Which it is.
+        /// Which gateway it is.
         peer: Peer,
-        /// Whether it has the data in files before it answers.
+        /// Whether it writes data to disk before responding.
         durable: bool,
     },
     /// The bare server: this program's own `tonic-server`.
@@ -55,7 +55,7 @@ pub enum Kind {
 }
 
 impl System {
-    /// One node at which nobody looks.
+    /// A single node without a web UI user.
     pub fn new(name: &str, kind: Kind) -> Self {
         Self {
             name: name.to_owned(),
@@ -65,22 +65,22 @@ impl System {
         }
     }
 
-    /// Whether what it takes arrives at the sink.
+    /// Whether accepted data reaches the sink.
     pub fn delivers(&self) -> bool {
         !matches!(self.kind, Kind::TonicServer { .. })
     }
 
-    /// Whether it takes bodies in this encoding: tonic is built without compression here.
+    /// Whether it supports this encoding. tonic is built without compression.
     pub fn accepts(&self, encoding: Encoding) -> bool {
         self.delivers() || encoding == Encoding::Identity
     }
 
-    /// Whether its nodes find each other before it is measured.
+    /// Whether its nodes must form a cluster before the measurement.
     pub(super) fn is_clustered(&self) -> bool {
         matches!(self.kind, Kind::Gateway { clustered, .. } if clustered)
     }
 
-    /// The command that starts a node of it, and how that shows that it is ready.
+    /// The command that starts one node, and its readiness check.
     pub(super) fn prepare(
         &self,
         tier: &mut Tier,
@@ -158,7 +158,7 @@ impl System {
     }
 }
 
-/// The gateway's configuration: it sends on in the encoding that it gets.
+/// The gateway's configuration, which forwards in the incoming encoding.
 fn config(wiring: &Wiring, encoding: Encoding, durable: bool, clustered: bool) -> String {
     let compression = match encoding {
         Encoding::Identity => "none",

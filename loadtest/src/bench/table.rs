@@ -1,4 +1,4 @@
-//! What a benchmark found: medians as a table for people, and every sample as JSON for machines.
+//! Benchmark results: a table of medians, and all samples as JSON.
 
 use std::{
     collections::BTreeMap,
@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use super::Sample;
 use crate::{Encoding, Signal};
 
-/// Which measurement.
+/// The key of one measurement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cell {
     /// The signal.
     pub signal: Signal,
-    /// Items in a request.
+    /// Items per request.
     pub items: usize,
     /// The encoding.
     pub encoding: Encoding,
@@ -38,7 +38,7 @@ impl fmt::Display for Sample {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
-            "{:.0} items/s, {:.0} for each core, p99 {:.1?}, {} MiB, {} lost",
+            "{:.0} items/s, {:.0} per core, p99 {:.1?}, {} MiB, {} lost",
             self.rate(),
             self.rate_per_core(),
             self.p99,
@@ -65,7 +65,7 @@ impl Table {
         self.samples.get(cell).map_or(&[], Vec::as_slice)
     }
 
-    /// Items lost in all samples together; any makes its row void.
+    /// Items lost in all samples. Any loss makes its row void.
     pub fn lost(&self) -> u64 {
         self.samples
             .values()
@@ -158,7 +158,7 @@ fn sample_json(sample: &Sample) -> Value {
     })
 }
 
-/// The middle value, or the mean of the two in the middle.
+/// The median.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_medians_and_voids_what_lost_something() {
+    fn table_shows_medians_and_voids_rows_with_loss() {
         let mut table = Table::default();
         for items in [500, 100, 300] {
             table.add(cell("a"), sample(items));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_median_is_in_the_middle() {
+    fn computes_median() {
         let median = |values: &[u32]| median(values.iter().copied().map(f64::from));
         assert_eq!(median(&[]), 0.0);
         assert_eq!(median(&[3]), 3.0);

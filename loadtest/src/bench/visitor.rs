@@ -1,4 +1,4 @@
-//! Somebody who has a page of the gateway's web interface open while it is measured.
+//! Simulates an open web UI page during a benchmark.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -10,29 +10,30 @@ use tokio::{
 
 use crate::{Error, error::Context, fetch};
 
-/// How often a browser asks for the overview again.
+/// The overview page's refresh interval.
 const REFRESH: Duration = Duration::from_secs(5);
 
-/// Every batch that the receiver hands on.
+/// The request that streams every batch from the receiver.
 const WATCH: &str =
     "GET /watch/otelcol.receiver.otlp.in?share=1 HTTP/1.0\r\nHost: localhost\r\n\r\n";
 
-/// What is open.
+/// The open page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visitor {
-    /// The first page.
+    /// The overview page.
     Overview,
-    /// The live view of all that comes in.
+    /// The live view of all incoming data.
     Live,
 }
 
 impl Visitor {
-    /// Does what a browser does, for ever.
+    /// Requests the page as a browser would, until the future is dropped.
     ///
     /// # Errors
-    /// If the page is not there, or ends: the figure would be of nobody's looking.
+    /// Fails if the page is unavailable or the stream ends, because the measurement would then be
+    /// invalid.
     pub(super) async fn look(self, admin: &str) -> Result<Infallible, Error> {
-        let doing = || format!("look at {admin}");
+        let doing = || format!("open the web UI at {admin}");
         if self == Self::Live {
             let mut stream = TcpStream::connect(admin).await.context(doing)?;
             stream.write_all(WATCH.as_bytes()).await.context(doing)?;
@@ -42,7 +43,7 @@ impl Visitor {
         loop {
             match fetch::get(admin, "/").await? {
                 (200, _) => sleep(REFRESH).await,
-                (status, _) => return Err(Error::new(format!("the overview answers {status}"))),
+                (status, _) => return Err(Error::new(format!("the overview returned {status}"))),
             }
         }
     }

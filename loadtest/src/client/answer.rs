@@ -1,4 +1,4 @@
-//! What an answer means to whoever sent the request, by the tables of the OTLP specification.
+//! Classifies responses according to the OTLP specification.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,40 +7,40 @@ use prost::Message;
 
 use crate::rpc::{ExportResponse, Status, code};
 
-/// The longest delay that a server is believed to mean.
+/// The maximum retry delay that is honoured.
 const DELAY_MAX: Duration = Duration::from_secs(3600);
 
 /// The outcome of sending a request once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Taken, except for `rejected` items, which must not be sent again.
+    /// Accepted, except for `rejected` items, which must not be retried.
     Acked {
         /// Items rejected by a partial success.
         rejected: u64,
     },
-    /// Not taken now: to be sent again after the delay, or after the client's own backoff.
+    /// Not accepted. Retry after the delay, or after the client's backoff.
     Retryable {
-        /// What the server asked for.
+        /// The delay that the server requested.
         delay: Option<Duration>,
-        /// The status, for people.
+        /// A description of the status.
         why: String,
-        /// Whether a server said so; false if no connection could be opened.
+        /// Whether the request was sent. It is false if no connection could be opened.
         sent: bool,
     },
-    /// Never to be sent again.
+    /// Refused permanently.
     Refused {
-        /// The status, for people.
+        /// A description of the status.
         why: String,
     },
-    /// It was sent and no answer came: it may have been taken.
+    /// Sent without a response, so it may have been accepted.
     Lost {
-        /// What broke.
+        /// A description of the failure.
         why: String,
     },
 }
 
 impl Answer {
-    /// A gRPC status with whatever details it came with.
+    /// Classifies a gRPC status and its details.
     pub(super) fn of_grpc(status: i32, headers: &HeaderMap, body: &[u8]) -> Self {
         if status == 0 {
             return Self::of_response(body);
@@ -75,7 +75,7 @@ impl Answer {
         }
     }
 
-    /// An HTTP status.
+    /// Classifies an HTTP status.
     pub(super) fn of_http(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
         match status {
             200..=299 => Self::of_response(body),
@@ -103,13 +103,13 @@ impl Answer {
                 }
             }
             Err(_) => Self::Lost {
-                why: "the response does not decode".into(),
+                why: "the response cannot be decoded".into(),
             },
         }
     }
 }
 
-/// Seconds or an HTTP date; what is neither is no delay, and what is past is none to wait for.
+/// Parses seconds or an HTTP date. A date in the past gives a delay of zero.
 fn retry_after(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.trim().parse::<f64>() {
         let seconds = seconds.clamp(0.0, DELAY_MAX.as_secs_f64());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn http_statuses_mean_what_the_specification_says() {
+    fn http_statuses_follow_the_specification() {
         let cases = [
             (200, None, ("acked", Some(0))),
             (429, None, ("retry", None)),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn grpc_statuses_mean_what_the_specification_says() {
+    fn grpc_statuses_follow_the_specification() {
         for status in 0..=16 {
             for delay in [None, Some(2.0)] {
                 let mut headers = HeaderMap::new();

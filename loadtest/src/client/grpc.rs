@@ -1,4 +1,4 @@
-//! An export over gRPC: one frame out, one frame and a status back.
+//! Sends an export request over gRPC.
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, header};
@@ -66,7 +66,7 @@ pub(super) async fn exchange(
     }
 }
 
-/// The message in a frame, without compression: Go's servers answer in the encoding of the request.
+/// The decompressed message in a frame. Go servers respond in the request's encoding.
 fn message(headers: &HeaderMap, frame: &Bytes) -> Result<Bytes, Error> {
     let message = frame.slice(frame.len().min(HEADROOM)..);
     if frame.first() != Some(&1) {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compressed_answer_is_read() {
+    fn decompresses_response() {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-encoding", "gzip".parse().unwrap());
         let packed = Encoding::Gzip.compress(b"words").unwrap();

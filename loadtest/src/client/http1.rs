@@ -30,7 +30,7 @@ pub(super) async fn exchange(
             };
         }
     };
-    // Another task drives the connection and may not have seen yet that the last exchange is over.
+    // The connection task may not have finished the previous exchange yet.
     if let Err(error) = sender.ready().await {
         let why = format!("await the connection: {error}");
         return Answer::Retryable {

@@ -1,7 +1,7 @@
-//! One OTLP client: sends a request over gRPC or HTTP/1.1 and tells what the answer means.
+//! An OTLP client for gRPC and HTTP/1.1 that classifies each response.
 //!
-//! It speaks raw frames on hyper instead of using a gRPC library, so that a body is sent as it was
-//! patched, and so that it costs little beside what it measures.
+//! It writes raw frames with hyper instead of using a gRPC library, so that prepared bodies are
+//! sent unchanged and the client uses little CPU.
 
 mod answer;
 mod grpc;
@@ -18,13 +18,13 @@ pub use answer::Answer;
 
 use crate::{Encoding, Error, Signal, error::Context, generate::HEADROOM};
 
-/// The most that is read of a response; OTLP recommends the same limit to clients.
+/// The maximum response size, as OTLP recommends for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// HTTP/2 windows, large enough that a request of some hundred kilobytes never waits for one.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// How long a connection may take to be opened.
+/// The connection timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The header that carries the tenant, also as gRPC metadata.
@@ -69,16 +69,16 @@ impl FromStr for Protocol {
     }
 }
 
-/// Where requests go, and what they say besides their body.
+/// The address, tenant and timeout for requests.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The transport.
     pub protocol: Protocol,
     /// Host and port.
     pub address: String,
-    /// The tenant to name, if any.
+    /// The tenant, if any.
     pub tenant: Option<String>,
-    /// How long an answer may take before it counts as lost.
+    /// The time after which a response counts as lost.
     pub timeout: Duration,
 }
 
@@ -112,7 +112,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Encodes a body that [`HEADROOM`] bytes of any content stand in front of.
+    /// Encodes a body that is preceded by [`HEADROOM`] bytes of scratch space.
     pub fn new(signal: Signal, encoding: Encoding, mut request: Vec<u8>) -> Result<Self, Error> {
         if encoding != Encoding::Identity {
             let compressed = encoding.compress(&request[HEADROOM..])?;
@@ -122,7 +122,7 @@ impl Prepared {
         Self::frame(signal, encoding, request)
     }
 
-    /// A body that is encoded already.
+    /// Wraps a body that is already encoded.
     pub fn encoded(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Self, Error> {
         let mut request = Vec::with_capacity(HEADROOM + body.len());
         request.resize(HEADROOM, 0);
@@ -162,9 +162,9 @@ enum Link {
     Http2(hyper::client::conn::http2::SendRequest<Full<Bytes>>),
 }
 
-/// One connection to a target, opened when first needed and again whenever it broke.
+/// One connection to a target, opened on first use and reopened after a failure.
 ///
-/// Over gRPC any number of requests may be in flight on it; over HTTP/1.1 they take turns.
+/// gRPC requests are concurrent, and HTTP/1.1 requests are sequential.
 pub struct Client {
     target: Target,
     link: Mutex<Option<Link>>,
@@ -179,12 +179,12 @@ impl Client {
         }
     }
 
-    /// Sends a request once and waits for its answer.
+    /// Sends a request once and waits for the response.
     pub async fn send(&self, request: &Prepared) -> Answer {
         match timeout(self.target.timeout, self.exchange(request)).await {
             Ok(answer) => answer,
             Err(_) => Answer::Lost {
-                why: format!("no answer within {:?}", self.target.timeout),
+                why: format!("no response within {:?}", self.target.timeout),
             },
         }
     }
@@ -205,8 +205,8 @@ impl Client {
             }
         }
         match guard.take() {
-            // A link that is not put back is closed: nothing else may be answered with what was
-            // meant for this request.
+            // Close the connection after a lost response, so that a late response is not matched to
+            // another request.
             Some(Link::Http1(mut sender)) => {
                 let answer = http1::exchange(&mut sender, &self.target, request).await;
                 if !matches!(answer, Answer::Lost { .. }) {
@@ -220,7 +220,7 @@ impl Client {
                 grpc::exchange(&mut sender, &self.target, request).await
             }
             None => Answer::Lost {
-                why: "the connection vanished".into(),
+                why: "the connection was closed".into(),
             },
         }
     }
@@ -249,7 +249,7 @@ async fn connect(target: &Target) -> Result<Link, Error> {
             let (sender, connection) = hyper::client::conn::http1::handshake(io)
                 .await
                 .context(doing)?;
-            // How the connection ends is seen by the request that it ends under.
+            // Connection errors surface in the affected request.
             tokio::spawn(async move { drop(connection.await) });
             Ok(Link::Http1(sender))
         }

@@ -13,22 +13,22 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-/// How many orders from standard input may wait; more are read when these are carried out.
+/// The number of commands from standard input that can be buffered.
 const ORDERS_WAITING_MAX: usize = 16;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Where to take gRPC.
+    /// The gRPC listen address.
     #[arg(long)]
     grpc: Option<SocketAddr>,
-    /// Where to take HTTP.
+    /// The HTTP listen address.
     #[arg(long)]
     http: Option<SocketAddr>,
-    /// The fault to begin with; more can be typed while it runs, as in `http 503:2s` or
-    /// `grpc down`, each replacing the one before.
+    /// The initial fault. To replace it at run time, type a line such as `http 503:2s` or
+    /// `grpc down`.
     #[arg(long, default_value = "healthy")]
     fault: Fault,
-    /// Walk bodies instead of decoding them, for benchmarks.
+    /// Scan bodies instead of decoding them, for benchmarks.
     #[arg(long)]
     skim: bool,
 }
@@ -55,9 +55,7 @@ impl Arguments {
             backends.push((protocol, backend));
         }
         if backends.is_empty() {
-            return Err(Error::new(
-                "nowhere to listen, give --grpc or --http an address",
-            ));
+            return Err(Error::new("no listen address: set --grpc or --http"));
         }
         let mut orders = read_orders();
         let mut second = interval(Duration::from_secs(1));

@@ -11,26 +11,26 @@ use loadtest::{
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Our gateway's executable: measured as `pass-through` and as `durable`.
+    /// Corten's executable, measured as `pass-through` and as `durable`.
     #[arg(long)]
     gateway: Option<PathBuf>,
-    /// Another system, as name=command with {grpc}, {backend_grpc} and so on filled in; may be
+    /// Another system, as name=command with placeholders such as {grpc} and {backend_grpc}. Can be
     /// repeated.
     #[arg(long, value_parser = system)]
     sut: Vec<System>,
-    /// Leave the bare tonic server out.
+    /// Skip the bare tonic server.
     #[arg(long)]
     no_tonic: bool,
     /// Signals.
     #[arg(long, value_delimiter = ',', default_value = "logs,traces")]
     signals: Vec<Signal>,
-    /// Items in a request.
+    /// Items per request.
     #[arg(long, value_delimiter = ',', default_value = "512,10", value_parser = units::count)]
     items: Vec<usize>,
     /// Encodings.
     #[arg(long, value_delimiter = ',', default_value = "none,gzip")]
     encodings: Vec<Encoding>,
-    /// How often each figure is taken; the table has medians.
+    /// Repeats of each measurement. The table shows medians.
     #[arg(long, default_value_t = 3, value_parser = units::count)]
     repeats: usize,
     /// How long each load lasts.
@@ -39,26 +39,26 @@ pub(crate) struct Arguments {
     /// Connections.
     #[arg(long, default_value_t = 4, value_parser = units::count)]
     connections: usize,
-    /// Requests in flight on each connection.
+    /// Requests in flight per connection.
     #[arg(long, default_value_t = 8, value_parser = units::count)]
     in_flight: usize,
-    /// Items a second; without it as many as are taken.
+    /// Items per second. The default is the maximum rate.
     #[arg(long)]
     rate: Option<f64>,
-    /// Measure only our gateway as so many nodes that share the load out: `apart`, and `clustered`, where
-    /// data go to the node that owns them.
+    /// Measure only Corten with this many nodes: independent (`apart`), and routing data to its
+    /// owner (`clustered`).
     #[arg(long, requires = "gateway", value_parser = units::count)]
     nodes: Option<usize>,
-    /// Measure our gateway as `durable`, with its `overview` open, and with a `live` view of every batch.
+    /// Measure Corten as `durable`, with its `overview` open, and with a `live` view of every
+    /// batch.
     #[arg(long, requires = "gateway", conflicts_with = "nodes")]
     watched: bool,
-    /// Measure only the backlog of our gateway that was killed, of so many gigabytes: how soon it is
-    /// ready, and how fast it delivers.
+    /// Measure only startup time and drain rate after Corten is killed with a backlog of this many
+    /// gigabytes.
     #[arg(long, requires = "gateway")]
     backlog: Option<f64>,
-    /// Measure only a plain file that is written over and over with a sync for each group, in the
-    /// folder for temporary files as a gateway's log is: the limit of any log. Kilobytes (KiB) of a
-    /// group.
+    /// Measure only a plain file in the temporary directory, with one fsync per group of this many
+    /// KiB. This is the upper bound for a WAL.
     #[arg(long, value_delimiter = ',', value_parser = units::count)]
     plain_file: Vec<usize>,
     /// Write every sample to this file, as JSON.
@@ -69,7 +69,7 @@ pub(crate) struct Arguments {
 fn system(text: &str) -> Result<System, Error> {
     let (name, command) = text
         .split_once('=')
-        .ok_or_else(|| Error::new(format!("{text:?} is not a name and a command")))?;
+        .ok_or_else(|| Error::new(format!("invalid system {text:?}: expected name=command")))?;
     Ok(System::new(name, Kind::Command(command.parse()?)))
 }
 
@@ -135,7 +135,7 @@ impl Arguments {
         Ok(table.lost() == 0)
     }
 
-    /// All sizes in turn, as often as figures are repeated.
+    /// Measures each group size in turn, once per repeat.
     fn write_plain_files(&self) -> Result<bool, Error> {
         for _ in 0..self.repeats {
             for kibibytes in &self.plain_file {

@@ -10,16 +10,16 @@ pub(crate) struct Arguments {
     /// The gateway's executable.
     #[arg(long, default_value = "target/release/corten")]
     gateway: PathBuf,
-    /// How long it takes.
+    /// The total duration.
     #[arg(long, default_value = "60s", value_parser = units::duration)]
     duration: Duration,
     /// Leave everything running at the end.
     #[arg(long)]
     keep: bool,
-    /// Items a second of each signal.
+    /// Items per second for each signal.
     #[arg(long, default_value_t = 3000.0)]
     rate: f64,
-    /// The seed of all contents.
+    /// The seed for generated data.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

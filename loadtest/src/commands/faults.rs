@@ -11,22 +11,22 @@ use loadtest::{
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// kills, power-cuts, full-disk, lost-disk, slow-disk, outage, storm, soak, tier or rolls. Those with a
-    /// disk, power or a network need root.
+    /// kills, power-cuts, full-disk, lost-disk, slow-disk, outage, storm, soak, tier or rolls.
+    /// Disk, power and network scenarios need root.
     scenario: Fault,
     /// The gateway's executable.
     #[arg(long, default_value = "target/release/corten")]
     gateway: PathBuf,
-    /// The seed of all contents and of every random moment; without it the clock's, and it is printed.
+    /// The seed for generated data and timing. By default, it is taken from the clock and printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// How often: kills, cuts, cycles.
+    /// The number of kills, power cuts or cycles.
     #[arg(long)]
     count: Option<u64>,
-    /// How long the fault lasts, where it lasts.
+    /// The duration of the fault, if it has one.
     #[arg(long, value_parser = units::duration)]
     duration: Option<Duration>,
-    /// Items a second of each signal.
+    /// Items per second for each signal.
     #[arg(long)]
     rate: Option<f64>,
 }
@@ -45,7 +45,7 @@ impl Arguments {
     }
 }
 
-/// A number that is easy to type again.
+/// A short seed from the clock.
 fn seed_of_now() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.unwrap_or_default().as_secs() % 1_000_000

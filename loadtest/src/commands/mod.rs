@@ -1,4 +1,4 @@
-//! One file for each subcommand: its arguments, and what it does with them.
+//! The subcommands, one per file.
 
 mod backend;
 mod bench;
@@ -15,36 +15,36 @@ mod tonic_server;
 use clap::Parser;
 use loadtest::Error;
 
-/// Prove what an OTLP gateway does with what it acknowledged.
+/// Test and benchmark the delivery of an OTLP gateway.
 #[derive(Parser)]
 #[command(version)]
 pub(crate) enum Command {
-    /// Show the gateway being killed under load, and count what arrived.
+    /// Kill the gateway under load, and verify that nothing was lost.
     Demo(demo::Arguments),
-    /// Play a scenario against any command that speaks OTLP, and count what arrived.
+    /// Run a scenario against any OTLP gateway, and verify that nothing was lost.
     Run(run::Arguments),
-    /// Break the gateway, its disk or its backends on purpose, and count what arrived.
+    /// Inject process, disk, network or backend faults, and verify that nothing was lost.
     Faults(faults::Arguments),
     /// Send OTLP.
     Send(send::Arguments),
-    /// Stand in for OTLP backends, misbehaving on demand.
+    /// Run mock OTLP backends with injectable faults.
     Backend(backend::Arguments),
     /// Measure gateways against each other and against a bare server.
     Bench(bench::Arguments),
-    /// Measure the gateway beside the fastest peer for each kind of work, and print the ratios.
+    /// Compare the gateway with the fastest alternative for each workload.
     Peers(peers::Arguments),
-    /// Measure what scraping many targets costs, from them to remote write.
+    /// Measure the cost of scraping many targets and sending remote write.
     Scrape(scrape::Arguments),
-    /// Measure how much log text, or how many profiles, a second of CPU time passes on.
+    /// Measure log and profile throughput per CPU second.
     Throughput(throughput::Arguments),
-    /// Pass OTLP on and answer when every backend has: the least that a gateway can do.
+    /// Run a minimal gateway that forwards OTLP and responds once all backends have.
     Relay(relay::Arguments),
-    /// Serve OTLP/gRPC with tonic and throw everything away: what receiving alone costs.
+    /// Serve OTLP/gRPC with tonic and discard the data, to measure the cost of receiving alone.
     TonicServer(tonic_server::Arguments),
 }
 
 impl Command {
-    /// Runs it; whether what was tested passed.
+    /// Runs the command, and returns whether the test passed.
     pub(crate) async fn run(self) -> Result<bool, Error> {
         match self {
             Self::Demo(arguments) => arguments.run().await,

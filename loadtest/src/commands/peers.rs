@@ -11,19 +11,19 @@ use loadtest::{
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// A folder with any of the programs df_engine, otelcol, vmagent and alloy.
+    /// A directory with any of the binaries df_engine, otelcol, vmagent and alloy.
     folder: PathBuf,
-    /// Our gateway's executable.
+    /// Corten's executable.
     #[arg(long)]
     gateway: PathBuf,
-    /// The kinds of work.
+    /// The workloads.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "otlp,cluster,profiles,scrape,million"
     )]
     work: Vec<Work>,
-    /// How often each figure is taken; the table has medians. Scraping is measured once.
+    /// Repeats of each measurement. The table shows medians. Scraping is measured once.
     #[arg(long, default_value_t = 3, value_parser = units::count)]
     repeats: usize,
     /// How long each load of OTLP lasts.
@@ -42,7 +42,9 @@ impl Arguments {
             return Err(Error::new(format!("{folder} has none of {names}")));
         }
         if !missing.is_empty() {
-            super::print(&format!("not in {folder}, and left out: {names}"))?;
+            super::print(&format!(
+                "skipped because they are not in {folder}: {names}"
+            ))?;
         }
         let options = Options {
             gateway: self.gateway,
@@ -56,7 +58,7 @@ impl Arguments {
             rows.extend(peers::measure(work, &options, &mut stdout()).await?);
         }
         super::print(&format!(
-            "\nFigures without a unit are items for each second of a system's own CPU time.\n\n{}",
+            "\nValues without a unit are items per second of the system's CPU time.\n\n{}",
             peers::markdown(&rows)
         ))?;
         Ok(true)

@@ -1,6 +1,6 @@
-//! `loadtest relay`: the least that a gateway can do. It keeps nothing, so that it answers only
-//! when every backend has answered, and is lossless by being useless in an outage. Scenarios are
-//! tried on it, and benchmarks may compare with it.
+//! `loadtest relay`: a minimal gateway without storage. It responds only after all backends have,
+//! so it is lossless but unavailable during an outage. It is used to test the scenarios and as a
+//! benchmark baseline.
 
 use std::{
     collections::HashMap,
@@ -27,20 +27,20 @@ use loadtest::{
 };
 use tokio::net::TcpListener;
 
-/// How many tenants get connections of their own; the rest are refused.
+/// The maximum number of tenants. Each has its own connections.
 const TENANTS_MAX: usize = 1000;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Where to take OTLP, over gRPC and HTTP alike; may be repeated.
+    /// The listen address for both gRPC and HTTP. Can be repeated.
     #[arg(long, required = true)]
     listen: Vec<SocketAddr>,
-    /// Where to pass it on over gRPC, as host:port; may be repeated.
+    /// A gRPC backend, as host:port. Can be repeated.
     #[arg(long)]
     to_grpc: Vec<String>,
-    /// Where to pass it on over HTTP, as host:port; may be repeated.
+    /// An HTTP backend, as host:port. Can be repeated.
     #[arg(long)]
     to_http: Vec<String>,
 }
@@ -80,11 +80,11 @@ struct Relay {
 
 async fn serve(relay: Arc<Relay>, listener: TcpListener) {
     loop {
-        // The errors of accept are those of the connection that would have been: take the next.
+        // An accept error affects only one connection.
         let Ok((stream, _)) = listener.accept().await else {
             continue;
         };
-        // Without this small answers wait for the peer's delayed acknowledgement.
+        // Otherwise small responses wait for the peer's delayed ACK.
         drop(stream.set_nodelay(true));
         let relay = Arc::clone(&relay);
         let service = service_fn(move |request| {
@@ -93,7 +93,7 @@ async fn serve(relay: Arc<Relay>, listener: TcpListener) {
         });
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new());
-            // How a connection ends is the sender's concern.
+            // Connection errors are for the sender to handle.
             drop(server.serve_connection(TokioIo::new(stream), service).await);
         });
     }
@@ -169,7 +169,7 @@ impl Relay {
     }
 }
 
-/// The request as it came, ready to be sent on.
+/// Prepares the received body for forwarding, without re-encoding it.
 fn prepare(signal: Signal, encoding: Encoding, grpc: bool, body: &[u8]) -> Option<Prepared> {
     let (encoding, body) = match (grpc, body.first()) {
         (false, _) => (encoding, body),

@@ -16,27 +16,28 @@ use loadtest::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-/// In which part of the duration random kills fall: there is a load before and after each.
+/// The part of the duration in which random kills occur, so that there is load before and after
+/// each.
 const KILL_SHARES: std::ops::Range<f64> = 0.03..0.97;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The command of the system under test, with {grpc}, {http}, {admin}, {backend_grpc},
-    /// {backend_http} and {storage} filled in; they are in its environment too, as LOADTEST_GRPC
-    /// and so on.
+    /// The command of the system under test. The placeholders {grpc}, {http}, {admin},
+    /// {backend_grpc}, {backend_http} and {storage} are also available as environment variables
+    /// such as LOADTEST_GRPC.
     #[arg(last = true, required = true)]
     command: Vec<String>,
-    /// The path at {admin} that answers 200 when the system is ready; without it, the system is
-    /// ready when {grpc}, or {http} if nothing is sent over gRPC, accepts connections.
+    /// The readiness path at {admin}. By default, the system is ready when {grpc} accepts
+    /// connections, or {http} if gRPC is not used.
     #[arg(long)]
     ready: Option<String>,
     /// How long to send.
     #[arg(long, default_value = "30s", value_parser = units::duration)]
     duration: Duration,
-    /// How long what was acknowledged may take to arrive afterwards.
+    /// The timeout for acknowledged items to arrive afterwards.
     #[arg(long, default_value = "60s", value_parser = units::duration)]
     drain: Duration,
-    /// Backends to expect everything at.
+    /// The backends that must receive all items.
     #[arg(long, value_delimiter = ',', default_value = "grpc,http")]
     backends: Vec<Protocol>,
     /// Protocols to send over.
@@ -51,34 +52,36 @@ pub(crate) struct Arguments {
     /// The tenant to send as, which must reach the backends.
     #[arg(long)]
     tenant: Option<String>,
-    /// Items a second of each signal.
+    /// Items per second for each signal.
     #[arg(long, default_value_t = 3000.0)]
     rate: f64,
-    /// Items in a request.
+    /// Items per request.
     #[arg(long, default_value_t = 50, value_parser = units::count)]
     items: usize,
     /// Requests in flight for each signal, protocol and encoding.
     #[arg(long, default_value_t = 2, value_parser = units::count)]
     in_flight: usize,
-    /// What to do and when, as in 5s=kill, 8s=restart, 9s=pause:2s, 10s=http=down, 15s=grpc=503:2s
-    /// or 20s=http=healthy; may be repeated.
+    /// A scheduled action, such as 5s=kill, 8s=restart, 9s=pause:2s, 10s=http=down, 15s=grpc=503:2s
+    /// or 20s=http=healthy. Can be repeated.
     #[arg(long)]
     act: Vec<Due>,
-    /// Kills at random moments, besides the acts.
+    /// Additional kills at random times.
     #[arg(long, default_value_t = 0)]
     kills: usize,
     /// The component of Corten's ledger for a backend, as in grpc=otelcol.exporter.otlp.default.
     #[arg(long, value_parser = component)]
     ledger: Vec<(Protocol, String)>,
-    /// The seed of all contents and of the moments of kills.
+    /// The seed for generated data and kill times.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
 fn component(text: &str) -> Result<(Protocol, String), Error> {
-    let (protocol, component) = text
-        .split_once('=')
-        .ok_or_else(|| Error::new(format!("{text:?} is not a protocol and a component")))?;
+    let (protocol, component) = text.split_once('=').ok_or_else(|| {
+        Error::new(format!(
+            "invalid value {text:?}: expected protocol=component"
+        ))
+    })?;
     Ok((protocol.parse()?, component.into()))
 }
 

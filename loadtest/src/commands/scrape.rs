@@ -19,10 +19,10 @@ pub(crate) struct Arguments {
     /// Targets.
     #[arg(long, default_value_t = 200, value_parser = units::count)]
     targets: usize,
-    /// Series of each.
+    /// Series per target.
     #[arg(long, default_value_t = 1000, value_parser = units::count)]
     series: usize,
-    /// How often each target is asked.
+    /// The scrape interval.
     #[arg(long, default_value = "15s", value_parser = units::duration)]
     interval: Duration,
     /// How long a system runs before it is measured.
@@ -31,10 +31,11 @@ pub(crate) struct Arguments {
     /// How long it is measured.
     #[arg(long, default_value = "60s", value_parser = units::duration)]
     duration: Duration,
-    /// How long the sink is away afterwards, with a restart of the system in the middle; 0s leaves it out.
+    /// The duration of a sink outage after the measurement, with a restart of the system halfway
+    /// through. 0s skips it.
     #[arg(long, default_value = "0s", value_parser = units::duration)]
     outage: Duration,
-    /// Where each system has a folder of its own; what is there is removed.
+    /// The working directory. Each system's subdirectory is deleted first.
     #[arg(long, default_value = "/tmp/loadtest-scrape")]
     directory: PathBuf,
 }

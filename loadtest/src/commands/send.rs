@@ -36,25 +36,25 @@ pub(crate) struct Arguments {
     /// The tenant to send as.
     #[arg(long)]
     tenant: Option<String>,
-    /// Items in a request.
+    /// Items per request.
     #[arg(long, default_value_t = 50, value_parser = units::count)]
     items: usize,
-    /// Items a second of each signal to each address; 0 sends as fast as answers come.
+    /// Items per second for each signal and address. 0 sends at the maximum rate.
     #[arg(long, default_value_t = 500.0)]
     rate: f64,
     /// Connections to each address for each signal.
     #[arg(long, default_value_t = 1, value_parser = units::count)]
     connections: usize,
-    /// Requests in flight on each connection.
+    /// Requests in flight per connection.
     #[arg(long, default_value_t = 1, value_parser = units::count)]
     in_flight: usize,
-    /// How long to send; without it, until interrupted.
+    /// How long to send. The default is until interrupted.
     #[arg(long, value_parser = units::duration)]
     duration: Option<Duration>,
-    /// Items of each signal to each address after which to end.
+    /// Stop after this many items for each signal and address.
     #[arg(long)]
     limit: Option<u64>,
-    /// The seed of all contents.
+    /// The seed for generated data.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -65,9 +65,7 @@ impl Arguments {
         let http = self.http.iter().map(|address| (Protocol::Http, address));
         let addresses: Vec<_> = grpc.chain(http).collect();
         if addresses.is_empty() {
-            return Err(Error::new(
-                "nowhere to send to, give --grpc or --http an address",
-            ));
+            return Err(Error::new("no destination: set --grpc or --http"));
         }
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -109,8 +107,8 @@ impl Arguments {
         }
     }
 
-    /// Prints a line each second until the time is up, all loads have ended, or somebody
-    /// interrupts.
+    /// Prints a line every second until the duration ends, all loads finish, or the process is
+    /// interrupted.
     async fn watch(
         &self,
         loads: &mut JoinSet<Result<(), Error>>,
@@ -147,8 +145,7 @@ fn line(gauge: &Gauge) -> String {
     let sent = gauge.sent();
     let latency = |share| gauge.latency().quantile(share);
     format!(
-        "sent {}  acknowledged {}  refused {}  given up {}  put off {}  unreachable {}  \
-         unanswered {}  p50 {:.1?}  p99 {:.1?}  p99.9 {:.1?}",
+        "sent {}  acknowledged {}  refused {}  abandoned {}  throttled {}  unreachable {}  unanswered {}  p50 {:.1?}  p99 {:.1?}  p99.9 {:.1?}",
         sent.items,
         sent.acked,
         sent.refused + sent.rejected,
@@ -162,11 +159,11 @@ fn line(gauge: &Gauge) -> String {
     )
 }
 
-/// Prints the end of it; whether everything was acknowledged.
+/// Prints a summary, and returns whether all items were acknowledged.
 fn summary(gauge: &Gauge) -> Result<bool, Error> {
     super::print(&line(gauge))?;
     if let Some(refusal) = gauge.refusal() {
-        super::print(&format!("the first refusal for good: {refusal}"))?;
+        super::print(&format!("first permanent error: {refusal}"))?;
     }
     let sent = gauge.sent();
     Ok(sent.acked == sent.items)

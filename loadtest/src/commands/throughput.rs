@@ -15,21 +15,21 @@ pub(crate) struct Arguments {
     /// A system, as corten=PATH or alloy=PATH; they are measured in turn.
     #[arg(long, required = true)]
     system: Vec<System>,
-    /// The work: tailed and staged are log lines of a file, the latter through five stages; pushed are log
-    /// lines and profiles are profiles that clients push.
+    /// The workloads: tailed (lines from a file), staged (the same through five stages), pushed
+    /// (pushed lines) and profiles (pushed profiles).
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "tailed,staged,pushed,profiles"
     )]
     work: Vec<Work>,
-    /// How much of it, in megabytes without compression.
+    /// The amount of data, in uncompressed megabytes.
     #[arg(long, default_value_t = 500, value_parser = units::count)]
     megabytes: usize,
-    /// How often each is measured.
+    /// Repeats of each measurement.
     #[arg(long, default_value_t = 1, value_parser = units::count)]
     runs: usize,
-    /// Where each system has a folder of its own; what is there is removed.
+    /// The working directory. Each system's subdirectory is deleted first.
     #[arg(long, default_value = "/tmp/loadtest-throughput")]
     directory: PathBuf,
 }

@@ -1,5 +1,5 @@
-//! `loadtest tonic-server`: tonic's own server and framing, with a codec that hands the bytes over
-//! as they are. Every gateway built on tonic pays at least this much to receive.
+//! `loadtest tonic-server`: tonic's server and framing with a pass-through codec. This is the
+//! minimum cost of receiving for any gateway built on tonic.
 
 use std::{
     convert::Infallible,
@@ -29,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Where to listen.
+    /// The listen address.
     address: SocketAddr,
 }
 
@@ -46,7 +46,7 @@ impl Arguments {
     }
 }
 
-/// The service: every method takes a message and answers an empty one.
+/// A service that discards each message and returns an empty response.
 #[derive(Clone)]
 struct Sink;
 
@@ -78,7 +78,7 @@ impl UnaryService<Bytes> for Swallow {
     }
 }
 
-/// Messages as bytes, uncopied on the way in.
+/// A codec for raw bytes, which does not copy incoming messages.
 struct Raw;
 
 impl Codec for Raw {

@@ -1,4 +1,4 @@
-//! The gateway's configuration for the demonstration, in Alloy's language.
+//! The gateway's configuration for the demo.
 
 use crate::sut::Wiring;
 
@@ -8,9 +8,9 @@ pub(crate) const GRPC_EXPORTER: &str = "otelcol.exporter.otlp.grpc";
 /// The component that sends to the HTTP backend.
 pub(crate) const HTTP_EXPORTER: &str = "otelcol.exporter.otlphttp.http";
 
-/// The text of `config.alloy`. Texts of different `variant`s differ in limits that are never met, so
-/// that a reload has something to replace in the receiver and in both exporters. Retries never end, so that an outage of any length loses nothing;
-/// one exporter compresses and the other does not.
+/// The contents of `config.alloy`. Each `variant` has different limits that are never reached, so
+/// that a reload replaces the receiver and both exporters. Retries are unlimited, and only one
+/// exporter compresses.
 pub(crate) fn text(wiring: &Wiring, variant: u32) -> String {
     let (queue_size, request_mebibytes) = (1_000_000 + variant, 8 + variant);
     let Wiring {

@@ -1,8 +1,8 @@
-//! The demonstration: a cluster of gateways between real traffic and two backends. Two nodes are
-//! killed, one joins, and one of the backends is away for a while; and then the count.
+//! The demo: a gateway cluster between a load generator and two backends. Two nodes are killed, one
+//! joins and one backend has an outage. At the end, all items are counted.
 //!
-//! Traffic is all three signals, over gRPC and HTTP, plain, gzip and Zstandard, from two tenants.
-//! Each signal goes to both backends, and each backend is owed everything that was acknowledged.
+//! The traffic has all three signals from two tenants, over gRPC and HTTP, uncompressed and with
+//! gzip and zstd. Both backends must receive every acknowledged item.
 
 pub(crate) mod config;
 
@@ -23,16 +23,16 @@ use crate::{
 };
 use config::{GRPC_EXPORTER, HTTP_EXPORTER};
 
-/// Items in a request: between what an SDK sends and what a collector does.
+/// Items per request, between typical SDK and collector batch sizes.
 const ITEMS: usize = 50;
 
-/// Which part of the duration the load takes; the rest is for draining.
+/// The fraction of the duration with load. The rest is for draining.
 const LOAD_SHARE: f64 = 0.7;
 
-/// How long what was acknowledged may take to arrive, if longer than the rest of the duration.
+/// The minimum time allowed for draining.
 const DRAIN_MIN: Duration = Duration::from_secs(30);
 
-/// Who sends what to the gateway, for each signal.
+/// The protocol, tenant and encoding of each sender, for each signal.
 pub(crate) const SENDERS: [(Protocol, &str, Encoding); 4] = [
     (Protocol::Grpc, "red", Encoding::Identity),
     (Protocol::Grpc, "blue", Encoding::Gzip),
@@ -40,9 +40,9 @@ pub(crate) const SENDERS: [(Protocol, &str, Encoding); 4] = [
     (Protocol::Http, "blue", Encoding::Zstd),
 ];
 
-/// When each act is due, as a share of the duration. The kills and the new node are in the middle of the
-/// outage, so that the backlog has to survive them; soon the backend resets connections instead of closing
-/// its port, for a closed port cannot count who knocks.
+/// The actions, each at a fraction of the duration. The kills and the join happen during the
+/// outage, so that the backlog must survive them. The backend soon switches from a closed port to
+/// resetting connections, because it can count those.
 const SCRIPT: [(f64, Act); 6] = [
     (0.08, Act::Fault(Protocol::Http, Fault::Down)),
     (0.15, Act::Fault(Protocol::Http, Fault::RefuseConnections)),
@@ -55,23 +55,23 @@ const SCRIPT: [(f64, Act); 6] = [
 /// Nodes at the start. One more joins later.
 const NODES: usize = 3;
 
-/// What to demonstrate, and how.
+/// Settings for the demo.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The gateway's executable, which is started as `run <file>` with Alloy's flags.
     pub gateway: PathBuf,
-    /// How long all of it takes, if the gateway keeps up.
+    /// The total duration, if the gateway keeps up.
     pub duration: Duration,
     /// Whether to leave everything running at the end until interrupted.
     pub keep: bool,
-    /// Items a second of each signal.
+    /// Items per second for each signal.
     pub rate: f64,
-    /// The seed of all contents.
+    /// The seed for generated data.
     pub seed: u64,
 }
 
 impl Options {
-    /// A minute at 3000 items a second of each signal: a load that a laptop does not notice.
+    /// One minute at 3,000 items per second for each signal, which is a light load for a laptop.
     pub fn new(gateway: PathBuf) -> Self {
         Self {
             gateway,
@@ -83,8 +83,8 @@ impl Options {
     }
 }
 
-/// Runs the demonstration, telling `progress` about it line by line and the report at the end.
-/// It is an error if it could not be run; whether the gateway passed is in the report.
+/// Runs the demo, and writes its progress and report to `progress`. An error means that it could
+/// not run. The report states whether the gateway passed.
 pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Report, Error> {
     let destinations = [Protocol::Grpc, Protocol::Http];
     let mut tier = Tier::default();

@@ -1,4 +1,4 @@
-//! Asking the gateway how it is, as its clients and its operators do.
+//! Probes the gateway as clients and operators do.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 use super::rig::Rig;
 use crate::{Error, Signal, client::Answer, fetch};
 
-/// How often an application that waits for a change of mind asks.
+/// The polling interval while waiting for a change.
 const ASK: Duration = Duration::from_millis(100);
 
-/// The answer to one item that one application sends now, and how long it took.
+/// Sends one item, and returns the response and its latency.
 pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration), Error> {
     let senders = &rig.scenario.traffic.senders;
     let signal = Signal::ALL[turn % Signal::ALL.len()];
@@ -22,8 +22,8 @@ pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration),
     Ok((answer, start.elapsed()))
 }
 
-/// Asks until an item is taken (`wanted`) or is not: how long until it was asked that answered so,
-/// or none if that did not happen within the limit.
+/// Sends items until one is accepted (`wanted`) or refused. Returns the time until that request was
+/// sent, or `None` on timeout.
 pub(super) async fn until_taken(
     rig: &mut Rig,
     wanted: bool,
@@ -45,8 +45,8 @@ pub(super) async fn until_taken(
     Ok(None)
 }
 
-/// What is wrong with a refusal for now, as OTLP wants it: nothing if it can be retried and names a
-/// delay.
+/// Describes the problem if a response is not a retryable error with a delay, as OTLP requires for
+/// backpressure.
 pub(super) fn fault_of_refusal(answer: &Answer) -> Option<String> {
     match answer {
         Answer::Retryable {
@@ -54,17 +54,17 @@ pub(super) fn fault_of_refusal(answer: &Answer) -> Option<String> {
             sent: true,
             ..
         } => None,
-        other => Some(format!("{other:?} is no retryable refusal with a delay")),
+        other => Some(format!("{other:?} is not a retryable error with a delay")),
     }
 }
 
-/// The status and the words of `/-/healthy`.
+/// The status and body of `/-/healthy`.
 pub(super) async fn health(rig: &Rig) -> Result<(u16, String), Error> {
     let admin = rig.stage.wiring().admin.to_string();
     fetch::get(&admin, "/-/healthy").await
 }
 
-/// Items that the gateway says it has sent again since it was started.
+/// The items that the gateway reports as redelivered since it started.
 pub(super) async fn replayed(rig: &Rig) -> Result<u64, Error> {
     let admin = rig.stage.wiring().admin.to_string();
     let (_, text) = fetch::get(&admin, "/metrics").await?;

@@ -1,5 +1,5 @@
-//! Kills and power cuts: the gateway is struck again and again at random moments, and must come back
-//! each time by itself with all that it owed.
+//! Kills and power cuts at random times. After each, the gateway must restart by itself with all
+//! its pending data.
 
 use std::{io::Write, os::unix::process::ExitStatusExt, time::Duration};
 
@@ -20,73 +20,74 @@ use crate::{
     stage::Stage,
 };
 
-/// How long a life under load lasts before it is struck, in milliseconds.
+/// How long the gateway runs under load before a crash, in milliseconds.
 const LIFE: std::ops::RangeInclusive<u64> = 50..=2000;
 
-/// The longest after a reload, an order to end or a start until it is struck. What is over by then
-/// makes the next such blow come sooner, and what is not makes it come later again: so that blows hit
-/// the whole of it on a machine of any speed.
+/// The maximum delay from a reload, SIGTERM or start until the crash. The delay shrinks if the
+/// operation had already finished and grows if not, so that crashes cover the whole operation on
+/// any host.
 const SHORT_MAX: Duration = Duration::from_millis(300);
 
-/// By how much sooner or later.
+/// The factor for each such adjustment.
 const SOONER: f64 = 0.8;
 
-/// One in so many blows has a first start of its own: an empty disk.
+/// One in this many crashes hits a first start on an empty disk.
 const FIRST_STARTS: u64 = 20;
 
-/// A short run has this many if those before came too late to hit one.
+/// The maximum number of first starts in a short run whose earlier attempts were too late.
 const FIRST_STARTS_MAX: u64 = 8;
 
-/// A run goes on for so many faults at most, to hit the moments that it came too late for on a busy machine.
+/// The maximum number of extra crashes for phases that were missed on a busy host.
 const RETRIES_MAX: u64 = 8;
 
-/// How often a backend begins to misbehave or is mended between two blows.
+/// The probability that a backend's fault changes between two crashes.
 const MEDDLE: f64 = 0.2;
 
-/// Bytes of the disk whose power is cut; it is drained again and again.
+/// The size of the disk for power cuts. Its backlog is drained periodically.
 const DISK_BYTES: u64 = 2 << 30;
 
-/// So many lives cannot all have begun with nothing under way.
+/// With this many restarts, at least one must have had requests in flight.
 const ASKED_MIN: u64 = 50;
 
-/// Progress is told at every so many blows.
+/// Progress is reported after every this many crashes.
 const TELL: u64 = 25;
 
 /// Requests in flight of the burst that fills segments.
 const SMALL_BURST: usize = 4;
 
-/// The same of one whose groups are large enough to be handed over as files.
+/// Requests in flight of the burst whose groups are large enough for SST ingestion.
 const LARGE_BURST: usize = 64;
 
-/// Tenants of the burst that fills RocksDB's memtables: so many that a checkpoint has too little of each for a file.
+/// Tenants of the burst that fills RocksDB's memtables. With this many, a checkpoint has too little
+/// data per tenant for an SST file.
 const TENANTS: usize = 8;
 
-/// How long a burst may take to bring about what it is for. A compaction needs eight flushes.
+/// The timeout for a burst to trigger its target phase. A compaction needs eight flushes.
 const BURST_LIMIT: Duration = Duration::from_secs(20);
 
-/// Items owed above which the gateway is left alone until half of them have arrived: bursts must not
-/// add up until the disk is full.
+/// Above this backlog, crashes pause until half of it is delivered, so that bursts do not fill the
+/// disk.
 const OWED_MAX: u64 = 2_000_000;
 
-/// How long that may take.
+/// The timeout for that delivery.
 const RELIEF_LIMIT: Duration = Duration::from_secs(600);
 
-/// How often the log's files are looked at, and the longest after something was seen until it is
-/// struck.
+/// The polling interval for the WAL's files, and the maximum delay from seeing a phase until the
+/// crash.
 const LOOK: Duration = Duration::from_millis(1);
 const SEEN_MAX: Duration = Duration::from_millis(30);
 
-/// Items of each signal that a first start must take afterwards before it is counted.
+/// Items of each signal that the gateway must accept after a crashed first start.
 const FIRST_ITEMS: u64 = 1000;
 
-/// With what it is struck.
+/// The kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Weapon {
     Kill,
     PowerCut,
 }
 
-/// What it is doing when it is struck.
+/// The phase in which the crash occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Moment {
     Load,
@@ -94,15 +95,15 @@ enum Moment {
     Shutdown,
     Start,
     FirstStart,
-    /// The log goes on in another segment.
+    /// The WAL switches to another segment.
     Rotation,
-    /// What is owed of a segment is written as a data file.
+    /// A segment's pending data is written as an SST file.
     Checkpoint,
-    /// A memtable is written to a data file.
+    /// A memtable is flushed to an SST file.
     Flush,
-    /// Data files are written anew without what is not owed any more.
+    /// SST files are compacted.
     Compaction,
-    /// A large group is written as a data file and handed over.
+    /// A large group is written as an SST file and ingested.
     HandOver,
 }
 
@@ -110,17 +111,17 @@ impl Moment {
     const ALL: [(Self, &'static str); 10] = [
         (Self::Load, "under load"),
         (Self::Reload, "in a reload"),
-        (Self::Shutdown, "while ending"),
+        (Self::Shutdown, "in a shutdown"),
         (Self::Start, "in a start"),
         (Self::FirstStart, "in a first start"),
         (Self::Rotation, "at a new segment"),
         (Self::Checkpoint, "in a checkpoint"),
         (Self::Flush, "in a flush"),
         (Self::Compaction, "in a compaction"),
-        (Self::HandOver, "in a handing over of a file"),
+        (Self::HandOver, "in an SST ingestion"),
     ];
 
-    /// Each of them once, and then at random.
+    /// Selects each phase once, and then at random.
     fn draw(number: u64, rng: &mut StdRng) -> Self {
         match number {
             1 => return Self::Reload,
@@ -146,7 +147,7 @@ impl Moment {
         }
     }
 
-    /// Whether the log's files show that it has come.
+    /// Whether the WAL's files show that this phase has started.
     fn is_in(self, seen: Seen) -> bool {
         match self {
             Self::Rotation => seen.segment,
@@ -158,39 +159,38 @@ impl Moment {
     }
 }
 
-/// What was done, counted.
+/// Statistics of a run.
 #[derive(Default)]
 struct Tally {
-    /// Blows that hit a living process, by moment.
+    /// Crashes that hit a running process, by phase.
     hits: [u64; Moment::ALL.len()],
-    /// How many steps sooner than at most it is struck, by moment.
+    /// The number of steps by which the delay was reduced, by phase.
     sooner: [i32; Moment::ALL.len()],
-    /// Orders to end that were obeyed before the blow came: no kill then, but still a power cut.
+    /// Shutdowns that finished before the crash. These count as power cuts, but not as kills.
     ended: u64,
-    /// Blows when a data file was half written, whatever they were meant for.
+    /// Crashes during which an SST file was partly written.
     half_files: u64,
-    /// Lives in which the gateway was asked what it had sent again, and how many items it said.
+    /// Restarts after which the redelivery counter was read, and its total.
     asked: u64,
     replayed: u64,
-    /// Bytes that were written before a cut, not synced, and are gone.
+    /// Unsynced bytes lost in power cuts.
     lost_bytes: u64,
-    /// Items acknowledged to requests that were sent when the disk was gone.
+    /// Items acknowledged for requests that were sent after the disk had failed.
     baseless: u64,
-    /// How long it took to be ready after each blow.
+    /// The time to readiness after each crash.
     ready: Vec<Duration>,
-    /// Faults of backends that were begun.
+    /// Backend faults injected.
     meddled: u64,
 }
 
 impl Tally {
-    /// How long after the beginning of something it is struck.
+    /// A random delay from the start of a phase until the crash.
     fn short(&self, moment: Moment, rng: &mut StdRng) -> Duration {
         let most = SHORT_MAX.mul_f64(SOONER.powi(self.sooner[moment as usize]));
         most.mul_f64(rng.random())
     }
 
-    /// Counts a blow that was meant for a moment and came in time for it, or too late: then it hit
-    /// whatever came after.
+    /// Counts a crash for its target phase or, if it was late, for the phase that followed.
     fn note(&mut self, moment: Moment, late: bool) {
         let sooner = &mut self.sooner[moment as usize];
         *sooner = if late {
@@ -211,7 +211,7 @@ impl Tally {
     }
 }
 
-/// Strikes as often as the options say.
+/// Runs the configured number of crashes.
 pub(super) async fn run(
     options: &Options,
     weapon: Weapon,
@@ -276,10 +276,10 @@ async fn strike_again_and_again(
         if moment != Moment::Start {
             let before = rig.acked();
             tally.ready.push(rig.stage.wait_ready(READY_LIMIT).await?);
-            // A blow proves something only if there was something to lose.
+            // A crash proves something only if there was data to lose.
             let taken = move |stage: &Stage| stage.sent().acked > before;
             if !rig.wait_until(READY_LIMIT, taken).await? {
-                return Err(Error::new("it is ready and takes nothing"));
+                return Err(Error::new("the gateway is ready but accepts no data"));
             }
         }
         match moment {
@@ -331,7 +331,7 @@ async fn strike_again_and_again(
     Ok(())
 }
 
-/// Lets the gateway deliver, if it owes too much.
+/// Waits for the backlog to shrink if it is too large.
 async fn relieve(rig: &mut Rig) -> Result<(), Error> {
     if rig.stage.outstanding() < OWED_MAX {
         return Ok(());
@@ -344,14 +344,14 @@ async fn relieve(rig: &mut Rig) -> Result<(), Error> {
     match rig.wait_until(RELIEF_LIMIT, less).await? {
         true => Ok(()),
         false => Err(Error::new(format!(
-            "{} items are queued after {RELIEF_LIMIT:?} in peace",
+            "{} items are still queued after {RELIEF_LIMIT:?} without faults",
             rig.stage.outstanding()
         ))),
     }
 }
 
-/// Sends as much as is taken, with a backend away so that it is kept, until the log's files show that
-/// the moment has come, and a little longer; whether it came.
+/// Sends at the maximum rate with one backend down, until the WAL's files show the phase and for a
+/// short time after. Returns whether the phase was reached.
 async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, Error> {
     rig.inject(Protocol::Http, backend::Fault::Down).await?;
     rig.crashed();
@@ -372,7 +372,7 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
     Ok(true)
 }
 
-/// Strikes a gateway that starts for the first time ever; what it takes afterwards arrives.
+/// Crashes a gateway during its first start, and checks that data accepted afterwards arrives.
 async fn first_start(
     options: &Options,
     weapon: Weapon,
@@ -382,7 +382,7 @@ async fn first_start(
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let mut rig = Rig::begin(options, parts(weapon).await?).await?;
-    // Making the load may take longer than the start, so that no blow is soon enough.
+    // Preparing the load can take longer than the start, so a retry starts it after the crash.
     if !is_retry {
         rig.start_load();
     }
@@ -401,7 +401,7 @@ async fn first_start(
         };
         match rig.wait_until(READY_LIMIT, enough).await? {
             true => Ok(()),
-            false => Err(Error::new("nothing is taken after a first start")),
+            false => Err(Error::new("no data is accepted after a first start")),
         }
     };
     if let Err(error) = struck.await {
@@ -412,7 +412,7 @@ async fn first_start(
     Ok(())
 }
 
-/// Waits for that long; whether it was ready by then.
+/// Waits for up to `time`, and returns whether the gateway became ready.
 async fn is_ready_within(rig: &mut Rig, time: Duration) -> Result<bool, Error> {
     match timeout(time, rig.stage.wait_ready(READY_LIMIT)).await {
         Ok(ready) => ready.map(|_| true),
@@ -420,7 +420,7 @@ async fn is_ready_within(rig: &mut Rig, time: Duration) -> Result<bool, Error> {
     }
 }
 
-/// Strikes, if it still lives, and puts everything back so that it can be started again.
+/// Crashes the gateway if it is still running, and restores its disk for the next start.
 async fn strike(
     rig: &mut Rig,
     moment: Moment,
@@ -443,7 +443,7 @@ async fn strike(
     match system.exited()? {
         Some(_) => tally.note(moment, is_late || moment == Moment::Shutdown),
         None => {
-            // However it ends now: it may be about to complain about its disk.
+            // Ignore its exit status, because it may be about to fail on the disk error.
             system.kill().await?;
             tally.note(moment, is_late);
         }
@@ -459,23 +459,24 @@ async fn strike(
     Ok(())
 }
 
-/// Kills it, unless it has just ended because it was asked to; whether it has.
+/// Kills the gateway. Returns true if it had already finished a requested shutdown.
 async fn end(rig: &mut Rig, moment: Moment) -> Result<bool, Error> {
     let system = rig.stage.system();
     let status = match system.exited()? {
         Some(status) => status,
-        // It may be about to end by itself, and be quicker.
+        // It may exit by itself before the signal arrives.
         None => system.kill().await?,
     };
     let (killed, asked) = (status.signal() == Some(9), moment == Moment::Shutdown);
     if killed || (asked && status.success()) {
         return Ok(!killed);
     }
-    Err(Error::new(format!("it ended by itself with {status}")))
+    Err(Error::new(format!(
+        "the gateway exited unexpectedly with {status}"
+    )))
 }
 
-/// Lets a backend misbehave for a while, or mends it: without that the gateway owes little when it is
-/// struck.
+/// Randomly injects or clears backend faults, so that the gateway has a backlog when it crashes.
 async fn meddle(rig: &mut Rig, rng: &mut StdRng, tally: &mut Tally) -> Result<(), Error> {
     for protocol in DESTINATIONS {
         if !rng.random_bool(MEDDLE) {
@@ -491,7 +492,7 @@ async fn meddle(rig: &mut Rig, rng: &mut StdRng, tally: &mut Tally) -> Result<()
         tally.meddled += u64::from(fault != backend::Fault::Healthy);
         rig.inject(protocol, fault).await?;
         if cuts_off {
-            // Answers on their way, too.
+            // Responses in flight are lost too.
             rig.crashed();
         }
     }
@@ -511,34 +512,34 @@ fn judge(weapon: Weapon, tally: &Tally, outcome: &mut Outcome) {
         outcome.require(hits > 0, || format!("vacuous: none {name}"));
     }
     outcome.figure(format!(
-        "{struck} {names}: {}; {} orders to end were obeyed first; {} faults of backends",
+        "{struck} {names}: {}; {} shutdowns finished first; {} backend faults",
         parts.join(", "),
         tally.ended,
         tally.meddled
     ));
     outcome.figure(format!(
-        "a data file was half written at {} of them",
+        "an SST file was partly written in {} of them",
         tally.half_files
     ));
     let (asked, replayed) = (tally.asked, tally.replayed);
     outcome.figure(format!(
-        "the gateway counted {replayed} items as sent again after a crash, in the {asked} lives in \
-         which it was asked"
+        "the gateway reported {replayed} redelivered items in the {asked} runs that were \
+         checked"
     ));
     outcome.require(replayed > 0 || asked < ASKED_MIN, || {
-        "vacuous: the gateway says that it never sent anything again".into()
+        "vacuous: the gateway reported no redeliveries".into()
     });
     let mut ready = tally.ready.clone();
     ready.sort();
     let (middle, most) = (ready.get(ready.len() / 2), ready.last());
     outcome.figure(format!(
-        "ready again after {:.2?} in the middle, {:.2?} at most",
+        "time to ready: median {:.2?}, maximum {:.2?}",
         middle.copied().unwrap_or_default(),
         most.copied().unwrap_or_default()
     ));
     if weapon == Weapon::PowerCut {
         let lost = tally.lost_bytes;
-        outcome.figure(format!("{lost} bytes that were not synced were lost"));
+        outcome.figure(format!("{lost} unsynced bytes were lost"));
     }
     outcome.require(tally.baseless == 0, || {
         format!("{} items were acknowledged without a disk", tally.baseless)

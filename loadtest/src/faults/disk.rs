@@ -1,9 +1,8 @@
-//! A disk to break: an ext4 of its own on a loop device.
+//! A disk for fault injection: an ext4 file system on a loop device.
 //!
-//! The power is cut by `FS_IOC_SHUTDOWN` without a flush of the journal: what was synced stays, what
-//! was not is gone. The disk stalls by a freeze that ends with the test, so that nothing hangs for ever
-//! if that dies meanwhile. All of it is done by mount(8), losetup(8), fsfreeze(8) and perl, for
-//! an ioctl is nothing that safe code can say.
+//! A power cut is `FS_IOC_SHUTDOWN` without a journal flush, which discards unsynced data. A stall
+//! is a freeze that ends when the test exits, so a crashed test cannot leave it frozen. The
+//! operations use mount(8), losetup(8), fsfreeze(8) and perl, because an ioctl needs unsafe code.
 
 use std::{
     ffi::OsStr,
@@ -26,46 +25,47 @@ use crate::{Error, error::Context};
 const SHUT_DOWN: &str =
     r#"open(F, "<", $ARGV[0]) && ioctl(F, 0x8004587D, $how = pack("I", 2)) or die $!"#;
 
-/// Freezes the file system of `$0` and says so. It thaws when the input ends, as it does when the test dies.
+/// Freezes the file system at `$0` and prints a line. It thaws when standard input closes, which
+/// also happens if the test crashes.
 const FREEZE: &str = r#"fsfreeze --freeze "$0" && echo && cat; fsfreeze --unfreeze "$0""#;
 
-/// The file that takes the space.
+/// The file that fills the disk.
 const FILLER: &str = "filler";
 
-/// The files that are written before a cut and never synced, each under a name of its own: ext4 writes
-/// a file out that replaces an older one.
+/// The prefix of unsynced files that prove a power cut. Each has a new name, because ext4 flushes a
+/// file that replaces another.
 const WITNESS: &str = "unsynced";
 
-/// Bytes of each.
+/// The size of each of those files.
 const WITNESS_BYTES: usize = 64 << 10;
 
-/// How often an unmount is tried, for a process that was just killed may hold the disk a moment.
+/// The number of unmount attempts. A killed process can hold the mount briefly.
 const UNMOUNT_TRIES: usize = 250;
 
-/// How long each time.
+/// The delay between those attempts.
 const UNMOUNT_WAIT: Duration = Duration::from_millis(20);
 
-/// The smallest piece of space that is taken.
+/// The smallest allocation when filling the disk.
 const FILL_BYTES_MIN: u64 = 4096;
 
 /// A mounted file system. Dropping it unmounts and removes it.
 pub(super) struct Disk {
     directory: TempDir,
-    /// How many witnesses there were.
+    /// The number of unsynced files written.
     witnesses: AtomicU64,
-    /// Mounts, one over the other.
+    /// The number of stacked mounts.
     mounts: AtomicU64,
 }
 
 impl Disk {
-    /// Whether there can be one here; the error says what is missing.
+    /// Checks that this host can create such a disk. The error names the missing requirement.
     pub(super) async fn probe() -> Result<(), Error> {
         run("perl", ["-e1"]).await?;
         run("fsfreeze", ["--version"]).await?;
         Self::make(16 << 20).await.map(drop)
     }
 
-    /// A new one of so many bytes, which take no space before they are written.
+    /// Creates and mounts a sparse disk of this size.
     pub(super) async fn make(bytes: u64) -> Result<Self, Error> {
         let directory = tempfile::Builder::new()
             .prefix("loadtest-disk-")
@@ -87,7 +87,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub(super) fn path(&self) -> PathBuf {
         self.directory.path().join("mount")
     }
@@ -96,34 +96,35 @@ impl Disk {
         self.directory.path().join("image")
     }
 
-    /// Each mount has a loop device of its own, so that a file system that was shut down and is
-    /// still held by somebody is not met again.
+    /// Mounts on a new loop device, so that a shut-down file system that is still in use is not
+    /// reused.
     async fn mount(&self) -> Result<(), Error> {
         let image = self.image();
         let attach = ["-f".as_ref(), "--show".as_ref(), image.as_os_str()];
         let device = run("losetup", attach).await?;
         let device = OsStr::new(device.trim()).to_owned();
         let mounted = run("mount", [device.as_os_str(), self.path().as_os_str()]).await;
-        // Let go of with the last user, which is the mount.
+        // The device is released when its last user, the mount, is gone.
         run("losetup", ["-d".as_ref(), device.as_os_str()]).await?;
         mounted.map(drop)
     }
 
-    /// Cuts the power: from when this returns on, nothing can be written.
+    /// Cuts the power. Nothing can be written after this returns.
     pub(super) async fn cut(&self) -> Result<(), Error> {
         let path = self.path();
         let script = ["-e".as_ref(), SHUT_DOWN.as_ref(), path.as_os_str()];
         run("perl", script).await.map(drop)
     }
 
-    /// Writes something that is not synced.
+    /// Writes a file without syncing it.
     pub(super) fn write_unsynced(&self) -> Result<(), Error> {
         self.witnesses.fetch_add(1, Relaxed);
         let path = self.witness();
         fs::write(&path, [b'u'; WITNESS_BYTES]).context(|| format!("write {}", path.display()))
     }
 
-    /// Bytes of the last such thing that did not come back: a cut that loses nothing was none.
+    /// The bytes of the last unsynced file that were lost. Zero means that the power cut had no
+    /// effect.
     pub(super) fn unsynced_lost(&self) -> u64 {
         let left = fs::read(self.witness()).unwrap_or_default();
         let left = left.iter().filter(|byte| **byte == b'u').count();
@@ -135,7 +136,7 @@ impl Disk {
         self.path().join(format!("{WITNESS}-{number}"))
     }
 
-    /// Brings it back after a cut, when nobody uses it any more.
+    /// Remounts after a power cut, once the disk is no longer in use.
     pub(super) async fn remount(&self) -> Result<(), Error> {
         let path = self.path();
         for attempt in 1.. {
@@ -148,16 +149,16 @@ impl Disk {
         self.mount().await
     }
 
-    /// Brings it back after a cut, under the feet of who still uses what was: over the old mount, so
-    /// that the bare folder below never shows.
+    /// Mounts the disk again while it is still in use. The new mount covers the old one, so the
+    /// empty mount point is never visible.
     pub(super) async fn replace(&self) -> Result<(), Error> {
         self.mount().await?;
         self.mounts.fetch_add(1, Relaxed);
         Ok(())
     }
 
-    /// Lets every write and sync wait from when `meanwhile` begins until it ends. Before that the file system writes
-    /// what it has, which takes as long as the machine is busy.
+    /// Blocks all writes and syncs while `meanwhile` runs. The freeze first flushes the file
+    /// system, which can be slow on a busy host.
     pub(super) async fn stall<T>(&self, meanwhile: impl Future<Output = T>) -> Result<T, Error> {
         let doing = || "freeze the disk".to_owned();
         let mut freezer = Command::new("sh")
@@ -170,14 +171,14 @@ impl Disk {
             said.read_u8().await.context(doing)?;
         }
         let result = meanwhile.await;
-        // Waiting ends its input.
+        // `wait` closes its standard input, which thaws the disk.
         match freezer.wait().await.context(doing)?.success() {
             true => Ok(result),
-            false => Err(Error::new("the disk does not thaw")),
+            false => Err(Error::new("cannot thaw the disk")),
         }
     }
 
-    /// Takes all space that is left.
+    /// Fills all free space.
     pub(super) fn fill(&self) -> Result<(), Error> {
         let path = self.path().join(FILLER);
         let file = File::options()
@@ -187,7 +188,10 @@ impl Disk {
             .context(|| format!("open {}", path.display()))?;
         let mut piece = self.free_bytes()?.next_power_of_two();
         while piece >= FILL_BYTES_MIN {
-            let end = file.metadata().context(|| "ask for a size".into())?.len();
+            let end = file
+                .metadata()
+                .context(|| "read the file size".into())?
+                .len();
             if rustix::fs::fallocate(file.as_fd(), FallocateFlags::empty(), end, piece).is_err() {
                 piece /= 2;
             }
@@ -195,13 +199,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives it back.
+    /// Frees that space.
     pub(super) fn free(&self) -> Result<(), Error> {
         let path = self.path().join(FILLER);
         fs::remove_file(&path).context(|| format!("remove {}", path.display()))
     }
 
-    /// Bytes that anybody may still take.
+    /// The free space available to unprivileged users.
     pub(super) fn free_bytes(&self) -> Result<u64, Error> {
         let path = self.path();
         let stat = rustix::fs::statvfs(&path).context(|| format!("ask {}", path.display()))?;
@@ -212,7 +216,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         for _ in 0..self.mounts.load(Relaxed) {
-            // What is not unmounted is in the way of nothing but the removal of the directory.
+            // A failed unmount only prevents the removal of the directory.
             let unmount = std::process::Command::new("umount")
                 .arg("-l")
                 .arg(self.path())
@@ -222,8 +226,7 @@ impl Drop for Disk {
     }
 }
 
-/// Bytes that a directory and all in it take up on disk, allocated ones; what vanishes meanwhile
-/// does not count.
+/// The allocated size of a directory tree. Files deleted during the scan are skipped.
 pub(super) fn allocated_bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = fs::read_dir(directory) else {

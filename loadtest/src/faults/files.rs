@@ -1,9 +1,9 @@
-//! What the files of the gateway's log show of what it is doing, looked at from outside.
+//! Infers the WAL's activity from its files.
 //!
-//! A new log file of RocksDB means that the memtables were closed, and their flush begins: it writes a file for
-//! each family that has something. Data files beyond these are the work of a compaction. A file in the outbox is a
-//! checkpoint or a large group that is written to be handed over whole. What is under way when a blow falls is seen by
-//! files without an end.
+//! A new RocksDB log file means that a flush has started, which writes one SST file per non-empty
+//! column family. Any further SST files come from a compaction. A file in the outbox is a
+//! checkpoint or a large group about to be ingested. An SST file without a footer is still being
+//! written.
 
 use std::{
     collections::BTreeSet,
@@ -13,26 +13,26 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The last eight bytes of every finished data file of RocksDB.
+/// The magic number at the end of every complete SST file.
 const END: [u8; 8] = 0x88e2_41b7_85f4_cff7_u64.to_le_bytes();
 
-/// Files that a flush writes at most: one of the notes and one of the records.
+/// The maximum files per flush: one for metadata and one for records.
 const FLUSH_FILES: usize = 2;
 
-/// What was seen since the last look.
+/// Changes since the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// A segment was made ready: the writer has just gone on in the one before.
+    /// A new segment was prepared, so the writer has just switched segments.
     pub(super) segment: bool,
-    /// A log file was begun.
+    /// A RocksDB log file was created.
     pub(super) log: bool,
-    /// More data files were begun since the last log file than its flush writes.
+    /// More SST files were created since the last log file than a flush writes.
     pub(super) rewrite: bool,
-    /// A file is on its way to be handed over.
+    /// A file is waiting to be ingested.
     pub(super) outbox: bool,
 }
 
-/// The files of a log.
+/// The files of a WAL.
 pub(super) struct Files {
     store: PathBuf,
     outbox: PathBuf,
@@ -40,12 +40,12 @@ pub(super) struct Files {
     newest: Option<OsString>,
     logs: BTreeSet<OsString>,
     data: BTreeSet<OsString>,
-    /// Data files begun since the last log file was; none if that was before the first look.
+    /// SST files created since the last log file, or `None` if that was before the first scan.
     flushed: Option<usize>,
 }
 
 impl Files {
-    /// Looks at a storage path for the first time.
+    /// Scans a storage path for the first time.
     pub(super) fn of(storage: &Path) -> Self {
         let mut files = Self {
             store: storage.join("store"),
@@ -57,12 +57,12 @@ impl Files {
             flushed: None,
         };
         files.look();
-        // What was there before says nothing about what follows.
+        // Existing files do not count as activity.
         files.flushed = None;
         files
     }
 
-    /// What is new since the last look.
+    /// Scans again and returns the changes.
     pub(super) fn look(&mut self) -> Seen {
         let logs = named(&self.store, "log");
         let data = named(&self.store, "sst");
@@ -82,7 +82,7 @@ impl Files {
         }
     }
 
-    /// Whether a data file has no end yet: somebody is writing it.
+    /// Whether an SST file is still being written.
     pub(super) fn has_half_a_file(&self) -> bool {
         self.data
             .iter()
@@ -105,7 +105,7 @@ fn named(folder: &Path, extension: &str) -> BTreeSet<OsString> {
         .collect()
 }
 
-/// Whether a data file is finished; nothing if it is gone or cannot be read.
+/// Whether an SST file is complete, or `None` if it cannot be read.
 fn has_end(path: &Path) -> Option<bool> {
     let file = File::open(path).ok()?;
     let length = file.metadata().ok()?.len();
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_tell_a_segment_a_flush_a_compaction_and_a_handing_over() {
+    fn detects_segment_flush_compaction_and_ingestion() {
         let folder = tempfile::tempdir().unwrap();
         let storage = folder.path();
         let (store, outbox) = (storage.join("store"), storage.join("store.outbox"));

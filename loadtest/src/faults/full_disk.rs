@@ -1,7 +1,7 @@
-//! A full disk: something else takes all its space while the gateway works, and gives it back.
+//! Another process fills the gateway's disk, and then frees it.
 //!
-//! Meanwhile applications are told at once to come back later, what is owed goes on to the backends,
-//! and `/-/healthy` says it. When there is space, data is taken again without a restart.
+//! While the disk is full, clients get immediate backpressure, the backlog is still delivered, and
+//! `/-/healthy` reports the cause. Afterwards, ingestion resumes without a restart.
 
 use std::{io::Write, time::Duration};
 
@@ -19,28 +19,28 @@ use crate::{
     scenario::say,
 };
 
-/// The gateway keeps a reserve of 256 MiB. This is that and as much again, and what RocksDB holds.
+/// Twice the gateway's reserve of 256 MiB, plus space for RocksDB.
 const DISK_BYTES: u64 = 768 << 20;
 
-/// Items that are acknowledged before the disk is full, so that something is owed.
+/// Items to queue before the disk is filled.
 const BACKLOG_ITEMS: u64 = 1000;
 
-/// How long the gateway may take data on when nothing is free: what it had reserved.
+/// How long the gateway may keep accepting data into preallocated space.
 const FULL_LIMIT: Duration = Duration::from_secs(20);
 
-/// Bytes that may be free when the disk is full: the gateway gives some back meanwhile.
+/// The maximum free space on the full disk. The gateway frees some in the meantime.
 const FREE_MAX: u64 = 64 << 20;
 
-/// How long a refusal may take.
+/// The maximum latency of a refusal.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(1);
 
-/// How many refusals are looked at in each cycle.
+/// The number of refusals checked per cycle.
 const REFUSALS: usize = 12;
 
-/// How long what is owed may take to arrive while the disk is full.
+/// The timeout for delivering the backlog while the disk is full.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long after space was freed data may be refused.
+/// The timeout for ingestion to resume after space is freed.
 const RESUME_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ struct Tally {
     slowest_refusal: Duration,
 }
 
-/// Fills and frees the disk as often as the options say.
+/// Runs the configured number of fill and free cycles.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -80,13 +80,13 @@ pub(super) async fn run(
     rig.finish(outcome, progress).await?;
     tally.resumed.sort();
     outcome.figure(format!(
-        "the disk was full {} times; {refused} requests of the load and {} single ones were put \
-         off, the slowest refusal took {:.2?}",
+        "the disk was full {} times; {refused} load requests and {} probes were throttled, the \
+         slowest refusal took {:.2?}",
         tally.cycles, tally.refusals, tally.slowest_refusal
     ));
     outcome.figure(format!(
-        "{} owed items were delivered while it was full; data was taken again {:.2?} after there \
-         was space, {:.2?} at most",
+        "{} queued items were delivered while it was full; time to resume after space was \
+         freed: median {:.2?}, maximum {:.2?}",
         tally.drained,
         tally
             .resumed
@@ -95,7 +95,9 @@ pub(super) async fn run(
             .unwrap_or_default(),
         tally.resumed.last().copied().unwrap_or_default()
     ));
-    outcome.require(refused > 0, || "vacuous: the load was never put off".into());
+    outcome.require(refused > 0, || {
+        "vacuous: the load was never throttled".into()
+    });
     outcome.require(tally.drained > 0, || "vacuous: nothing was queued".into());
     Ok(())
 }
@@ -111,14 +113,14 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     });
     if ask::until_taken(rig, false, FULL_LIMIT).await?.is_none() {
         outcome.fail(format!(
-            "data is taken {FULL_LIMIT:?} after the disk is full"
+            "data is still accepted {FULL_LIMIT:?} after the disk was filled"
         ));
     }
     for turn in 0..REFUSALS {
         let (answer, took) = ask::answer(rig, turn).await?;
         tally.refusals += 1;
         tally.slowest_refusal = tally.slowest_refusal.max(took);
-        // Room comes back when what is owed is delivered, but nobody delivers it now.
+        // Delivery would free space, but the backend is down.
         if let Some(fault) = ask::fault_of_refusal(&answer) {
             outcome.fail(format!("with the disk full, {fault}"));
         }
@@ -127,10 +129,10 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
         });
     }
     let (status, words) = ask::health(rig).await?;
-    // The words are the log's, or the system's if a write was what found out.
+    // The message comes from the WAL, or from the operating system if a write failed.
     let says_why = words.contains("full") || words.contains("No space left");
     outcome.require(status >= 500 && says_why, || {
-        format!("/-/healthy says {status} {words:?} when the disk is full")
+        format!("/-/healthy returned {status} {words:?} with the disk full")
     });
     drain(rig, tally, outcome).await?;
 
@@ -138,14 +140,14 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     match ask::until_taken(rig, true, RESUME_LIMIT).await? {
         Some(took) => tally.resumed.push(took),
         None => outcome.fail(format!(
-            "no data is taken {RESUME_LIMIT:?} after there is space"
+            "no data is accepted {RESUME_LIMIT:?} after space was freed"
         )),
     }
     tally.cycles += 1;
     Ok(())
 }
 
-/// The backend is back and the disk still full: what is owed arrives.
+/// Restores the backend while the disk is still full, and checks that the backlog arrives.
 async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
     let owed = rig.stage.outstanding();
     rig.inject(Protocol::Http, Fault::Healthy).await?;
@@ -153,7 +155,7 @@ async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     let drained = rig
         .wait_until(DRAIN_LIMIT, |stage| stage.outstanding() == 0)
         .await?;
-    // What is still on its way to being taken is owed a moment later.
+    // Requests in flight can still add to the backlog.
     tally.drained += owed;
     outcome.require(drained, || {
         let left = rig.stage.outstanding();
@@ -161,7 +163,7 @@ async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
     });
     let (answer, _) = ask::answer(rig, 0).await?;
     outcome.require(!matches!(answer, Answer::Acked { .. }), || {
-        format!("vacuous: data is taken {:?} later", start.elapsed())
+        format!("vacuous: data was accepted {:?} later", start.elapsed())
     });
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! A network of its own: hosts in network namespaces on a bridge, whose ways can be cut one by one.
+//! A test network of namespaces on a bridge, in which individual paths can be cut.
 //!
-//! A way is cut by sending what goes along it to a network card that nobody has: it vanishes, nobody is
-//! told, and the other direction stays as it is. That takes ip(8) and tc(8) and no firewall.
+//! A path is cut by directing its traffic to a nonexistent MAC address, which silently drops
+//! packets in one direction. This needs only ip(8) and tc(8), and no firewall.
 
 use std::{
     net::Ipv4Addr,
@@ -12,19 +12,19 @@ use std::{
 use super::shell::run;
 use crate::{Error, process::Command};
 
-/// The card that nobody has.
+/// A MAC address that no interface has.
 const NOBODY: &str = "02:00:00:00:00:01";
 
-/// What a slow link lets through.
+/// The traffic shaping for a slow link.
 const SLOW: [&str; 7] = ["tbf", "rate", "4mbit", "burst", "32kb", "latency", "200ms"];
 
-/// Where this machine is in each of its networks.
+/// The host number of this machine in each network.
 const HERE: u8 = 254;
 
-/// Networks that this process has made, so that each has a name of its own.
+/// The number of networks created, which makes their names unique.
 static MADE: AtomicU8 = AtomicU8::new(0);
 
-/// A network with hosts that are numbered from 1. Dropping it takes it away.
+/// A network with hosts numbered from 1. Dropping it deletes it.
 pub(super) struct Lan {
     name: String,
     subnet: [u8; 2],
@@ -32,13 +32,13 @@ pub(super) struct Lan {
 }
 
 impl Lan {
-    /// Whether there can be one here; the error says what is missing.
+    /// Checks that this host can create such a network. The error names the missing requirement.
     pub(super) async fn probe() -> Result<(), Error> {
         let lan = Self::make(1).await?;
         lan.slow_down(1).await
     }
 
-    /// A new one with so many hosts.
+    /// Creates a network with this many hosts.
     pub(super) async fn make(hosts: u8) -> Result<Self, Error> {
         let number = MADE.fetch_add(1, Relaxed);
         let id = process::id();
@@ -70,18 +70,18 @@ impl Lan {
         Ok(lan)
     }
 
-    /// Where a host is.
+    /// A host's address.
     pub(super) fn address(&self, host: u8) -> Ipv4Addr {
         let [second, third] = self.subnet;
         Ipv4Addr::new(10, second, third, host)
     }
 
-    /// Where the hosts reach this machine.
+    /// The address at which the hosts reach this machine.
     pub(super) fn here(&self) -> Ipv4Addr {
         self.address(HERE)
     }
 
-    /// The command, to be run on a host.
+    /// Wraps a command to run on a host.
     pub(super) fn on(&self, host: u8, command: Command) -> Command {
         let mut arguments = vec!["netns".into(), "exec".into(), self.space(host).into()];
         arguments.push(command.program.into());
@@ -93,7 +93,7 @@ impl Lan {
         }
     }
 
-    /// What these hosts send to those does not arrive any more.
+    /// Drops all packets from the hosts in `from` to the hosts in `to`.
     pub(super) async fn cut(&self, from: &[u8], to: &[u8]) -> Result<(), Error> {
         for from in from {
             for to in to {
@@ -107,7 +107,7 @@ impl Lan {
         Ok(())
     }
 
-    /// Everything arrives again.
+    /// Restores all paths.
     pub(super) async fn heal(&self) -> Result<(), Error> {
         for host in 1..=self.hosts {
             let space = self.space(host);
@@ -116,7 +116,7 @@ impl Lan {
         Ok(())
     }
 
-    /// A host's link gets slow, in both directions.
+    /// Limits a host's bandwidth in both directions.
     pub(super) async fn slow_down(&self, host: u8) -> Result<(), Error> {
         let (space, cable) = (self.space(host), self.cable(host));
         let slow = |before: &[&str], device| {
@@ -128,7 +128,7 @@ impl Lan {
         run("tc", slow(&["-n", &space], "eth0")).await.map(drop)
     }
 
-    /// It is as fast as before.
+    /// Removes that limit.
     pub(super) async fn speed_up(&self, host: u8) -> Result<(), Error> {
         let (space, cable) = (self.space(host), self.cable(host));
         run("tc", ["qdisc", "del", "dev", &cable, "root"]).await?;
@@ -140,7 +140,7 @@ impl Lan {
         format!("{}-{host}", self.name)
     }
 
-    /// The end of a host's cable that is on the bridge. Names of devices have fifteen letters.
+    /// The bridge end of a host's veth pair. Interface names have at most 15 characters.
     fn cable(&self, host: u8) -> String {
         format!("{}{host}", self.name)
     }
@@ -149,7 +149,7 @@ impl Lan {
 impl Drop for Lan {
     fn drop(&mut self) {
         let delete = |arguments: &[&str]| {
-            // What is not there was never made.
+            // Ignore errors, because setup may have failed partway.
             drop(process::Command::new("ip").args(arguments).output());
         };
         for host in 1..=self.hosts {

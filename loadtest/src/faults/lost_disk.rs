@@ -1,8 +1,7 @@
-//! A disk that goes away: every write and sync fails under the running process.
+//! The disk fails under the running process, so every write and fsync returns an error.
 //!
-//! From then on nothing may be acknowledged, for a sync that failed says nothing about what is on the
-//! disk. The process says what is wrong, refuses in words that can be retried, and when there is a
-//! disk again it opens its log anew and goes on, with all that it owed.
+//! The gateway must then acknowledge nothing, report the cause and return retryable errors. When
+//! the disk is back, it must reopen the WAL and deliver all pending data.
 
 use std::{io::Write, time::Duration};
 
@@ -15,16 +14,16 @@ use super::{
 };
 use crate::{Error, client::Answer, scenario::say};
 
-/// Bytes of the disk.
+/// The disk size.
 const DISK_BYTES: u64 = 1 << 30;
 
-/// Items that are acknowledged before the disk goes.
+/// Items to acknowledge before the disk fails.
 const BEFORE: u64 = 1000;
 
-/// How long the disk is away, at least; requests are sent and refused all the time.
+/// The minimum duration of the failure. Requests are sent throughout.
 const AWAY: Duration = Duration::from_secs(2);
 
-/// How long after the disk is back data may be refused.
+/// The timeout for ingestion to resume after the disk is back.
 const RESUME_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -33,11 +32,11 @@ struct Tally {
     lost_bytes: u64,
     refusals: u64,
     resumed: Vec<Duration>,
-    /// What `/-/healthy` said last.
+    /// The last body of `/-/healthy`.
     words: String,
 }
 
-/// Takes the disk away as often as the options say.
+/// Runs the configured number of disk failures.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -66,13 +65,13 @@ pub(super) async fn run(
         format!("{baseless} items were acknowledged without a disk")
     });
     outcome.figure(format!(
-        "the disk was lost {} times with {} bytes that were not synced; {} requests were put off \
-         meanwhile, {baseless} items acknowledged",
+        "the disk was lost {} times with {} unsynced bytes; in the meantime {} requests were \
+         throttled and {baseless} items acknowledged",
         tally.lost, tally.lost_bytes, tally.refusals
     ));
-    outcome.figure(format!("/-/healthy said: {}", tally.words.trim()));
+    outcome.figure(format!("/-/healthy returned: {}", tally.words.trim()));
     outcome.figure(format!(
-        "data was taken again {:.2?} after there was a disk, {:.2?} at most",
+        "time to resume after the disk was back: median {:.2?}, maximum {:.2?}",
         tally
             .resumed
             .get(tally.resumed.len() / 2)
@@ -89,7 +88,7 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
     rig.stage.oracle().power().fail();
     rig.disk()?.cut().await?;
     rig.stage.oracle().power().failed();
-    // What was delivered and not noted on the disk comes again.
+    // Deliveries that were not recorded on disk are repeated.
     rig.crashed();
     let end = Instant::now() + AWAY;
     let mut turn = 0;
@@ -97,7 +96,7 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
         let (answer, _) = ask::answer(rig, turn).await?;
         match ask::fault_of_refusal(&answer) {
             None => tally.refusals += 1,
-            // Counted as baseless.
+            // The oracle counts this as acknowledged without a disk.
             Some(_) if matches!(answer, Answer::Acked { .. }) => {}
             Some(fault) => outcome.fail(format!("without a disk, {fault}")),
         }
@@ -106,7 +105,7 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
     }
     let (status, words) = ask::health(rig).await?;
     outcome.require(status >= 500, || {
-        format!("/-/healthy says {status} {words:?} without a disk")
+        format!("/-/healthy returned {status} {words:?} without a disk")
     });
     tally.words = words;
     rig.crashed();
@@ -123,8 +122,8 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
         None => {
             let (_, words) = ask::health(rig).await?;
             outcome.fail(format!(
-                "no data is taken {RESUME_LIMIT:?} after the disk is back, and /-/healthy says \
-                 {words:?}"
+                "no data is accepted {RESUME_LIMIT:?} after the disk is back, and /-/healthy \
+                 returns {words:?}"
             ));
         }
     }

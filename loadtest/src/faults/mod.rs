@@ -1,12 +1,11 @@
-//! Faults against the real program, each a scenario that ends with the oracle's count.
+//! Fault scenarios for the `corten` binary, each ending with the oracle's count.
 //!
-//! A scenario proves first that its fault really happened (so many kills, so many bytes gone with
-//! the power, so many refusals seen), or fails as vacuous; then that nothing acknowledged is
-//! missing, damaged or invented, that duplicates stay below what was in flight, and that the
-//! gateway's ledger balances. The same scenarios run for seconds as tests and for hours by `make`;
-//! only the numbers in [`Options`] differ.
+//! A scenario first proves that its fault occurred, or fails as vacuous. It then checks that no
+//! acknowledged item is missing, corrupted or fabricated, that duplicates do not exceed the data in
+//! flight, and that the ledger balances. The tests and the long `make` runs use the same scenarios
+//! with different [`Options`].
 //!
-//! Those that take a disk or a network away need root and say so where they cannot run.
+//! Disk and network scenarios need root, and are skipped with a reason without it.
 
 mod ask;
 mod blows;
@@ -38,25 +37,26 @@ use tier::Act;
 /// A scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// SIGKILL at random moments, also while it starts, reloads and ends.
+    /// SIGKILL at random times, including during startup, reload and shutdown.
     Kills,
-    /// The power fails at such moments: what is not synced is gone.
+    /// Power cuts at the same times, which discard unsynced data.
     PowerCuts,
-    /// Something else fills the disk up, and gives the space back.
+    /// Another process fills the disk and frees it.
     FullDisk,
-    /// The disk goes away under the running process, and comes back.
+    /// The disk fails under the running process, and recovers.
     LostDisk,
-    /// The disk stalls, again and again.
+    /// The disk stalls repeatedly.
     SlowDisk,
-    /// A backend is away for long, with kills in the middle of it.
+    /// A long backend outage with kills during it.
     Outage,
-    /// Backends send the gateway away in all ways that there are.
+    /// Backends throttle the gateway with every kind of response.
     Storm,
-    /// All of a backend's faults mixed, and reloads, for as long as wanted.
+    /// Mixed backend faults and reloads.
     Soak,
-    /// Five nodes in a network that is cut, where nodes come and go, run out of disk, and are shouted at.
+    /// Five nodes with network partitions, membership changes, full disks and unauthenticated
+    /// gossip.
     Tier,
-    /// Their nodes are started anew, one after the other, again and again.
+    /// Repeated rolling restarts of those nodes.
     Rolls,
 }
 
@@ -75,7 +75,7 @@ impl Fault {
         (Self::Rolls, "rolls"),
     ];
 
-    /// What the long run does, if nothing else is asked for.
+    /// The default options for a long run.
     pub fn options(self, gateway: PathBuf) -> Options {
         let (count, duration, rate) = match self {
             Self::Kills => (1000, Duration::ZERO, 2000.0),
@@ -121,23 +121,23 @@ impl FromStr for Fault {
     }
 }
 
-/// How much of a fault.
+/// The settings of a scenario.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The gateway's executable.
     pub gateway: PathBuf,
-    /// The seed of all contents and of every random moment.
+    /// The seed for generated data and timing.
     pub seed: u64,
-    /// How often the fault comes: kills, cuts, cycles.
+    /// The number of kills, power cuts or cycles.
     pub count: u64,
-    /// How long a fault lasts, where it lasts.
+    /// The duration of the fault, if it has one.
     pub duration: Duration,
-    /// Items a second of each signal.
+    /// Items per second for each signal.
     pub rate: f64,
 }
 
-/// Plays a scenario, telling `progress` about it. It is an error if it could not be played; whether
-/// the gateway passed is in the outcome.
+/// Runs a scenario and writes its progress to `progress`. An error means that it could not run. The
+/// outcome states whether the gateway passed.
 pub async fn run(
     fault: Fault,
     options: &Options,

@@ -1,7 +1,7 @@
-//! A backend that is away for long while the load goes on, and the gateway is killed in the middle.
+//! A long backend outage under load, with kills during it.
 //!
-//! Its data waits on the disk and not in memory, in hardly more space than it takes on the wire; the
-//! other backend gets everything as if nothing were; and when it is back, it catches up.
+//! The backlog must stay on disk with little overhead, memory must stay flat, the other backend
+//! must be unaffected, and delivery must catch up afterwards.
 
 use std::{io::Write, time::Duration};
 
@@ -13,29 +13,30 @@ use super::{
 };
 use crate::{Error, backend::Fault, client::Protocol, scenario::say, stage::Stage};
 
-/// How long the load runs before the outage, so that memory is what it is under load.
+/// The warm-up before the outage, so that the memory baseline is taken under load.
 const BEFORE: Duration = Duration::from_secs(3);
 
-/// How much more memory the gateway may take in an outage than before: RocksDB's write buffer and
-/// records on their way to readers, which are full soon and stay so.
+/// The maximum memory growth during the outage. It covers RocksDB's write buffer and the read
+/// buffers, which fill early and then stay constant.
 const GROWTH_MAX: u64 = 192 << 20;
 
-/// Disk bytes for each byte owed, at most.
+/// The maximum disk usage per queued byte.
 const AMPLIFICATION_MAX: f64 = 1.15;
 
-/// Bytes owed from which on that means something: log files are of 64 MiB, however full.
+/// The minimum backlog for checking disk usage, because log files are 64 MiB even when nearly
+/// empty.
 const OWED_MIN: u64 = 512 << 20;
 
-/// How long the other backend may be behind, by what comes in.
+/// The maximum lag of the other backend, as time at the ingestion rate.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
-/// How much faster than it grows a backlog must shrink, from the size on that is measured.
+/// The minimum ratio of drain rate to ingestion rate, for a large enough backlog.
 const DRAIN_MIN: f64 = 3.0;
 
-/// How long catching up may take, by how long the outage was.
+/// The timeout for catching up, as a multiple of the outage.
 const CATCH_UP: u32 = 4;
 
-/// How often memory and lag are looked at.
+/// The sampling interval for memory and lag.
 const SAMPLE: Duration = Duration::from_millis(250);
 
 struct Seen {
@@ -44,7 +45,8 @@ struct Seen {
     disk: u64,
 }
 
-/// Takes the HTTP backend away for as long as the options say, and kills the gateway as often.
+/// Stops the HTTP backend for the configured duration, and kills the gateway the configured number
+/// of times.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -87,7 +89,7 @@ async fn play(
             progress,
             &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
         )?;
-        // What was asked for while it was away comes at once: that is no lag.
+        // Clients retry in a burst after the restart, which must not count as lag.
         rig.wait(BEFORE.min(part / 2)).await?;
         let later = watch(rig, part).await?;
         seen = Seen {
@@ -108,7 +110,7 @@ async fn play(
     catch_up(options, rig, outcome).await
 }
 
-/// Looks on for a part of the outage.
+/// Samples memory, lag and disk usage for part of the outage.
 async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
     let end = Instant::now() + time;
     let (mut resident, mut lag) = (0, 0);
@@ -137,7 +139,7 @@ fn judge(
     let grown = seen.disk.saturating_sub(disk_before);
     let amplification = grown as f64 / bytes as f64;
     outcome.figure(format!(
-        "away for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
+        "down for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
         options.duration,
         bytes / 1_000_000,
         grown / 1_000_000
@@ -163,14 +165,14 @@ fn judge(
     }
 }
 
-/// The backend is back: it must get all that it missed, while the load goes on.
+/// Restores the backend, and checks that the backlog drains while the load continues.
 async fn catch_up(options: &Options, rig: &mut Rig, outcome: &mut Outcome) -> Result<(), Error> {
     let name = Protocol::Http.as_str();
     let backlog = rig.stage.oracle().outstanding(name);
     let before = rig.stage.backend(Protocol::Http)?.counts().items;
     let (start, acked) = (Instant::now(), rig.acked());
     rig.inject(Protocol::Http, Fault::Healthy).await?;
-    // As little as is always on its way.
+    // The amount that is normally in flight.
     let little = (options.rate * 3.0 / 2.0) as u64;
     let caught_up = move |stage: &Stage| stage.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;

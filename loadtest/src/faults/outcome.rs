@@ -1,4 +1,4 @@
-//! What a scenario found: figures, and what is wrong.
+//! The measurements and failures of a scenario.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,19 +7,19 @@ use crate::{oracle::Tally, report::Report};
 /// The result of a scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// What was done, from which seed.
+    /// The scenario and its seed.
     pub title: String,
-    /// Figures, a line each.
+    /// Measurements, one per line.
     pub figures: Vec<String>,
-    /// What is wrong, a sentence each; none if the gateway passed.
+    /// Failure messages. It is empty if the gateway passed.
     pub failures: Vec<String>,
-    /// Why it could not be played here, if so.
+    /// The reason why the scenario was skipped, if it was.
     pub skipped: Option<String>,
-    /// Obligations, over all runs of the gateway.
+    /// Items acknowledged across all runs of the gateway.
     pub acked: u64,
-    /// What became of them, over all destinations.
+    /// Their outcomes, summed over all destinations.
     pub total: Tally,
-    /// Duplicates at each destination, and how many of them what was done explains.
+    /// The duplicates at each destination, and the number that the faults explain.
     pub duplicates: BTreeMap<String, (u64, u64)>,
 }
 
@@ -43,14 +43,14 @@ impl Outcome {
         self.failures.push(text.into());
     }
 
-    /// Something that must hold, or a test of it that must mean something.
+    /// Records a failure unless the condition holds.
     pub(super) fn require(&mut self, holds: bool, otherwise: impl FnOnce() -> String) {
         if !holds {
             self.fail(otherwise());
         }
     }
 
-    /// Takes the count at the end of a run over.
+    /// Adds the final counts of a run.
     pub(super) fn absorb(&mut self, report: &Report) {
         self.failures.extend(report.failures());
         for (index, verdict) in report.verdicts.iter().enumerate() {
@@ -62,7 +62,7 @@ impl Outcome {
         }
     }
 
-    /// Counts duplicates at a destination, of which so many are explained.
+    /// Records a destination's duplicates, and fails if they exceed `allowed`.
     pub(super) fn duplicated(&mut self, destination: &str, duplicates: u64, allowed: u64) {
         self.require(duplicates <= allowed, || {
             format!("{duplicates} duplicates at {destination}, of which crashes explain {allowed}")
@@ -71,7 +71,7 @@ impl Outcome {
         *sum = (sum.0 + duplicates, sum.1 + allowed);
     }
 
-    /// Whether it was played and nothing is wrong.
+    /// Whether the scenario ran and had no failures.
     pub fn passed(&self) -> bool {
         self.failures.is_empty() && self.skipped.is_none()
     }
@@ -86,13 +86,13 @@ impl fmt::Display for Outcome {
         let total = &self.total;
         writeln!(
             out,
-            "  {} items acknowledged; lost {}, damaged {}, invented {}, under another tenant {}",
+            "  {} items acknowledged; lost {}, corrupted {}, fabricated {}, under another tenant {}",
             self.acked, total.missing, total.corrupted, total.invented, total.misdelivered
         )?;
         for (destination, (duplicates, allowed)) in &self.duplicates {
             writeln!(
                 out,
-                "  {duplicates} duplicates at {destination}; what was in flight explains {allowed}"
+                "  {duplicates} duplicates at {destination}; requests in flight explain {allowed}"
             )?;
         }
         for figure in &self.figures {

@@ -1,5 +1,5 @@
-//! The gateway on its stage, for faults: traffic of all signals from two tenants over both
-//! protocols, to two backends, and a bound on duplicates.
+//! The common setup for fault scenarios: all signals from two tenants over both protocols, two
+//! backends, and a limit on duplicates.
 
 use std::{collections::VecDeque, io::Write, path::PathBuf, time::Duration};
 
@@ -27,37 +27,36 @@ use crate::{
     traffic::{Sender, Traffic},
 };
 
-/// Items in a request.
+/// Items per request.
 const ITEMS: usize = 50;
 
-/// Requests that each lane of an application has in flight.
+/// Requests in flight for each sender and signal.
 const IN_FLIGHT: usize = 2;
 
-/// Items in a request of a burst: what a collector merges.
+/// Items per request in a burst, typical for a collector.
 const BURST_ITEMS: usize = 512;
 
-/// The backends, in the order in which everything here lists them.
+/// The backends, in the order that the arrays in this module use.
 pub(super) const DESTINATIONS: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
 
-/// How long a start may take, with whatever the fault has left behind.
+/// The startup timeout, including recovery.
 pub(super) const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long what was acknowledged may take to arrive in the end, on a machine that is busy with other
-/// things.
+/// The final drain timeout, generous enough for a busy host.
 const DRAIN: Duration = Duration::from_secs(600);
 
-/// How long the load may take to go on: applications that were put off wait for as long as they were
-/// told to, and then for turns of up to two seconds.
+/// The timeout for the load to resume. Throttled clients wait for the retry delay, and then back
+/// off for up to two seconds.
 const TAKE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often the backends' counts are looked at.
+/// The polling interval for backend counters.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// What a backend took this long before a crash may come again: the gateway's note of it is written
-/// within 10 ms, and then the note has to be synced, on a disk and a machine that may be busy.
+/// Items delivered this long before a crash may be redelivered. The gateway records a delivery
+/// within 10 ms, but the fsync can be slow on a busy host.
 const UNNOTED: Duration = Duration::from_secs(1);
 
-/// The gateway and all around it.
+/// The gateway with its load, backends and disk.
 pub(super) struct Rig {
     /// Dropped before the disk, which its process uses.
     pub(super) stage: Stage,
@@ -66,18 +65,18 @@ pub(super) struct Rig {
     storage: PathBuf,
     config: PathBuf,
     variant: u32,
-    /// Ends the burst that is under way.
+    /// Stops the current burst.
     burst: Vec<watch::Sender<bool>>,
-    /// What the backends had taken, lately.
+    /// Recent samples of the backends' item counts.
     looks: VecDeque<(Instant, [u64; 2])>,
     /// Duplicates that crashes may have caused at each backend.
     allowed: [u64; 2],
 }
 
-/// What a rig is made of, beyond the options.
+/// Optional settings of a rig.
 #[derive(Default)]
 pub(super) struct Parts {
-    /// The disk for the gateway's storage; none is a directory.
+    /// The disk for the gateway's storage. The default is a plain directory.
     pub(super) disk: Option<Disk>,
     /// More arguments for the gateway.
     pub(super) arguments: Vec<String>,
@@ -139,12 +138,13 @@ impl Rig {
     }
 
     pub(super) fn start_load(&mut self) {
-        // A crash may come before anybody waits for anything.
+        // Take a first sample, because a crash can happen before the first wait.
         self.look();
         self.stage.start_load(&self.scenario.traffic);
     }
 
-    /// Has an application of each of so many tenants send logs as fast as they are taken, with so many requests in flight.
+    /// Sends logs at the maximum rate from this many tenants, each with `in_flight` concurrent
+    /// requests.
     pub(super) fn burst(&mut self, tenants: usize, in_flight: usize) {
         let others = (1..).map(|number| format!("red-{number}"));
         for tenant in std::iter::once("red".to_owned())
@@ -165,7 +165,7 @@ impl Rig {
         }
     }
 
-    /// Ends that, if there is one; what it has sent is still to be answered.
+    /// Stops the burst, and returns whether there was one. Its requests in flight still complete.
     pub(super) fn end_burst(&mut self) -> bool {
         let ended = self.burst.drain(..).filter(|stop| !stop.send_replace(true));
         ended.count() > 0
@@ -174,7 +174,7 @@ impl Rig {
     /// The disk that the storage is on; an error if there is none.
     pub(super) fn disk(&self) -> Result<&Disk, Error> {
         let disk = self.disk.as_ref();
-        disk.ok_or_else(|| Error::new("the gateway stores on no disk of its own"))
+        disk.ok_or_else(|| Error::new("the gateway has no dedicated disk"))
     }
 
     /// The gateway's storage path.
@@ -182,7 +182,7 @@ impl Rig {
         &self.storage
     }
 
-    /// Lets time pass; an error if the gateway ends meanwhile.
+    /// Waits for `time`. Fails if the gateway exits.
     pub(super) async fn wait(&mut self, time: Duration) -> Result<(), Error> {
         let end = Instant::now() + time;
         loop {
@@ -196,7 +196,7 @@ impl Rig {
         }
     }
 
-    /// Waits until something is so; whether it was within the limit.
+    /// Waits for a condition, and returns whether it held within `limit`.
     pub(super) async fn wait_until(
         &mut self,
         limit: Duration,
@@ -212,19 +212,19 @@ impl Rig {
         Ok(true)
     }
 
-    /// Waits until so many more items were acknowledged to the load; an error if that takes too long.
+    /// Waits until this many more items are acknowledged. Fails on timeout.
     pub(super) async fn take(&mut self, items: u64) -> Result<(), Error> {
         let goal = self.acked() + items;
         let taken = move |stage: &Stage| stage.sent().acked >= goal;
         match self.wait_until(TAKE_LIMIT, taken).await? {
             true => Ok(()),
             false => Err(Error::new(format!(
-                "no {items} items are taken in {TAKE_LIMIT:?}"
+                "fewer than {items} items were accepted in {TAKE_LIMIT:?}"
             ))),
         }
     }
 
-    /// Notes what the backends have taken so far.
+    /// Samples the backends' item counts.
     fn look(&mut self) {
         let now = Instant::now();
         let taken = DESTINATIONS.map(|one| {
@@ -237,9 +237,8 @@ impl Rig {
         }
     }
 
-    /// The gateway has crashed, or a backend's connections have: what was in flight may come twice.
-    /// That is what applications had sent and not been answered, and what backends have taken and
-    /// the gateway has not noted yet.
+    /// Allows duplicates for a crash or a connection reset: the clients' unanswered requests, and
+    /// recent deliveries that the gateway may not have recorded.
     pub(super) fn crashed(&mut self) {
         self.look();
         let sent = self.stage.sent();
@@ -253,14 +252,14 @@ impl Rig {
         }
     }
 
-    /// Changes the configuration and has it loaded.
+    /// Changes the configuration and triggers a reload.
     pub(super) fn reload(&mut self) -> Result<(), Error> {
         self.variant = 1 - self.variant;
         write_config(&self.config, self.stage.wiring(), self.variant)?;
         self.stage.system().hang_up()
     }
 
-    /// Changes what the backend of a protocol does.
+    /// Injects a fault into the backend for a protocol.
     pub(super) async fn inject(&mut self, protocol: Protocol, fault: Fault) -> Result<(), Error> {
         self.stage.backend(protocol)?.inject(fault).await
     }
@@ -270,7 +269,7 @@ impl Rig {
         self.stage.sent().acked
     }
 
-    /// Ends the load, lets everything arrive, and puts the count into the outcome.
+    /// Stops the load, waits for the drain, and adds the counts to the outcome.
     pub(super) async fn finish(
         mut self,
         outcome: &mut Outcome,
@@ -295,7 +294,7 @@ impl Rig {
         Ok(report)
     }
 
-    /// Keeps the gateway's files, and says where.
+    /// Keeps the gateway's files, and adds their location to the error.
     pub(super) fn keep(&mut self, error: Error) -> Error {
         let directory = self.stage.keep_directory();
         Error::new(format!("{error} (files are in {})", directory.display()))
@@ -307,7 +306,7 @@ fn write_config(path: &PathBuf, wiring: &Wiring, variant: u32) -> Result<(), Err
         .context(|| format!("write {}", path.display()))
 }
 
-/// The traffic of every scenario, and how it ends.
+/// The traffic and final checks of every scenario.
 pub(super) fn scenario(options: &Options, in_flight: usize) -> Scenario {
     let senders = demo::SENDERS.map(|(protocol, tenant, encoding)| Sender {
         protocol,

@@ -1,4 +1,4 @@
-//! Other programs, for what safe code cannot say.
+//! Runs external commands, for operations that would otherwise need unsafe code.
 
 use std::ffi::OsStr;
 
@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 use crate::{Error, error::Context};
 
-/// What a command says on its standard output; an error if it is not there or fails.
+/// Runs a command and returns its standard output. Fails if it is missing or exits with an error.
 pub(super) async fn run<S: AsRef<OsStr>>(
     program: &str,
     arguments: impl IntoIterator<Item = S>,

@@ -1,7 +1,7 @@
-//! A slow disk: every write and sync waits for stalls, and then for one long one.
+//! A slow disk: many short stalls followed by a long one.
 //!
-//! Acknowledgements take as long as the disk does and no longer; memory does not grow; what is too
-//! much is put off and not dropped.
+//! Acknowledgements must wait only as long as the disk does, memory must not grow, and excess
+//! requests must be throttled, not dropped.
 
 use std::{io::Write, time::Duration};
 
@@ -14,36 +14,35 @@ use super::{
 };
 use crate::{Error, fetch, scenario::say};
 
-/// Bytes of the disk.
+/// The disk size.
 const DISK_BYTES: u64 = 2 << 30;
 
 /// A stall, and the pause after it.
 const STALL: Duration = Duration::from_millis(300);
 const PAUSE: Duration = Duration::from_millis(30);
 
-/// The longest stall, shorter than what applications wait for an answer.
+/// The long stall, which is shorter than the clients' timeout.
 const LONG_STALL: Duration = Duration::from_secs(4);
 
-/// What it may grow to where the applications are too slow to fill the gateway's memory in that time.
+/// The maximum to which it is extended if the clients are too slow to exhaust the memory budget.
 const STALL_MAX: Duration = Duration::from_secs(7);
 
-/// How long an answer may be under way.
+/// The time allowed for responses in flight to arrive.
 const SETTLED: Duration = Duration::from_secs(2);
 
-/// What requests may hold in the gateway: little, so that it has to put some off.
+/// A small memory budget, so that the gateway must throttle.
 const MEMORY_BUDGET: &str = "--memory.budget=2MiB";
 
-/// By how much the gateway's memory may grow beyond that budget: RocksDB's write buffer, which fills
-/// whatever the disk does, and records that wait for a reader.
+/// The maximum memory growth beyond that budget, for RocksDB's write buffer and the read buffers.
 const GROWTH_MAX: u64 = 192 << 20;
 
-/// How long before the first stall.
+/// The warm-up before the first stall.
 const BEFORE: Duration = Duration::from_secs(2);
 
-/// Requests in flight of each application and signal: several times what the budget holds.
+/// Requests in flight for each sender and signal, which is several times the budget.
 const IN_FLIGHT: usize = 192;
 
-/// Lets the disk stall for as long and as often as the options say.
+/// Runs the configured number and duration of stalls.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -61,8 +60,8 @@ pub(super) async fn run(
     }
     let refusals = rig.stage.sent().refusals;
     rig.finish(outcome, progress).await?;
-    outcome.figure(format!("{refusals} requests were put off"));
-    outcome.require(refusals > 0, || "vacuous: nothing was put off".into());
+    outcome.figure(format!("{refusals} requests were throttled"));
+    outcome.require(refusals > 0, || "vacuous: nothing was throttled".into());
     Ok(())
 }
 
@@ -100,8 +99,8 @@ async fn play(
             .unwrap_or_default()
     };
     outcome.figure(format!(
-        "{stalls} stalls, {stalled:.1?} together, {longest:.2?} the longest; acknowledged after \
-         {:.2?} in the middle, {:.2?} at 99 %",
+        "{stalls} stalls, {stalled:.1?} in total, longest {longest:.2?}; acknowledgement \
+         latency: median {:.2?}, p99 {:.2?}",
         latency(0.5),
         latency(0.99)
     ));
@@ -120,12 +119,12 @@ async fn play(
     Ok(())
 }
 
-/// The long stall; for how long, and items acknowledged while nothing could be written. An error if the gateway does not
-/// even say how it is meanwhile.
+/// Runs the long stall, and returns its duration and the items acknowledged during it. Fails if the
+/// admin server stops responding.
 async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
     let meanwhile = async {
         let (start, refusals) = (Instant::now(), rig.stage.sent().refusals);
-        // What was written before may be answered a moment later.
+        // Data that was synced before the stall can still be acknowledged.
         sleep(SETTLED).await;
         let acked = rig.acked();
         sleep(LONG_STALL - SETTLED).await;
@@ -138,7 +137,7 @@ async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
     rig.disk()?.stall(meanwhile).await?
 }
 
-/// Stalls the disk while time passes; for how long.
+/// Stalls the disk for `time`, and returns the actual duration.
 async fn stall(rig: &mut Rig, time: Duration) -> Result<Duration, Error> {
     let start = Instant::now();
     rig.disk()?.stall(sleep(time)).await?;

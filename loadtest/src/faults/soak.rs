@@ -1,5 +1,4 @@
-//! Everything that backends can do wrong, mixed at random and with reloads, for as long as wanted:
-//! memory, files and threads must stay what they are.
+//! Random backend faults and reloads. Memory, open files and threads must not grow.
 
 use std::{io::Write, time::Duration};
 
@@ -16,38 +15,37 @@ use crate::{
     scenario::say,
 };
 
-/// How long each backend does one thing, in milliseconds.
+/// The duration of each fault, in milliseconds.
 const SPELL: std::ops::RangeInclusive<u64> = 500..=3000;
 
-/// How often duplicates are allowed for.
+/// The interval at which the allowance for duplicates is updated.
 const PIECE: Duration = Duration::from_millis(250);
 
-/// How often a spell begins with a reload.
+/// The probability that a period starts with a reload.
 const RELOADS: f64 = 0.5;
 
-/// How long everything is healthy before holdings are counted, at the start and in the end.
+/// The fault-free time before files and threads are counted, at the start and the end.
 const PEACE: Duration = Duration::from_secs(3);
 
-/// Files, sockets above all, and threads beyond what there were at the start: connections to backends
-/// may be more or fewer.
+/// The allowed increase in files and threads, because the number of backend connections varies.
 const HOLDINGS_SLACK: u64 = 32;
 
-/// From this length on a slope of memory means something.
+/// The minimum run length for checking the memory slope.
 const SLOPE_TIME_MIN: Duration = Duration::from_secs(30 * 60);
 
-/// Bytes an hour that memory may grow by in the second half of a run that is so long.
+/// The maximum memory growth in the second half of such a run, in bytes per hour.
 const SLOPE_MAX: f64 = 16_777_216.0;
 
-/// Bytes between the second and the last quarter of a shorter one.
+/// The maximum growth from the second to the last quarter of a shorter run.
 const STEP_MAX: u64 = 96 << 20;
 
-/// What there was at a moment.
+/// A memory sample.
 struct Sample {
     at: Duration,
     resident: u64,
 }
 
-/// Mixes faults for as long as the options say.
+/// Runs random faults for the configured duration.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -86,7 +84,7 @@ async fn play(
         let spell = Instant::now() + Duration::from_millis(rng.random_range(SPELL));
         while Instant::now() < spell {
             rig.wait(PIECE).await?;
-            // A backend that loses its answers gets everything again.
+            // Lost responses cause duplicates.
             rig.crashed();
         }
         spells += 1;
@@ -112,7 +110,7 @@ async fn play(
     rig.wait(PEACE).await?;
     let after = Holdings::of(rig.stage.system().id());
     outcome.figure(format!(
-        "{spells} spells, {reloads} reloads; files {} then {}, threads {} then {}",
+        "{spells} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
         before.files, after.files, before.threads, after.threads
     ));
     outcome.require(reloads > 0, || "vacuous: nothing was reloaded".into());
@@ -149,7 +147,7 @@ fn draw(rng: &mut StdRng) -> Fault {
 fn judge_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
     let quarter = samples.len() / 4;
     if quarter == 0 {
-        return outcome.fail("vacuous: too short to tell about memory");
+        return outcome.fail("vacuous: the run is too short to check memory");
     }
     let middle = |from: usize| {
         let mut resident: Vec<_> = samples[from..from + quarter]
@@ -179,7 +177,7 @@ fn judge_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
     }
 }
 
-/// Bytes a second, by least squares.
+/// The memory slope in bytes per second, by least squares.
 fn slope(samples: &[Sample]) -> f64 {
     let count = samples.len() as f64;
     let time = |sample: &Sample| sample.at.as_secs_f64();
@@ -199,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slope_is_bytes_a_second() {
+    fn slope_is_in_bytes_per_second() {
         let samples: Vec<_> = (0..10)
             .map(|second| Sample {
                 at: Duration::from_secs(second),
