@@ -1,4 +1,4 @@
-//! One HTTP GET, for probes and metrics.
+//! A minimal HTTP GET client for probes and metrics.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::{Error, error::Context};
 
-/// The most that is read of an answer: more than any metrics page of a tier under test.
+/// The response size limit, which is above any metrics page under test.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// How long all of it may take.
+/// The timeout of the whole request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The status and the text at `http://{address}{path}`.
+/// Returns the status and body of `http://{address}{path}`.
 pub async fn get(address: &str, path: &str) -> Result<(u16, String), Error> {
     let doing = || format!("get http://{address}{path}");
     timeout(TIMEOUT, exchange(address, path))
@@ -25,7 +25,7 @@ pub async fn get(address: &str, path: &str) -> Result<(u16, String), Error> {
         .context(doing)
 }
 
-/// The sum of a metric over all of its series, as the metrics page at `address` shows it; 0 if there is none.
+/// Returns the sum of all series of a metric at `address`, or 0 if there are none.
 pub async fn metric(address: &str, name: &str) -> Result<f64, Error> {
     let (status, text) = get(address, "/metrics").await?;
     if status != 200 {

@@ -1,17 +1,17 @@
-//! A histogram of latencies with a relative error under 2 %, in 7 kB and without locks.
+//! A lock-free latency histogram of 7 kB with a relative error below 2%.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
-/// Each power of two is cut in this many buckets, which bounds the error by half of 1/32.
+/// Buckets per power of two, which bounds the error at 1/64.
 const STEPS: u64 = 32;
 
-/// Powers of two of microseconds: the last bucket is over an hour.
+/// Powers of two of microseconds. The last bucket is above one hour.
 const POWERS: u64 = 28;
 
-/// Counts of durations; many threads may record at once.
+/// A histogram of durations that threads can update concurrently.
 pub struct Histogram {
     buckets: Vec<AtomicU64>,
 }
@@ -25,18 +25,18 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts one duration.
+    /// Records a duration.
     pub fn record(&self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.buckets[bucket(micros)].fetch_add(1, Relaxed);
     }
 
-    /// How many durations were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
     }
 
-    /// The duration below which `share` (0 to 1) of all lie; zero if there are none.
+    /// Returns the quantile `share` (0 to 1), or zero if the histogram is empty.
     pub fn quantile(&self, share: f64) -> Duration {
         let rank = ((self.count() as f64 * share).ceil() as u64).max(1);
         let mut below = 0;
@@ -50,7 +50,7 @@ impl Histogram {
     }
 }
 
-/// Below `2 * STEPS` each microsecond has its bucket; from there on buckets grow with the value.
+/// Buckets are one microsecond wide below `2 * STEPS` and grow with the value above that.
 fn bucket(micros: u64) -> usize {
     let power = (micros / STEPS).checked_ilog2().map_or(0, u64::from);
     let index = power * STEPS + (micros >> power);

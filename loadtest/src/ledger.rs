@@ -1,5 +1,5 @@
-//! The gateway's own account of every item, read from its metrics page, and whether it balances:
-//! for each destination, signal and tenant, accepted = delivered + queued + dropped.
+//! Reads the gateway's item counters from its metrics page and checks that they balance: for each
+//! destination, signal and tenant, accepted = delivered + queued + dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +11,10 @@ use crate::{Error, fetch};
 /// The counter of items by component, signal, tenant, outcome and reason.
 const ITEMS: &str = "corten_ledger_items_total";
 
-/// The gauge of items that a destination still owes.
+/// The gauge of items queued for a destination.
 const QUEUED: &str = "corten_queue_items";
 
-/// Whose account it is.
+/// The labels that identify an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
     /// The component.
@@ -25,36 +25,36 @@ pub struct Holder {
     pub tenant: String,
 }
 
-/// One account.
+/// The item counts of one component, signal and tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Items taken.
+    /// Items accepted.
     pub accepted: u64,
-    /// Items not taken, so owed to nobody.
+    /// Items refused, which the client still holds.
     pub refused: u64,
-    /// Items that the destination took.
+    /// Items delivered.
     pub delivered: u64,
-    /// Items given up, by reason.
+    /// Items dropped, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Items still owed.
+    /// Items still queued.
     pub queued: u64,
 }
 
-/// All accounts of a gateway at one moment.
+/// A snapshot of all accounts of a gateway.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     accounts: BTreeMap<Holder, Account>,
-    /// The components that deliver: those that have a queue or have delivered anything.
+    /// The components that have a queue or have delivered items.
     destinations: BTreeSet<String>,
 }
 
 impl Account {
-    /// Whether everything that was accepted is somewhere.
+    /// Returns whether every accepted item is delivered, queued or dropped.
     pub fn balances(&self) -> bool {
         self.accepted == self.delivered + self.queued + self.dropped()
     }
 
-    /// Items given up, for whatever reason.
+    /// Returns the number of items dropped for any reason.
     pub fn dropped(&self) -> u64 {
         self.dropped.values().sum()
     }
@@ -82,7 +82,7 @@ impl Ledger {
         Self::parse(&text)
     }
 
-    /// The ledgers of all nodes of a cluster, together.
+    /// Reads and sums the ledgers of all nodes of a cluster.
     pub async fn read_all(addresses: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let mut all = Self::default();
         for address in addresses {
@@ -95,7 +95,7 @@ impl Ledger {
         Ok(all)
     }
 
-    /// Reads the Prometheus or OpenMetrics text of a metrics page.
+    /// Parses a metrics page in Prometheus or OpenMetrics text format.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut ledger = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -121,7 +121,7 @@ impl Ledger {
                 (_, "accepted") => account.accepted += value,
                 (_, "refused") => account.refused += value,
                 (_, "delivered") => account.delivered += value,
-                // Kept, but not for delivery: the destination does not have it.
+                // Dead letters did not reach the destination, so they count as dropped.
                 (_, "dropped" | "dead_lettered") => {
                     *account.dropped.entry(label("reason")).or_default() += value
                 }
@@ -131,12 +131,12 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// The accounts of one component, all signals and tenants together.
+    /// Sums the accounts of a component over all signals and tenants.
     pub fn of_component(&self, component: &str) -> Account {
         self.sum(|holder| holder.component == component)
     }
 
-    /// The accounts of one component and signal, all tenants together.
+    /// Sums the accounts of a component and signal over all tenants.
     pub fn of_signal(&self, component: &str, signal: &str) -> Account {
         self.sum(|holder| holder.component == component && holder.signal == signal)
     }
@@ -169,9 +169,9 @@ impl Ledger {
 /// An account that does not balance.
 #[derive(Clone, Debug)]
 pub struct Imbalance {
-    /// Whose it is.
+    /// The labels of the account.
     pub holder: Holder,
-    /// What it says.
+    /// The counts.
     pub account: Account,
 }
 
@@ -192,7 +192,7 @@ impl fmt::Display for Imbalance {
     }
 }
 
-/// The labels and the value of a sample, from behind its name.
+/// Parses the labels and value that follow a sample's name.
 fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
     let mut labels = BTreeMap::new();
     let mut rest = text;
@@ -213,7 +213,7 @@ fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
     (value >= 0.0 && value.fract() == 0.0).then_some((labels, value as u64))
 }
 
-/// A label's value up to its closing quote, and what follows that.
+/// Parses a label value up to its closing quote, and returns it with the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
@@ -267,7 +267,7 @@ corten_queue_items_other{component="?"} nonsense
     }
 
     #[test]
-    fn one_item_too_few_is_an_imbalance() {
+    fn missing_item_is_an_imbalance() {
         let page = PAGE.replace(
             "\"delivered\",reason=\"\"} 20",
             "\"delivered\",reason=\"\"} 19",
@@ -282,7 +282,7 @@ corten_queue_items_other{component="?"} nonsense
     }
 
     #[test]
-    fn a_broken_page_is_an_error_and_not_an_empty_ledger() {
+    fn malformed_page_is_an_error() {
         for line in [
             "corten_queue_items{component=\"x\"} -1",
             "corten_queue_items{component=\"x} 1",

@@ -1,7 +1,7 @@
-//! The proof: generators, stand-in backends, faults, and an oracle that counts every item.
+//! Load generators, mock backends, fault injection and an oracle that accounts for every item.
 //!
-//! Nothing here knows the gateway's code. The system under test is any command that speaks OTLP, and
-//! what it promised is judged by what went in, what was acknowledged and what came out:
+//! This crate does not depend on the gateway's code. The system under test is any command that
+//! speaks OTLP. It is judged by what was sent, acknowledged and delivered:
 //!
 //! ```text
 //! generate -> load -> client ==OTLP==> system under test ==OTLP==> backend
@@ -12,7 +12,7 @@
 //!                                          verdict
 //! ```
 //!
-//! The readers of OTLP in here are deliberately not the gateway's: see [`Delivery`].
+//! The OTLP parsers here are deliberately independent of the gateway's: see [`Delivery`].
 
 pub mod act;
 pub mod backend;

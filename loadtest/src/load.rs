@@ -1,9 +1,8 @@
-//! A load: lanes that each send one request after the other, and retry as an SDK does.
+//! Sends load from workers that each send requests sequentially and retry like an SDK.
 //!
-//! A lane has a stream of numbers of its own and at most one request in flight, so order within a
-//! stream means something. A closed loop sends as soon as it is answered; a paced one sends by the
-//! clock and counts latency from when it meant to send, so that a stall is not left out because
-//! nothing was sent during it.
+//! Each worker has its own stream of numbers and at most one request in flight, so order within a
+//! stream is meaningful. A closed-loop load sends as soon as it gets a response. A paced load sends
+//! on a schedule and measures latency from the scheduled time, which avoids coordinated omission.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -28,41 +27,41 @@ use crate::{
     oracle::{Oracle, Stream},
 };
 
-/// What to send where, and how hard.
+/// The destination, concurrency and rate of a load.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Where it goes.
+    /// The destination.
     pub target: Target,
-    /// How bodies are encoded.
+    /// The content encoding.
     pub encoding: Encoding,
-    /// Connections. HTTP/1.1 opens one for each lane instead.
+    /// The number of connections. HTTP/1.1 opens one per worker instead.
     pub connections: usize,
-    /// Lanes on each connection: its requests in flight.
+    /// Workers, and therefore requests in flight, per connection.
     pub in_flight: usize,
-    /// Items a second over all lanes; none for a closed loop.
+    /// Total items per second, or `None` for a closed loop.
     pub pace: Option<f64>,
-    /// Items after which it ends by itself, over all lanes and rounded up to whole requests.
+    /// The total number of items after which the load stops, rounded up to whole requests.
     pub limit: Option<u64>,
-    /// Requests to send over and over instead of making up numbered ones: for benchmarks, where
-    /// compressing would cost more than all else. The oracle learns nothing of them.
+    /// Prepared requests to send repeatedly instead of numbered ones, for benchmarks in which
+    /// compression would dominate. The oracle does not track them.
     pub replay: Option<Arc<Vec<Prepared>>>,
-    /// How refused and lost requests are sent again.
+    /// The retry policy.
     pub retry: Retry,
 }
 
-/// A client's retries.
+/// A client's retry policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
-    /// The first wait where the server names none; it doubles from there.
+    /// The first backoff if the server specifies no delay. It doubles after each attempt.
     pub initial: Duration,
-    /// The longest such wait.
+    /// The maximum backoff.
     pub max: Duration,
-    /// How long after its first attempt a request is given up.
+    /// The time from the first attempt until a request is abandoned.
     pub give_up: Duration,
 }
 
 impl Default for Retry {
-    /// Quicker than an SDK to come back, so that short runs see the recovery, and more patient.
+    /// Retries sooner than an SDK, so that short runs see the recovery, and for longer.
     fn default() -> Self {
         Self {
             initial: Duration::from_millis(100),
@@ -73,34 +72,34 @@ impl Default for Retry {
 }
 
 counters! {
-    /// What a load has done so far.
+    /// The counters of a load.
     Sent of Meter {
-        /// Requests begun, however often each was tried.
+        /// Requests started, not counting retries.
         requests,
-        /// Items in them.
+        /// Items in those requests.
         items,
-        /// Bytes of their bodies, as encoded.
+        /// Encoded body bytes.
         bytes,
-        /// Attempts to send one.
+        /// Attempts, including retries.
         attempts,
         /// Items acknowledged.
         acked,
         /// Items that a partial success rejected.
         rejected,
-        /// Items refused for good.
+        /// Items rejected permanently.
         refused,
-        /// Items given up after retrying for as long as a client does.
+        /// Items abandoned when the retry time ran out.
         abandoned,
-        /// Attempts refused for now.
+        /// Attempts that got a retryable error.
         refusals,
-        /// Attempts without a connection.
+        /// Attempts that could not connect.
         unreachable,
-        /// Attempts whose answer was lost.
+        /// Attempts whose response was lost.
         responses_lost,
     }
 }
 
-/// Counts what one or several loads do, while they do it.
+/// Live counters for one or more loads.
 #[derive(Default)]
 pub struct Gauge {
     meter: Meter,
@@ -109,12 +108,12 @@ pub struct Gauge {
 }
 
 impl Gauge {
-    /// The counts of this moment.
+    /// Returns the current counts.
     pub fn sent(&self) -> Sent {
         self.meter.snapshot()
     }
 
-    /// How the first request that was refused for good was refused, if any was.
+    /// Returns the error of the first permanently rejected request, if any.
     pub fn refusal(&self) -> Option<&str> {
         self.refusal.get().map(String::as_str)
     }
@@ -126,7 +125,7 @@ impl Gauge {
 }
 
 impl Load {
-    /// A closed loop of one uncompressed lane with default retries.
+    /// Creates a closed-loop load with one worker, no compression and default retries.
     pub fn new(target: Target) -> Self {
         Self {
             target,
@@ -140,8 +139,8 @@ impl Load {
         }
     }
 
-    /// Sends until `stop` becomes true or the limit is reached, and until every request that was
-    /// begun has its outcome. Dropping it ends it at once.
+    /// Sends until `stop` becomes true or the limit is reached, then waits for the outcome of every
+    /// started request. Dropping the future stops it immediately.
     pub async fn run(
         &self,
         generator: &Arc<Generator>,
@@ -152,13 +151,13 @@ impl Load {
         let lanes = self.connections * self.in_flight;
         if lanes == 0 {
             return Err(Error::new(
-                "a load needs a connection and a request in flight",
+                "a load needs at least one connection and one request in flight",
             ));
         }
         let per_request = generator.profile().items as f64;
         let interval = |pace: f64| {
             let interval = Duration::try_from_secs_f64(per_request * lanes as f64 / pace);
-            interval.context(|| format!("send {pace} items a second"))
+            interval.context(|| format!("send {pace} items per second"))
         };
         let interval = self.pace.map(interval).transpose()?;
         let mut tasks = JoinSet::new();
@@ -184,13 +183,13 @@ impl Load {
                     (requests + index as u64) / lanes as u64
                 }),
             };
-            // Lanes start spread over the interval, not all at once.
+            // Stagger the workers' starts over the interval.
             let share = index as f64 / lanes as f64;
             let delay = interval.unwrap_or_default().mul_f64(share);
             tasks.spawn(lane.run(delay, stop.clone()));
         }
         while let Some(outcome) = tasks.join_next().await {
-            outcome.context(|| "join a lane of the load".into())??;
+            outcome.context(|| "join a load worker".into())??;
         }
         Ok(())
     }
@@ -220,7 +219,7 @@ impl Lane {
                 None => intended = Instant::now(),
                 Some(_) => tokio::select! {
                     () = sleep_until(intended) => {}
-                    // A sender that is gone will not stop it any more: the pace goes on.
+                    // If the stop sender was dropped, keep sending at the same pace.
                     Ok(()) = stop.changed() => continue,
                 },
             }
@@ -237,7 +236,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Makes up the next request.
+    /// Generates the next request.
     fn prepare(&self) -> Result<(Number, Prepared), Error> {
         let profile = self.generator.profile();
         let first = self.stream.claim(profile.items as u64);
@@ -248,7 +247,7 @@ impl Lane {
         ))
     }
 
-    /// Sends a request until it has an outcome, which the oracle learns if it is numbered.
+    /// Sends a request until it has a final outcome, and reports numbered requests to the oracle.
     async fn deliver(&self, request: &Prepared, first: Option<Number>, intended: Instant) {
         let items = self.generator.profile().items as u64;
         let meter = &self.gauge.meter;
@@ -262,7 +261,8 @@ impl Lane {
             let sending = self.stream.sending();
             let asked = match self.client.send(request).await {
                 Answer::Acked { rejected } => {
-                    // Which items were rejected is not said, so that none of them is owed.
+                    // A partial success does not say which items were rejected, so none must
+                    // arrive.
                     if rejected == 0 {
                         if let Some(first) = first {
                             self.stream.acknowledged(sending, first, items);
@@ -273,7 +273,7 @@ impl Lane {
                     return meter.acked.add(items.saturating_sub(rejected));
                 }
                 Answer::Refused { why } => {
-                    // Only the first is kept: the rest are most likely the same.
+                    // Keep only the first error: the rest are probably the same.
                     self.gauge.refusal.get_or_init(|| why);
                     return meter.refused.add(items);
                 }
@@ -301,7 +301,7 @@ impl Lane {
     }
 }
 
-/// Nanoseconds since 1970.
+/// Returns the Unix time in nanoseconds.
 pub(crate) fn now() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -318,7 +318,7 @@ mod tests {
         generate::Profile,
     };
 
-    /// A backend, and what a load to it needs.
+    /// Creates a backend and everything needed to send load to it.
     async fn scene() -> (Backend, Load, Arc<Generator>, Arc<Oracle>, Arc<Gauge>) {
         let options = Options {
             protocol: Protocol::Http,
@@ -358,13 +358,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn latency_counts_from_when_it_meant_to_send() {
+    async fn latency_is_measured_from_the_scheduled_time() {
         let (backend, load, generator, oracle, gauge) = scene().await;
         backend
             .inject(Fault::Slow(Duration::from_millis(50)))
             .await
             .unwrap();
-        // A request each 10 ms, of which the lane manages one in 50 ms.
+        // A request is due every 10 ms, but each takes 50 ms.
         let load = Load {
             pace: Some(1000.0),
             limit: Some(100),
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_load_sends_no_more() {
+    async fn dropped_load_stops_sending() {
         let (backend, load, generator, oracle, gauge) = scene().await;
         let load = Load {
             pace: Some(1000.0),
@@ -395,12 +395,12 @@ mod tests {
         sleep(time).await;
         assert!(
             backend.counts().requests <= before + 1,
-            "one may have been on its way"
+            "one request may have been in flight"
         );
     }
 
     #[tokio::test]
-    async fn refusals_for_good_are_final_and_told() {
+    async fn permanent_errors_are_reported_and_not_retried() {
         let (backend, load, generator, oracle, gauge) = scene().await;
         backend.inject("400".parse().unwrap()).await.unwrap();
         let load = Load {
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_that_never_sends_is_an_error() {
+    async fn load_that_cannot_send_is_an_error() {
         let (_backend, load, generator, oracle, gauge) = scene().await;
         let stop = watch::Sender::new(false);
         for load in [

@@ -1,4 +1,4 @@
-//! `loadtest`: generators, stand-in backends and the oracle, from the command line.
+//! The `loadtest` command: load generators, mock backends and the oracle.
 
 mod commands;
 
@@ -6,7 +6,7 @@ use std::{io::Write, process::ExitCode};
 
 use clap::Parser;
 
-/// The gateway's allocator, so that what is measured beside it has no other excuse.
+/// Use the gateway's allocator, so that comparisons with the bare server are fair.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -16,7 +16,7 @@ async fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            // There is nobody left to tell if this fails.
+            // A failure to write to stderr cannot be reported.
             drop(writeln!(std::io::stderr(), "error: {error}"));
             ExitCode::FAILURE
         }

@@ -1,8 +1,8 @@
-//! The number of an item: what the oracle counts by.
+//! The unique number by which the oracle tracks an item.
 //!
-//! Sixteen bytes, so that it fits a trace id: logs and spans carry it there at no cost in size, and
-//! data points as an attribute. Beside it stands a checksum over everything else the item says, so
-//! that the number alone tells whether the contents are what was sent.
+//! It has 16 bytes so that it fits in a trace ID, where logs and spans carry it at no extra size.
+//! Data points carry it in an attribute. A checksum over the rest of the item accompanies it, so
+//! the receiver can verify the contents without a copy of what was sent.
 
 /// The key of the attribute in which a data point carries its number and checksum, in hex.
 pub(crate) const ATTRIBUTE: &str = "item";
@@ -10,19 +10,19 @@ pub(crate) const ATTRIBUTE: &str = "item";
 /// The length of that attribute's value: 16 bytes of number and 8 of checksum, two digits each.
 pub(crate) const ATTRIBUTE_LENGTH: usize = 48;
 
-/// Which item of which stream of which run.
+/// Identifies an item by run, stream and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Number {
     /// The run, never 0: a trace id of zeros is invalid.
     pub run: u32,
-    /// The stream within the run: one lane of one connection.
+    /// The stream within the run: one worker of one connection.
     pub stream: u32,
     /// The position within the stream, from 0 without gaps.
     pub sequence: u64,
 }
 
 impl Number {
-    /// The bytes in the item, big-endian so that a trace id sorts by sequence.
+    /// Encodes the number big-endian, so that trace IDs sort by sequence.
     pub fn to_bytes(self) -> [u8; 16] {
         let mut bytes = [0; 16];
         bytes[..4].copy_from_slice(&self.run.to_be_bytes());
@@ -31,7 +31,7 @@ impl Number {
         bytes
     }
 
-    /// The number that `bytes` hold.
+    /// Decodes a number.
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let whole = u128::from_be_bytes(bytes);
         Self {
@@ -51,7 +51,8 @@ pub(crate) fn write_hex(bytes: &[u8], out: &mut [u8]) {
     }
 }
 
-/// Reads lower-case hex into `out`; false for anything else, upper case too, since it was not sent.
+/// Parses lower-case hex into `out`. Returns false for anything else, including upper case, which
+/// is never sent.
 pub(crate) fn read_hex(digits: &[u8], out: &mut [u8]) -> bool {
     let value = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_and_hex_give_the_number_back() {
+    fn bytes_and_hex_round_trip() {
         let number = Number {
             run: 7,
             stream: 0xfedc_ba98,
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_written_is_not_read() {
+    fn invalid_hex_is_rejected() {
         let mut bytes = [0; 2];
         for digits in [&b"00FF"[..], b"00fg", b"00f", b"00ff00"] {
             assert!(!read_hex(digits, &mut bytes), "{digits:?}");

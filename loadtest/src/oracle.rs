@@ -1,11 +1,11 @@
-//! The oracle: it issues every number that is sent, and says in the end what became of each.
+//! The oracle issues every item number and reports the outcome of each.
 //!
-//! An acknowledged number is an obligation: it must arrive at every destination. A number whose
-//! answer was lost may arrive. A number that was never issued must not. What a destination itself
-//! refused for good is excused, for that destination and only while it never accepted it.
+//! An acknowledged number must arrive at every destination. A number whose response was lost may
+//! arrive. A number that was never issued must not. An item that a destination permanently rejected
+//! and never accepted is excused for that destination.
 //!
-//! What is heard while the system's storage is taken away obliges nobody: a sync may report success
-//! while power fails. See [`Power`].
+//! Acknowledgements received during a simulated power cut are not binding, because a sync can
+//! report success while power fails. See [`Power`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
@@ -18,7 +18,7 @@ use crate::{
     verdict::Verdict,
 };
 
-/// Issues numbers and keeps obligations and arrivals.
+/// Issues numbers and tracks acknowledgements and arrivals.
 pub struct Oracle {
     run: u32,
     streams: RwLock<Vec<Arc<Ledger>>>,
@@ -27,7 +27,7 @@ pub struct Oracle {
     power: Arc<Power>,
 }
 
-/// What arrived at a destination and belongs to no stream.
+/// Items that arrived at a destination and belong to no stream.
 #[derive(Clone, Copy, Debug, Default)]
 struct Strays {
     invented: [u64; 3],
@@ -49,7 +49,7 @@ struct Account {
     arrivals: Vec<Arrivals>,
 }
 
-/// What one destination got of one stream.
+/// The arrivals of one stream at one destination.
 #[derive(Default)]
 struct Arrivals {
     seen: Bitmap,
@@ -62,37 +62,37 @@ struct Arrivals {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every critical section here leaves the account whole, so a panic elsewhere spoils nothing.
+    // Every critical section leaves the account consistent, so poisoning can be ignored.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What became of the numbers of one signal and tenant, at one destination.
+/// The outcomes of the items of one signal and tenant at one destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Numbers handed out.
+    /// Numbers issued.
     pub issued: u64,
-    /// Numbers acknowledged: obligations.
+    /// Numbers acknowledged, which must arrive.
     pub acked: u64,
     /// Numbers that arrived, each counted once.
     pub delivered: u64,
-    /// Acknowledged numbers that the destination itself refused for good.
+    /// Acknowledged numbers that the destination rejected permanently.
     pub excused: u64,
     /// Acknowledged numbers that did not arrive.
     pub missing: u64,
-    /// Arrivals beyond the first of a number.
+    /// Repeated arrivals of a number.
     pub duplicates: u64,
-    /// First arrivals behind a later number of their stream.
+    /// First arrivals that came after a later number of their stream.
     pub reordered: u64,
-    /// Arrivals under another tenant than the sender's.
+    /// Arrivals under the wrong tenant.
     pub misdelivered: u64,
-    /// Arrivals of items that are not what was sent.
+    /// Arrivals whose contents differ from what was sent.
     pub corrupted: u64,
-    /// Arrivals of items that nobody sent.
+    /// Arrivals of items that were never sent.
     pub invented: u64,
 }
 
 impl Oracle {
-    /// An oracle of the run numbered `run`, which must not be 0, for what goes to `destinations`.
+    /// Creates an oracle for `destinations`. `run` must not be 0.
     pub fn new(run: u32, destinations: &[&str]) -> Arc<Self> {
         Arc::new(Self {
             run: run.max(1),
@@ -103,12 +103,12 @@ impl Oracle {
         })
     }
 
-    /// Whether acknowledgements oblige, and what was acknowledged although they cannot.
+    /// Returns the simulated power state, which decides whether acknowledgements are binding.
     pub fn power(&self) -> &Power {
         &self.power
     }
 
-    /// Opens a stream of numbers for what one lane sends as `tenant`.
+    /// Opens a stream of numbers for one worker that sends as `tenant`.
     pub fn open_stream(self: &Arc<Self>, signal: Signal, tenant: Option<&str>) -> Stream {
         let arrivals = self.names.iter().map(|_| Arrivals::default()).collect();
         let ledger = Arc::new(Ledger {
@@ -129,7 +129,7 @@ impl Oracle {
         }
     }
 
-    /// The place where the backend of the destination named `name` reports arrivals.
+    /// Returns the handle through which the backend of destination `name` reports arrivals.
     pub fn destination(self: &Arc<Self>, name: &str) -> Option<Destination> {
         let index = self.names.iter().position(|known| known == name)?;
         Some(Destination {
@@ -139,7 +139,7 @@ impl Oracle {
         })
     }
 
-    /// How many obligations have not arrived at the destination named `name` yet.
+    /// Returns the number of acknowledged items that have not yet reached destination `name`.
     pub fn outstanding(&self, name: &str) -> u64 {
         let Some(index) = self.names.iter().position(|known| known == name) else {
             return 0;
@@ -150,7 +150,7 @@ impl Oracle {
             .sum()
     }
 
-    /// What became of everything at each destination.
+    /// Returns the verdict for each destination.
     pub fn verdicts(&self) -> Vec<Verdict> {
         (0..self.names.len())
             .map(|index| self.verdict(index))
@@ -229,7 +229,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Issues the next `count` numbers; the first of them.
+    /// Issues the next `count` numbers and returns the first.
     pub fn claim(&self, count: u64) -> Number {
         let mut account = lock(&self.ledger.account);
         let sequence = account.issued;
@@ -241,13 +241,12 @@ impl Stream {
         }
     }
 
-    /// The moment at which a request is sent; [`Stream::acknowledged`] wants it back.
+    /// Returns the send time of a request, to be passed to [`Stream::acknowledged`].
     pub fn sending(&self) -> Moment {
         self.power.now()
     }
 
-    /// Makes obligations of `count` numbers from `first` on: the request that was sent at this
-    /// moment was acknowledged.
+    /// Records that `count` numbers starting at `first`, sent at `sent`, were acknowledged.
     pub fn acknowledged(&self, sent: Moment, first: Number, count: u64) {
         if self.power.obliges(sent, count) {
             lock(&self.ledger.account)
@@ -257,7 +256,7 @@ impl Stream {
     }
 }
 
-/// The receiving end: where one destination's backend reports what it got.
+/// The handle through which a destination's backend reports what it received.
 #[derive(Clone)]
 pub struct Destination {
     oracle: Arc<Oracle>,
@@ -266,7 +265,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// The same, but for a backend that is not told the tenant.
+    /// Disables the tenant check, for a backend that does not receive the tenant.
     pub fn without_tenants(self) -> Self {
         Self {
             check_tenant: false,
@@ -274,7 +273,7 @@ impl Destination {
         }
     }
 
-    /// The backend took these items, sent as `tenant`.
+    /// Records that the backend accepted these items for `tenant`.
     pub fn accept(&self, signal: Signal, tenant: Option<&str>, delivery: &Delivery) {
         self.record(signal, delivery, |ledger, arrivals, first, count| {
             let fresh = arrivals.seen.insert(first, count);
@@ -289,14 +288,14 @@ impl Destination {
         });
     }
 
-    /// The backend refused these items for good, and said so.
+    /// Records that the backend rejected these items permanently.
     pub fn refuse(&self, signal: Signal, delivery: &Delivery) {
         self.record(signal, delivery, |_, arrivals, first, count| {
             arrivals.excused.insert(first, count);
         });
     }
 
-    /// The backend got a request that does not decode.
+    /// Records a request that could not be decoded.
     pub fn undecodable(&self) {
         lock(&self.oracle.destinations[self.index]).undecodable += 1;
     }
@@ -372,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fate_is_told_apart() {
+    fn each_outcome_is_counted_separately() {
         let at = |first: Number, sequence| Number { sequence, ..first };
         let base = Tally {
             issued: 100,
@@ -489,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_counted_by_destination() {
+    fn corruption_is_counted_per_destination() {
         let (oracle, _, destination) = scene();
         let damaged = Delivery {
             items: 3,

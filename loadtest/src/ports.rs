@@ -1,4 +1,4 @@
-//! Free ports of the loopback interface.
+//! Allocates free loopback ports.
 
 use std::{
     fs::{File, OpenOptions},
@@ -13,20 +13,20 @@ use tokio::net::TcpSocket;
 
 use crate::Error;
 
-/// Where to look: below the range from which Linux takes the ports of outgoing connections.
-/// Within it, whoever keeps connecting to a backend that is down may get the backend's own port as
-/// its source, and be connected to itself.
+/// The ports to use, below Linux's ephemeral range. Within that range, a client that keeps
+/// reconnecting to a stopped backend can get the backend's port as its source port and connect to
+/// itself.
 const RANGE: Range<u16> = 15_000..32_000;
 
-/// The ports that one process reserves at a time.
+/// The number of ports that a process reserves at a time.
 const BLOCK: u16 = 100;
 
-/// The ports that this process reserved and has not given away.
+/// Ports that this process has reserved and not yet handed out.
 static RESERVED: Mutex<Option<Block>> = Mutex::new(None);
 
-/// `count` loopback addresses on which nobody listens, and which nobody else gets from here as long
-/// as this process lives. To listen for a moment would not be enough: what is killed and started
-/// again has to find its port free.
+/// Returns `count` unused loopback addresses, reserved for the lifetime of this process. Binding
+/// briefly would not be enough: a process that is killed and restarted must find its port still
+/// free.
 pub fn free(count: usize) -> Result<Vec<SocketAddr>, Error> {
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     let mut found = Vec::new();
@@ -45,8 +45,8 @@ fn is_free(port: u16) -> bool {
     probe(address).is_ok() && UdpSocket::bind(address).is_ok()
 }
 
-/// Binds and does not listen. A process that another thread starts has a copy of the socket until it runs its program,
-/// and one that listened would keep the port for so long.
+/// Binds without listening. A child forked by another thread holds a copy of the socket until it
+/// calls exec, and a listening copy would block the port until then.
 fn probe(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -61,13 +61,13 @@ struct Block {
 impl Block {
     fn reserve() -> Result<Self, Error> {
         let count = (RANGE.end - RANGE.start) / BLOCK;
-        // Somewhere, as what a process before started may still be ending.
+        // Start at a random block, because children of an earlier process may still be exiting.
         let first = rand::rng().random_range(0..count);
         for number in (first..count).chain(0..first) {
             let path = std::env::temp_dir().join(format!("corten-ports-{number}"));
             let Ok(file) = open(&path) else { continue };
             if file.try_lock().is_ok() {
-                // Locked until the process ends.
+                // Hold the lock until the process exits.
                 std::mem::forget(file);
                 let start = RANGE.start + number * BLOCK;
                 return Ok(Self {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_port_is_given_twice() {
+    fn ports_are_unique() {
         let find = || (0..8).flat_map(|_| free(40).unwrap()).collect::<Vec<_>>();
         let threads: Vec<_> = (0..4).map(|_| std::thread::spawn(find)).collect();
         let mut ports: Vec<_> = threads
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_that_is_still_open_keeps_nobody_from_listening() {
+    fn open_probe_does_not_block_listening() {
         let address = free(1).unwrap()[0];
         let _copy = probe(address).unwrap();
         let _listener = std::net::TcpListener::bind(address).unwrap();

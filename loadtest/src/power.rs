@@ -1,18 +1,18 @@
-//! Whether the system under test has its storage: what is acknowledged without it obliges nobody,
-//! and must not be acknowledged at all once it is gone.
+//! Tracks simulated power cuts. Acknowledgements during a cut are not binding, and nothing may be
+//! acknowledged once the storage is gone.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use crate::counters::Counter;
 
-/// Steps of a cut: the storage is there, it is being taken away, it is gone.
+/// The phases of a cut: the storage is present, being removed, or gone.
 const STEPS: u64 = 3;
 
-/// A moment in the order of cuts, in which a request was sent.
+/// The phase in which a request was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment(u64);
 
-/// The storage's state, which changes only forwards: three steps for each cut.
+/// The state of the storage, as a counter that advances by three for each cut.
 #[derive(Default)]
 pub struct Power {
     step: AtomicU64,
@@ -20,24 +20,23 @@ pub struct Power {
 }
 
 impl Power {
-    /// The storage is about to be taken away: from now on no acknowledgement obliges.
+    /// Marks the start of a cut. Acknowledgements are not binding from now on.
     pub fn fail(&self) {
         self.step.fetch_add(1, SeqCst);
     }
 
-    /// It is gone: nothing that is sent from now on may be acknowledged.
+    /// Marks the storage as gone. Requests sent from now on must not be acknowledged.
     pub fn failed(&self) {
         self.step.fetch_add(1, SeqCst);
     }
 
-    /// It is back.
+    /// Marks the storage as restored.
     pub fn back(&self) {
         let step = self.step.load(SeqCst);
         self.step.store(step.next_multiple_of(STEPS), SeqCst);
     }
 
-    /// Items acknowledged in requests that were sent while the storage was gone, and answered while
-    /// it still was.
+    /// Returns the number of items that were both sent and acknowledged while the storage was gone.
     pub fn baseless(&self) -> u64 {
         self.baseless.get()
     }
@@ -46,8 +45,8 @@ impl Power {
         Moment(self.step.load(SeqCst))
     }
 
-    /// Whether the acknowledgement of `items` that were sent at that moment obliges: the storage has
-    /// been there all the time.
+    /// Returns whether an acknowledgement is binding, which requires that the storage has been
+    /// present since `sent`.
     pub(crate) fn obliges(&self, sent: Moment, items: u64) -> bool {
         if sent != self.now() {
             return false;
@@ -64,12 +63,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_answered_with_the_storage_there_obliges() {
+    fn acknowledgements_bind_only_while_storage_is_present() {
         let power = Power::default();
         let before = power.now();
         assert!(power.obliges(before, 1));
         power.fail();
-        assert!(!power.obliges(before, 1), "it was heard too late");
+        assert!(
+            !power.obliges(before, 1),
+            "the response came after the cut began"
+        );
         assert!(!power.obliges(power.now(), 1), "it may still be written");
         power.failed();
         assert_eq!(power.baseless(), 0);
@@ -77,11 +79,11 @@ mod tests {
         assert!(!power.obliges(without, 7));
         assert_eq!(power.baseless(), 7);
         power.back();
-        assert!(!power.obliges(without, 1), "it was sent without");
+        assert!(!power.obliges(without, 1), "it was sent during the cut");
         assert_eq!(power.baseless(), 7);
         assert!(power.obliges(power.now(), 1));
         power.fail();
         power.back();
-        assert!(power.obliges(power.now(), 1), "a cut may be called off");
+        assert!(power.obliges(power.now(), 1), "a cut can be cancelled");
     }
 }

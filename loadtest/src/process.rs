@@ -1,5 +1,5 @@
-//! A process under test: started, killed, paused and started again, and its costs counted over
-//! all of its lives.
+//! A process under test that can be killed, paused and restarted, with resource usage summed over
+//! its restarts.
 
 use std::{
     ffi::OsString,
@@ -20,19 +20,19 @@ use tokio::{
 
 use crate::{Error, error::Context, fetch, usage, usage::Usage};
 
-/// How often a living process's costs are read, so at most that much of a killed one is missed.
+/// The usage sampling interval, which bounds the usage missed when a process is killed.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a starting process is asked whether it is ready.
+/// The readiness polling interval.
 const READY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a dropped process may take to be gone after SIGKILL: longer only if the kernel is stuck.
+/// Time limit for a dropped process to exit after SIGKILL. Only a stuck kernel exceeds it.
 const DROP_LIMIT: Duration = Duration::from_secs(1);
 
-/// How often that is looked at; the thread is blocked meanwhile, for a drop cannot wait otherwise.
+/// The polling interval in `drop`, which has to block the thread.
 const DROP_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How many characters of a process's last words are repeated.
+/// How many characters of the last output line are quoted in errors.
 const LAST_WORDS_MAX: usize = 500;
 
 /// What to run, and where its output goes.
@@ -42,16 +42,16 @@ pub struct Command {
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<OsString>,
-    /// Variables on top of this process's own environment.
+    /// Additional environment variables.
     pub environment: Vec<(String, OsString)>,
-    /// The file that its output is appended to, over all of its lives.
+    /// The file that output is appended to, across restarts.
     pub log: PathBuf,
 }
 
-/// How a process shows that it is ready.
+/// A readiness check.
 #[derive(Clone, Debug)]
 pub enum Ready {
-    /// It answers a GET at this address and path with 200.
+    /// A GET request returns 200.
     Http {
         /// Host and port.
         address: String,
@@ -67,7 +67,7 @@ pub struct Process {
     command: Command,
     child: Child,
     pid: Pid,
-    /// What earlier lives cost.
+    /// The usage before the last restart.
     past: Usage,
     present: Arc<Mutex<Usage>>,
     sampler: JoinHandle<()>,
@@ -89,19 +89,19 @@ impl Process {
         })
     }
 
-    /// The process's id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.pid.as_raw_nonzero().get().cast_unsigned()
     }
 
-    /// Waits until the process is ready; an error if it exits first or takes longer.
+    /// Waits until the process is ready. Fails if it exits first or exceeds `limit`.
     pub async fn wait_ready(&mut self, ready: &Ready, limit: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + limit;
         loop {
             if let Some(status) = self.exited()? {
                 return Err(Error::new(format!(
-                    "{} ended with {status} before it was ready, its output is in {}, its last \
-                     words are: {}",
+                    "{} exited with {status} before it was ready; its output is in {} and ends \
+                     with: {}",
                     self.command.program.display(),
                     self.command.log.display(),
                     last_words(&self.command.log)
@@ -127,40 +127,40 @@ impl Process {
         }
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status if the process has exited.
     pub fn exited(&mut self) -> Result<Option<ExitStatus>, Error> {
         self.child
             .try_wait()
-            .context(|| "ask whether the process has ended".into())
+            .context(|| "check whether the process has exited".into())
     }
 
-    /// Ends it without warning (SIGKILL).
+    /// Kills the process with SIGKILL.
     pub async fn kill(&mut self) -> Result<ExitStatus, Error> {
         self.signal(Signal::KILL)?;
         self.reap().await
     }
 
-    /// Asks it to end (SIGTERM); an error if it takes longer than `limit`, and then it still runs.
+    /// Sends SIGTERM and waits for the exit. After `limit`, fails and leaves the process running.
     pub async fn terminate(&mut self, limit: Duration) -> Result<ExitStatus, Error> {
         self.signal(Signal::TERM)?;
         let pid = self.id();
         timeout(limit, self.reap())
             .await
-            .context(|| format!("wait for process {pid} to end after SIGTERM"))?
+            .context(|| format!("wait for process {pid} to exit after SIGTERM"))?
     }
 
-    /// Asks it to end (SIGTERM), and does not wait.
+    /// Sends SIGTERM without waiting.
     pub fn ask_to_end(&self) -> Result<(), Error> {
         self.signal(Signal::TERM)
     }
 
-    /// Asks it to read its configuration again (SIGHUP).
+    /// Sends SIGHUP to reload the configuration.
     pub fn hang_up(&self) -> Result<(), Error> {
         self.signal(Signal::HUP)
     }
 
-    /// Stops its clock (SIGSTOP): its sockets stay open and nobody answers. Returns when it has
-    /// stopped, for a signal sent before that may overtake.
+    /// Sends SIGSTOP, which leaves sockets open but unanswered. Waits until the process has
+    /// stopped, because a later signal could otherwise take effect first.
     pub async fn pause(&self) -> Result<(), Error> {
         self.signal(Signal::STOP)?;
         while usage::state(self.id()).is_some_and(|state| state != 'T') {
@@ -169,12 +169,12 @@ impl Process {
         Ok(())
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Sends SIGCONT.
     pub fn resume(&self) -> Result<(), Error> {
         self.signal(Signal::CONT)
     }
 
-    /// Starts it again, after it has ended.
+    /// Restarts the process after it has exited.
     pub fn restart(&mut self) -> Result<(), Error> {
         if self.exited()?.is_none() {
             return Err(Error::new(format!(
@@ -190,7 +190,7 @@ impl Process {
         Ok(())
     }
 
-    /// What all of its lives have cost so far.
+    /// Returns the total usage across restarts.
     pub fn usage(&self) -> Usage {
         self.past.followed_by(&self.refresh())
     }
@@ -204,11 +204,11 @@ impl Process {
     fn signal(&self, signal: Signal) -> Result<(), Error> {
         if self.child.id().is_none() {
             return Err(Error::new(format!(
-                "process {} has already ended",
+                "process {} has already exited",
                 self.id()
             )));
         }
-        // The costs of a process that is about to die can be read only now.
+        // Sample now: usage cannot be read after the process dies.
         self.refresh();
         kill_process(self.pid, signal).context(|| format!("signal process {}", self.id()))
     }
@@ -218,7 +218,7 @@ impl Process {
             .child
             .wait()
             .await
-            .context(|| "wait for the process to end".into());
+            .context(|| "wait for the process to exit".into());
         self.sampler.abort();
         status
     }
@@ -229,7 +229,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.sampler.abort();
         let deadline = Instant::now() + DROP_LIMIT;
-        // An error means that it has ended before.
+        // An error means that it has already exited.
         drop(self.child.start_kill());
         while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
             std::thread::sleep(DROP_INTERVAL);
@@ -257,11 +257,11 @@ fn spawn(command: &Command) -> Result<(Child, Pid), Error> {
         .spawn()
         .context(|| format!("start {}", command.program.display()))?;
     let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let pid = id.ok_or_else(|| Error::new("the process ended before it had an id"))?;
+    let pid = id.ok_or_else(|| Error::new("the process exited before its ID was read"))?;
     Ok((child, pid))
 }
 
-/// The end of what a process has said, of a length that a person reads.
+/// Returns the last line of the log, truncated.
 fn last_words(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_killed_and_started_again() {
+    async fn process_is_killed_and_restarted() {
         let directory = tempfile::tempdir().unwrap();
         let command = shell("echo $GREETING $$; exec sleep 60", &directory);
         let log = command.log.clone();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_paused_process_does_not_end_before_it_is_resumed() {
+    async fn paused_process_exits_only_after_resume() {
         let directory = tempfile::tempdir().unwrap();
         let mut process = Process::start(shell("exec sleep 60", &directory)).unwrap();
         process.pause().await.unwrap();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_process_is_gone() {
+    async fn drop_kills_the_process() {
         let directory = tempfile::tempdir().unwrap();
         let process = Process::start(shell("exec sleep 60", &directory)).unwrap();
         let pid = process.id();
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn costs_are_summed_over_lives() {
+    async fn usage_is_summed_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let burn = "while :; do :; done";
         let mut process = Process::start(shell(burn, &directory)).unwrap();
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readiness_is_waited_for_and_early_death_is_told() {
+    async fn wait_ready_reports_timeout_and_early_exit() {
         let directory = tempfile::tempdir().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ready = Ready::Tcp(listener.local_addr().unwrap().to_string());

@@ -1,4 +1,4 @@
-//! The count at the end of a test, and whether it proves anything.
+//! The final counts of a test, and the checks that decide whether it passed.
 
 use std::{fmt, time::Duration};
 
@@ -19,13 +19,13 @@ pub struct Row {
     pub signal: Signal,
     /// The backend.
     pub destination: String,
-    /// What the applications did; the same for each destination.
+    /// The senders' counters, which are the same for each destination.
     pub sent: Sent,
-    /// How the first request that was refused for good was refused, if any was.
+    /// The error of the first permanently rejected request, if any.
     pub refusal: Option<String>,
-    /// What the oracle says of this destination.
+    /// The oracle's counts for this destination.
     pub tally: Tally,
-    /// What the system itself says of it, if it keeps a ledger.
+    /// The system's own counts, if it exposes them.
     pub account: Option<Account>,
 }
 
@@ -38,32 +38,33 @@ pub struct Report {
     pub verdicts: Vec<Verdict>,
     /// The system's own accounts that do not balance.
     pub imbalances: Vec<Imbalance>,
-    /// What was to be done to the system and its backends.
+    /// The faults that were planned.
     pub planned: Vec<Act>,
-    /// What was done to the system.
+    /// The faults that were applied to the system.
     pub done: Done,
-    /// What the backends counted, together.
+    /// The sum of the backends' counters.
     pub counts: Counts,
-    /// For how long not all backends were healthy.
+    /// How long at least one backend was unhealthy.
     pub outage: Duration,
-    /// Whether a fresh item of each signal still came through in the end.
+    /// Whether a final probe of each signal was delivered.
     pub alive: bool,
-    /// Whether the system ended with success when asked to, and how it ended; none if it was left
-    /// running.
+    /// Whether the system exited successfully on SIGTERM, and its exit status. `None` if it was
+    /// left running.
     pub ended: Option<(bool, String)>,
-    /// The system's costs over all of its lives.
+    /// The system's resource usage across restarts.
     pub usage: Usage,
-    /// How long all of it took.
+    /// The duration of the test.
     pub took: Duration,
 }
 
 impl Report {
-    /// Whether the promise was kept, the ledger balances and the test means something.
+    /// Returns whether all acknowledged data arrived, the ledger balances and the test was not
+    /// vacuous.
     pub fn passed(&self) -> bool {
         self.failures().is_empty()
     }
 
-    /// Why it did not pass, a sentence for each reason.
+    /// Returns a message for each failed check.
     pub fn failures(&self) -> Vec<String> {
         let mut failures = self.broken_promises();
         failures.extend(self.ledger_failures());
@@ -91,17 +92,20 @@ impl Report {
             .filter(|row| turned_away(&row.sent) > 0)
         {
             broken.push(format!(
-                "{} good {} were refused for good or for too long (the first for good: {})",
+                "{} good {} were refused permanently or until retries ran out (first permanent \
+                 error: {})",
                 turned_away(&row.sent),
                 row.signal,
                 row.refusal.as_deref().unwrap_or("none")
             ));
         }
         if !self.alive {
-            broken.push("a fresh request did not come through in the end".into());
+            broken.push("a fresh request was not delivered at the end".into());
         }
         if let Some((false, status)) = &self.ended {
-            broken.push(format!("it did not end with success on SIGTERM: {status}"));
+            broken.push(format!(
+                "the system did not exit successfully on SIGTERM: {status}"
+            ));
         }
         broken
     }
@@ -116,7 +120,8 @@ impl Report {
                 continue;
             };
             let (signal, destination, tally) = (row.signal, &row.destination, &row.tally);
-            // Every acknowledged item was accepted; one whose answer was lost may have been too.
+            // Every acknowledged item was accepted. Items whose response was lost may have been
+            // too.
             if account.accepted < tally.acked {
                 failures.push(format!(
                     "the ledger has {} {signal} accepted for {destination}, fewer than the {} \
@@ -141,7 +146,7 @@ impl Report {
         failures
     }
 
-    /// What did not happen although it should have: without it the result means nothing.
+    /// Returns the planned events that did not happen, which make the result meaningless.
     fn vacuities(&self) -> Vec<String> {
         let mut vacuities = Vec::new();
         for act in self
@@ -159,14 +164,14 @@ impl Report {
             .filter(|row| row.tally.acked < ACKED_MIN)
         {
             vacuities.push(format!(
-                "only {} {} were acknowledged, fewer than {ACKED_MIN} prove nothing",
+                "only {} {} were acknowledged; at least {ACKED_MIN} are required",
                 row.tally.acked, row.signal
             ));
         }
         vacuities
     }
 
-    /// One row of each signal, for what does not depend on the destination.
+    /// Returns one row per signal, for checks that do not depend on the destination.
     fn rows_by_signal(&self) -> impl Iterator<Item = &Row> {
         let first = self.rows.first().map(|row| &row.destination);
         self.rows
@@ -236,18 +241,15 @@ impl Report {
         }
         writeln!(
             out,
-            "applications were put off or not answered {} times, and each time sent again",
+            "clients retried {} refused or unanswered requests",
             refusals + lost
         )?;
         let duplicates: u64 = self.verdicts.iter().map(|one| one.total().duplicates).sum();
         match duplicates {
-            0 => writeln!(
-                out,
-                "no duplicates: nothing had arrived of what was sent again"
-            )?,
+            0 => writeln!(out, "no duplicates")?,
             count => writeln!(
                 out,
-                "{count} duplicates: what was cut off half way was sent again"
+                "{count} duplicates from retries of interrupted requests"
             )?,
         }
         writeln!(
@@ -263,7 +265,7 @@ impl Report {
     }
 }
 
-/// Items that the applications could not get rid of.
+/// Returns the number of items that the clients failed to send.
 fn turned_away(sent: &Sent) -> u64 {
     sent.refused + sent.rejected + sent.abandoned
 }
@@ -283,7 +285,7 @@ impl fmt::Display for Report {
             let excused: u64 = self.rows.iter().map(|row| row.tally.excused).sum();
             let but = match excused {
                 0 => String::new(),
-                items => format!(", but for {items} items that it rejected itself"),
+                items => format!(", except {items} items that the backend rejected"),
             };
             return write!(
                 out,
@@ -304,7 +306,7 @@ mod tests {
     use crate::backend::Fault;
     use crate::client::Protocol;
 
-    /// A report in which all is well.
+    /// A passing report.
     fn good() -> Report {
         let tally = Tally {
             issued: 500,
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn each_flaw_alone_fails_it() {
+    fn each_defect_fails_the_report() {
         assert_eq!(good().failures(), Vec::<String>::new());
         type Spoil = fn(&mut Report);
         let cases: [(Spoil, &str); 12] = [

@@ -1,4 +1,4 @@
-//! The few messages around an export: its response, and `google.rpc.Status` with a retry delay.
+//! The export response and `google.rpc.Status` messages.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use base64::{
 };
 use prost::Message;
 
-/// gRPC status codes that matter here.
+/// The gRPC status codes used here.
 pub(crate) mod code {
     pub(crate) const CANCELLED: i32 = 1;
     pub(crate) const UNKNOWN: i32 = 2;
@@ -26,7 +26,7 @@ pub(crate) mod code {
     pub(crate) const UNAUTHENTICATED: i32 = 16;
 }
 
-/// gRPC's binary headers come with and without padding.
+/// Binary gRPC headers may be padded or unpadded.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -43,7 +43,7 @@ pub(crate) struct ExportResponse {
     pub(crate) partial_success: Option<PartialSuccess>,
 }
 
-/// How many items were rejected for good, and why.
+/// The number of permanently rejected items, and the reason.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PartialSuccess {
     #[prost(int64, tag = "1")]
@@ -87,7 +87,8 @@ struct ProtoDuration {
 }
 
 impl Status {
-    /// A status that asks to come back after `seconds`, which may be as absurd as a test wants.
+    /// Creates a status with an optional retry delay. The delay is not validated, so that tests can
+    /// send absurd values.
     pub(crate) fn new(code: i32, message: &str, retry_seconds: Option<f64>) -> Self {
         let details = retry_seconds.map(|seconds| {
             let delay = ProtoDuration {
@@ -110,7 +111,7 @@ impl Status {
         }
     }
 
-    /// The delay that the status asks for, if any; a negative one is none at all.
+    /// Returns the retry delay, if any. A negative delay becomes zero.
     pub(crate) fn retry_delay(&self) -> Option<Duration> {
         let info = self
             .details
@@ -127,12 +128,12 @@ impl Status {
         ))
     }
 
-    /// As the header `grpc-status-details-bin` carries it.
+    /// Encodes the status for the `grpc-status-details-bin` header.
     pub(crate) fn to_header(&self) -> String {
         BASE64.encode(self.encode_to_vec())
     }
 
-    /// From that header.
+    /// Decodes a `grpc-status-details-bin` header.
     pub(crate) fn from_header(header: &[u8]) -> Option<Self> {
         Self::decode(&*BASE64.decode(header).ok()?).ok()
     }
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_survives_the_header() {
+    fn retry_delay_round_trips_through_header() {
         let cases = [
             (None, None),
             (Some(0.25), Some(Duration::from_millis(250))),

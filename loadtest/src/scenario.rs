@@ -1,4 +1,4 @@
-//! A test from beginning to end: traffic, acts by the clock, drain, a last probe, and the count.
+//! Runs a complete test: load, scheduled faults, drain, a final probe and the report.
 
 use std::{io::Write, time::Duration};
 
@@ -15,33 +15,33 @@ use crate::{
     traffic::Traffic,
 };
 
-/// How often the clock is looked at.
+/// The scheduling interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long the system may take to agree with itself once everything has arrived: it counts a
-/// delivery when the answer is on disk, which is after the backend counted it.
+/// Time limit for the ledger to balance after everything has arrived. The gateway counts a delivery
+/// only once it is recorded on disk, which is after the backend has counted it.
 const SETTLE: Duration = Duration::from_secs(10);
 
-/// What happens in a test.
+/// The plan of a test.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// What is sent.
+    /// The traffic to send.
     pub traffic: Traffic,
-    /// How long it is sent.
+    /// The duration of the load.
     pub duration: Duration,
-    /// What is done meanwhile, in the order of its time.
+    /// The faults to apply, in chronological order.
     pub script: Vec<Due>,
-    /// How long what was acknowledged may take to arrive afterwards.
+    /// Time limit for acknowledged data to arrive after the load ends.
     pub drain: Duration,
-    /// The system's component for each destination, if it keeps Corten's ledger.
+    /// The exporter component for each destination, if the system exposes Corten's ledger.
     pub ledger: Vec<(Protocol, String)>,
     /// Whether the system is left running at the end.
     pub keep: bool,
 }
 
 impl Scenario {
-    /// Plays it, telling `progress` a line each second. It is an error if it could not be played
-    /// or was interrupted (ctrl-c); whether the system passed is in the report.
+    /// Runs the scenario and writes a line to `progress` each second. Fails if it cannot run or is
+    /// interrupted with Ctrl-C. The report says whether the system passed.
     pub async fn play(
         &self,
         stage: &mut Stage,
@@ -76,8 +76,8 @@ impl Scenario {
         self.end(stage, clock, progress).await
     }
 
-    /// Ends a load that somebody else has started and lets it drain, probes and counts. What was
-    /// done meanwhile is that somebody's to judge.
+    /// Stops a load that the caller started, then drains, probes and reports. The caller checks the
+    /// faults that it applied.
     pub(crate) async fn finish(
         &self,
         stage: &mut Stage,
@@ -93,7 +93,7 @@ impl Scenario {
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
         stage.stop_load().await?;
-        let told = "the load has ended, what was acknowledged drains";
+        let told = "the load has ended, waiting for acknowledged data to drain";
         say(
             progress,
             &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
@@ -162,7 +162,8 @@ impl Scenario {
         }
     }
 
-    /// The system's ledger, once the destinations' queues are empty and it balances, or as it is in the end.
+    /// Returns the ledger once the queues are empty and it balances, or its last state at the time
+    /// limit.
     async fn settle(&self, stage: &Stage) -> Result<Ledger, Error> {
         let deadline = Instant::now() + SETTLE;
         loop {
@@ -199,7 +200,7 @@ impl Clock {
         }
     }
 
-    /// Lets time pass until `end` or until `enough`, with a line of progress each second.
+    /// Waits until `end` or until `enough` returns true, and writes a progress line each second.
     async fn run_until(
         &mut self,
         end: Instant,

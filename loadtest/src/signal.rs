@@ -1,10 +1,10 @@
-//! The three signals of OTLP, with the names each has on the wire.
+//! The three OTLP signals and their wire names.
 
 use std::{fmt, str::FromStr};
 
 use crate::Error;
 
-/// A signal of OTLP.
+/// An OTLP signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Signal {
     /// Log records.
@@ -19,7 +19,7 @@ impl Signal {
     /// Every signal, in the order in which tables list them.
     pub const ALL: [Self; 3] = [Self::Logs, Self::Metrics, Self::Traces];
 
-    /// Its name, as metrics and command lines write it.
+    /// Returns the name used in metrics and on command lines.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Logs => "logs",

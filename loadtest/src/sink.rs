@@ -1,4 +1,4 @@
-//! A backend that takes whatever is pushed to it and counts the items, or refuses everything.
+//! A mock backend that counts the items pushed to it, or refuses everything.
 
 use std::{
     convert::Infallible,
@@ -21,15 +21,15 @@ use tokio::net::TcpListener;
 
 use crate::{Error, compress::BODY_BYTES_MAX, error::Context};
 
-/// Counts what is in a request, and so checks it; none if it is malformed.
+/// Counts the items in a request. Returns `None` if it is malformed.
 pub(crate) type Count = fn(&[u8]) -> Option<Found>;
 
-/// What there is in a request.
+/// The counts of one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     /// Samples, lines or profiles.
     pub(crate) items: u64,
-    /// Series of which it says that they have ended.
+    /// Staleness markers.
     pub(crate) ends: u64,
 }
 
@@ -68,7 +68,7 @@ impl Sink {
         self.items.load(Ordering::Relaxed)
     }
 
-    /// How often it was told that a series has ended.
+    /// Returns the number of staleness markers received.
     pub(crate) fn ends(&self) -> u64 {
         self.ends.load(Ordering::Relaxed)
     }
@@ -77,7 +77,7 @@ impl Sink {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether requests are refused from now on.
+    /// Sets whether requests are refused.
     pub(crate) fn refuse(&self, refuses: bool) {
         self.refuses.store(refuses, Ordering::Relaxed);
     }
@@ -106,7 +106,7 @@ impl Sink {
 
 async fn serve(listener: TcpListener, sink: Arc<Sink>) {
     loop {
-        // The errors of accept are those of the connection that would have been: take the next.
+        // An accept error concerns only that connection.
         let Ok((stream, _)) = listener.accept().await else {
             continue;
         };
@@ -116,7 +116,7 @@ async fn serve(listener: TcpListener, sink: Arc<Sink>) {
             async move {
                 let mut response = Response::new(Empty::<Bytes>::new());
                 *response.status_mut() = sink.answer(request).await;
-                // An empty message is what Connect wants to hear; others do not look.
+                // Connect clients expect an empty message. Other clients ignore the body.
                 let kind = HeaderValue::from_static("application/proto");
                 response.headers_mut().insert(header::CONTENT_TYPE, kind);
                 Ok::<_, Infallible>(response)
@@ -124,7 +124,7 @@ async fn serve(listener: TcpListener, sink: Arc<Sink>) {
         });
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new());
-            // How a connection ends is the sender's concern.
+            // Connection errors are the client's concern.
             drop(server.serve_connection(TokioIo::new(stream), service).await);
         });
     }

@@ -1,7 +1,7 @@
-//! Finds the items in an encoded export request, and where each carries its number and checksum.
+//! Locates the items in an encoded export request, and the number and checksum of each.
 //!
-//! The checksum of an item covers the item and, by way of its seed, the resource, scope and metric
-//! around it: an item that arrives under another resource is as corrupt as one with a flipped bit.
+//! An item's checksum is seeded with its resource, scope and metric, so an item that arrives under
+//! another resource counts as corrupted.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ const RESOURCES: u32 = 1;
 const SCOPES: u32 = 2;
 const ITEMS: u32 = 2;
 
-/// Where an item keeps its number and checksum, from the start of the body.
+/// The offsets of an item's number and checksum in the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     /// In the trace id and the span id.
@@ -32,9 +32,9 @@ pub(crate) enum Place {
 pub(crate) struct Item {
     /// The encoded item, without tag and length.
     pub(crate) record: Range<usize>,
-    /// Where its number is; none if the item carries none, so is not ours.
+    /// The position of its number, or `None` if the item did not come from the generator.
     pub(crate) place: Option<Place>,
-    /// The hash of what surrounds the item.
+    /// The hash of its resource, scope and metric.
     pub(crate) context: u64,
 }
 
@@ -83,7 +83,7 @@ fn skim_resource(
     Ok(())
 }
 
-/// Hashes every field of a message but the repeated one that is walked into.
+/// Hashes every field of a message except the repeated field `but`.
 fn hash_fields(body: &[u8], range: Range<usize>, but: u32, seed: u64) -> Result<u64, Malformed> {
     let mut hash = seed;
     let mut fields = Cursor::new(body, range);
@@ -175,7 +175,7 @@ fn find_attribute(
     Ok(None)
 }
 
-/// The position of the string in the key-value pair at `field`, if it is the one we look for.
+/// Returns the position of the string value in `field`, if that is the number attribute.
 fn attribute_value(body: &[u8], field: Field) -> Result<Option<usize>, Malformed> {
     let mut pair = Cursor::new(body, field.bytes()?);
     let mut ours = false;
@@ -195,7 +195,7 @@ fn attribute_value(body: &[u8], field: Field) -> Result<Option<usize>, Malformed
     Ok(None)
 }
 
-/// The number that the item at `place` carries; none if its digits were damaged.
+/// Returns the number at `place`, or `None` if its digits are corrupted.
 pub(crate) fn read_number(body: &[u8], place: Place) -> Option<Number> {
     let mut bytes = [0; 16];
     match place {
@@ -225,7 +225,7 @@ pub(crate) fn checksum_slot(place: Place) -> Range<usize> {
     }
 }
 
-/// Writes a checksum, as its place wants it.
+/// Writes a checksum in the encoding that `place` uses.
 pub(crate) fn write_checksum(body: &mut [u8], place: Place, checksum: u64) {
     let slot = checksum_slot(place);
     match place {
@@ -234,12 +234,13 @@ pub(crate) fn write_checksum(body: &mut [u8], place: Place, checksum: u64) {
     }
 }
 
-/// The checksum of a record whose own checksum slot is zeroed; never 0, which no span id may be.
+/// Returns the checksum of a record whose checksum slot is zeroed. It is never 0, which is not a
+/// valid span ID.
 pub(crate) fn checksum(record: &[u8], context: u64) -> u64 {
     xxh3_64_with_seed(record, context).max(1)
 }
 
-/// Whether the item still is what its checksum says. `scratch` only saves an allocation.
+/// Returns whether the item matches its checksum. `scratch` avoids an allocation.
 pub(crate) fn intact(body: &[u8], item: &Item, place: Place, scratch: &mut Vec<u8>) -> bool {
     let slot = checksum_slot(place);
     scratch.clear();

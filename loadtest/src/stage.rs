@@ -1,5 +1,4 @@
-//! What stands on the stage: the system under test, the backends behind it, and the applications
-//! that send to it.
+//! The test bed: the system under test, its mock backends and the clients that send to it.
 
 use std::{path::PathBuf, process::ExitStatus, sync::Arc, time::Duration};
 
@@ -24,16 +23,16 @@ use crate::{
     traffic::{Sender, Traffic},
 };
 
-/// How long the system may take to become ready, with whatever backlog it has.
+/// Time limit for the system to become ready, whatever its backlog.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a killed system stays dead, so that its clients notice.
+/// How long a killed system stays down, so that its clients notice.
 const DEAD: Duration = Duration::from_millis(500);
 
-/// How long the system may take to end when it is asked to.
+/// Time limit for the system to exit after SIGTERM.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a single probe may take from end to end.
+/// Time limit for a probe to be delivered.
 const PROBE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A running test.
@@ -44,26 +43,26 @@ pub struct Stage {
     peers: Vec<Peer>,
     backends: Vec<(Protocol, Backend)>,
     oracle: Arc<Oracle>,
-    /// What was sent of each signal.
+    /// The senders' counters for each signal.
     gauges: [Arc<Gauge>; 3],
     stop: watch::Sender<bool>,
     loads: JoinSet<Result<(), Error>>,
     done: Done,
     outage: Outage,
-    /// Removed when it is dropped, which must be after the system has ended.
+    /// Removed on drop, which must happen after the system has exited.
     directory: TempDir,
 }
 
-/// Another node of the system under test, where that is a cluster.
+/// An additional node, if the system under test is a cluster.
 struct Peer {
     wiring: Wiring,
     command: Command,
     ready: Ready,
-    /// None before it has been started.
+    /// `None` until it is started.
     process: Option<Process>,
 }
 
-/// Times during which not all backends were healthy.
+/// Tracks how long at least one backend is unhealthy.
 #[derive(Default)]
 struct Outage {
     faulty: Vec<Protocol>,
@@ -72,8 +71,8 @@ struct Outage {
 }
 
 impl Stage {
-    /// Starts a backend for each destination, which looks at what it gets as closely as `check`
-    /// says; then the system that `prepare` makes the command for, and waits until it is ready.
+    /// Starts a backend for each destination, verifying requests as `check` specifies. Then starts
+    /// the command that `prepare` returns and waits until it is ready.
     pub async fn set(
         run: u32,
         destinations: &[Protocol],
@@ -90,7 +89,7 @@ impl Stage {
         }
     }
 
-    /// The same without waiting: the system has only just been started.
+    /// Starts the backends and the system without waiting for readiness.
     pub async fn begin(
         run: u32,
         destinations: &[Protocol],
@@ -100,7 +99,7 @@ impl Stage {
         Self::begin_at(Wiring::new, run, destinations, check, prepare).await
     }
 
-    /// The same where `place` says that everything is, with a storage of this path.
+    /// Like `begin`, with the addresses that `place` returns for a storage path.
     pub(crate) async fn begin_at(
         place: impl FnOnce(PathBuf) -> Result<Wiring, Error>,
         run: u32,
@@ -111,7 +110,7 @@ impl Stage {
         let directory = tempfile::Builder::new()
             .prefix("loadtest-")
             .tempdir()
-            .context(|| "make a temporary directory".into())?;
+            .context(|| "create a temporary directory".into())?;
         let wiring = place(directory.path().join("data"))?;
         let names: Vec<_> = destinations
             .iter()
@@ -143,8 +142,8 @@ impl Stage {
         })
     }
 
-    /// Adds another node to the system. Applications send to all nodes that are there when the load
-    /// starts; one that is not started now is there for [`Act::Join`].
+    /// Adds a node. Clients send to all nodes that are running when the load starts. If `start` is
+    /// false, [`Act::Join`] starts the node later.
     pub async fn add_peer(
         &mut self,
         wiring: Wiring,
@@ -168,7 +167,7 @@ impl Stage {
         started
     }
 
-    /// Starts all other nodes at the same time.
+    /// Starts all additional nodes concurrently.
     pub(crate) async fn start_peers(&mut self) -> Result<(), Error> {
         let started = try_join_all(self.peers.iter_mut().map(Peer::start)).await;
         if started.is_err() {
@@ -177,22 +176,22 @@ impl Stage {
         started.map(drop)
     }
 
-    /// Where everything is.
+    /// Returns the addresses and storage path of the first node.
     pub fn wiring(&self) -> &Wiring {
         &self.wiring
     }
 
-    /// What issues the numbers and judges the arrivals.
+    /// Returns the oracle.
     pub fn oracle(&self) -> &Arc<Oracle> {
         &self.oracle
     }
 
-    /// Where everything is, for people.
+    /// Formats the addresses for display.
     pub fn addresses(&self) -> String {
         let mut text = String::new();
         for wiring in self.wirings() {
             text.push_str(&format!(
-                "system    look at http://{}/; OTLP/gRPC {}, OTLP/HTTP {}\n",
+                "system    UI http://{}/; OTLP/gRPC {}, OTLP/HTTP {}\n",
                 wiring.admin, wiring.grpc, wiring.http
             ));
         }
@@ -203,7 +202,7 @@ impl Stage {
         text
     }
 
-    /// Lets the applications send.
+    /// Starts the clients.
     pub fn start_load(&mut self, traffic: &Traffic) {
         for signal in &traffic.signals {
             let profile = Profile {
@@ -228,7 +227,7 @@ impl Stage {
         }
     }
 
-    /// Lets one application more send as fast as it is answered, until it is told to stop.
+    /// Starts an additional closed-loop client, which runs until the returned channel is set.
     pub fn start_burst(
         &mut self,
         sender: &Sender,
@@ -250,7 +249,7 @@ impl Stage {
         stop
     }
 
-    /// Where the nodes are that have been started.
+    /// Returns the addresses of the started nodes.
     fn wirings(&self) -> impl Iterator<Item = &Wiring> {
         let started = self.peers.iter().filter(|peer| peer.process.is_some());
         std::iter::once(&self.wiring).chain(started.map(|peer| &peer.wiring))
@@ -261,12 +260,12 @@ impl Stage {
         self.wirings().map(|wiring| wiring.admin.to_string())
     }
 
-    /// Where the nodes that have been started take OTLP/gRPC.
+    /// Returns the OTLP/gRPC addresses of the started nodes.
     pub fn receivers(&self) -> impl Iterator<Item = String> {
         self.wirings().map(|wiring| wiring.grpc.to_string())
     }
 
-    /// Waits until every application has its last answer.
+    /// Stops the clients and waits for their last responses.
     pub async fn stop_load(&mut self) -> Result<(), Error> {
         self.stop.send_replace(true);
         while let Some(load) = self.loads.join_next().await {
@@ -275,7 +274,7 @@ impl Stage {
         Ok(())
     }
 
-    /// An error if the system has ended although nobody ended it.
+    /// Fails if the system has exited unexpectedly.
     pub fn check_alive(&mut self) -> Result<(), Error> {
         let mut ended = self.system.exited()?;
         for process in self
@@ -287,14 +286,14 @@ impl Stage {
         }
         match ended {
             Some(status) => Err(Error::new(format!(
-                "the system under test ended by itself: {status} (its output is in {})",
+                "the system under test exited unexpectedly: {status} (its output is in {})",
                 self.keep_directory().display()
             ))),
             None => Ok(()),
         }
     }
 
-    /// Does it, and tells about it.
+    /// Applies a fault and returns a description of what happened.
     pub async fn perform(&mut self, act: &Act) -> Result<String, Error> {
         Ok(match act {
             Act::Kill => {
@@ -302,7 +301,7 @@ impl Stage {
                 self.done.kills += 1;
                 sleep(DEAD).await;
                 let took = self.start_again().await?;
-                format!("killed (SIGKILL), and ready again {took:.1?} after it was started")
+                format!("killed (SIGKILL), and ready {took:.1?} after the restart")
             }
             Act::KillPeer => {
                 let peer = self.peers.iter_mut().find(|peer| peer.process.is_some());
@@ -322,7 +321,7 @@ impl Stage {
                 let status = self.system.terminate(END_LIMIT).await?;
                 self.done.restarts += u64::from(status.success());
                 let took = self.start_again().await?;
-                format!("ended on SIGTERM ({status}), and ready again {took:.1?} after its start")
+                format!("exited on SIGTERM ({status}), and ready {took:.1?} after the restart")
             }
             Act::Pause(time) => {
                 self.system.pause().await?;
@@ -344,24 +343,24 @@ impl Stage {
         self.wait_ready(READY_LIMIT).await
     }
 
-    /// Waits until the system is ready; how long that took.
+    /// Waits until the system is ready and returns the time that took.
     pub async fn wait_ready(&mut self, limit: Duration) -> Result<Duration, Error> {
         let start = Instant::now();
         self.system.wait_ready(&self.ready, limit).await?;
         Ok(start.elapsed())
     }
 
-    /// The system's process, for what is done to it beyond [`Act`]s.
+    /// Returns the system's process, for faults that are not an [`Act`].
     pub fn system(&mut self) -> &mut Process {
         &mut self.system
     }
 
-    /// Where everything is of the node at this place among [`Stage::nodes`].
+    /// Returns the addresses of the node with this index in [`Stage::nodes`].
     pub(crate) fn wiring_of(&self, node: usize) -> &Wiring {
         self.wirings().nth(node).unwrap_or(&self.wiring)
     }
 
-    /// The nodes that have been started: their processes, and how each shows that it is ready.
+    /// Returns the process and readiness check of each started node.
     pub(crate) fn nodes(&mut self) -> Vec<(&mut Process, &Ready)> {
         let peers = self.peers.iter_mut();
         let peers = peers.filter_map(|peer| Some((peer.process.as_mut()?, &peer.ready)));
@@ -378,7 +377,7 @@ impl Stage {
             .ok_or_else(|| Error::new(format!("there is no {protocol} backend")))
     }
 
-    /// Obligations that have not arrived yet, over all backends.
+    /// Returns the number of acknowledged items that have not arrived, summed over all backends.
     pub fn outstanding(&self) -> u64 {
         let owed = |protocol: &Protocol| self.oracle.outstanding(protocol.as_str());
         self.backends
@@ -387,17 +386,17 @@ impl Stage {
             .sum()
     }
 
-    /// The verdict on each destination, as of now.
+    /// Returns the current verdict for each destination.
     pub fn verdicts(&self) -> Vec<Verdict> {
         self.oracle.verdicts()
     }
 
-    /// What was sent of one signal.
+    /// Returns the senders' counters for one signal.
     pub fn gauge(&self, signal: Signal) -> &Gauge {
         &self.gauges[signal as usize]
     }
 
-    /// What was sent of all signals.
+    /// Returns the senders' counters summed over all signals.
     pub fn sent(&self) -> Sent {
         let mut sum = Sent::default();
         for gauge in &self.gauges {
@@ -406,8 +405,8 @@ impl Stage {
         sum
     }
 
-    /// Sends one more item of each signal and waits for it to arrive everywhere: after all that
-    /// happened, the way must still be open.
+    /// Sends one more item of each signal and waits until all backends have it, to check that
+    /// delivery still works.
     pub async fn probe(&self, traffic: &Traffic) -> Result<bool, Error> {
         let Some(sender) = traffic.senders.first() else {
             return Ok(false);
@@ -424,7 +423,7 @@ impl Stage {
         Ok(self.outstanding() == 0)
     }
 
-    /// Sends one item once, as this application would; how it was answered.
+    /// Sends one item as `sender`, without retries, and returns the response.
     pub async fn send_one(&self, signal: Signal, sender: &Sender) -> Result<Answer, Error> {
         let generator = Generator::new(Profile::new(signal, 1));
         let stream = self.oracle.open_stream(signal, sender.tenant.as_deref());
@@ -441,7 +440,8 @@ impl Stage {
         Ok(answer)
     }
 
-    /// Asks the system to end; how it did, or how a node of it did that failed to.
+    /// Terminates all nodes. Returns the first unsuccessful exit status, or else that of the first
+    /// node.
     pub async fn end(&mut self) -> Result<ExitStatus, Error> {
         let mut ended = vec![self.system.terminate(END_LIMIT).await?];
         for process in self
@@ -455,18 +455,18 @@ impl Stage {
         Ok(*failed.unwrap_or(&ended[0]))
     }
 
-    /// Leaves the directory with data and logs behind, to be looked at.
+    /// Keeps the directory with data and logs for inspection.
     pub fn keep_directory(&mut self) -> PathBuf {
         self.directory.disable_cleanup(true);
         self.directory.path().into()
     }
 
-    /// What was done to the system.
+    /// Returns the counts of applied faults.
     pub fn done(&self) -> Done {
         self.done
     }
 
-    /// What all backends counted, together.
+    /// Returns the sum of the backends' counters.
     pub fn counts(&self) -> Counts {
         let mut sum = Counts::default();
         for (_, backend) in &self.backends {
@@ -475,7 +475,7 @@ impl Stage {
         sum
     }
 
-    /// For how long not all backends were healthy.
+    /// Returns how long at least one backend was unhealthy.
     pub fn outage(&self) -> Duration {
         self.outage.before
             + self
@@ -484,7 +484,7 @@ impl Stage {
                 .map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// What the system cost.
+    /// Returns the resource usage of all nodes.
     pub fn usage(&self) -> Usage {
         let mut sum = self.system.usage();
         for process in self.peers.iter().filter_map(|peer| peer.process.as_ref()) {

@@ -1,4 +1,4 @@
-//! A system under test as a command line, and the addresses that it is told.
+//! The command line of a system under test, and the addresses passed to it.
 
 use std::{
     net::SocketAddr,
@@ -8,25 +8,25 @@ use std::{
 
 use crate::{Error, ports, process::Command};
 
-/// Where everything in a test listens, and where the system under test may store.
+/// The listen addresses of a test and the storage path of the system under test.
 #[derive(Clone, Debug)]
 pub struct Wiring {
     /// The system's OTLP/gRPC receiver.
     pub grpc: SocketAddr,
     /// The system's OTLP/HTTP receiver.
     pub http: SocketAddr,
-    /// The system's own HTTP interface.
+    /// The system's admin server.
     pub admin: SocketAddr,
     /// The backend that speaks gRPC.
     pub backend_grpc: SocketAddr,
     /// The backend that speaks HTTP.
     pub backend_http: SocketAddr,
-    /// A directory of its own.
+    /// The system's storage directory.
     pub storage: PathBuf,
 }
 
 impl Wiring {
-    /// Free loopback addresses, and a directory that need not exist yet.
+    /// Allocates free loopback addresses. `storage` need not exist yet.
     pub fn new(storage: PathBuf) -> Result<Self, Error> {
         let ports = ports::free(5)?;
         Ok(Self {
@@ -39,7 +39,8 @@ impl Wiring {
         })
     }
 
-    /// Another node's: listeners and a storage of its own, the same backends.
+    /// Returns the addresses for another node, with its own listeners and storage and the same
+    /// backends.
     pub fn another(&self, storage: &str) -> Result<Self, Error> {
         let ports = ports::free(3)?;
         Ok(Self {
@@ -51,12 +52,12 @@ impl Wiring {
         })
     }
 
-    /// The directory in which the storage is, and room for other files.
+    /// Returns the parent of the storage directory, which can hold other files.
     pub fn directory(&self) -> &Path {
         self.storage.parent().unwrap_or(&self.storage)
     }
 
-    /// The names under which commands know all of it, with their values.
+    /// Returns the placeholder names and their values.
     fn names(&self) -> [(&'static str, String); 6] {
         [
             ("grpc", self.grpc.to_string()),
@@ -69,9 +70,9 @@ impl Wiring {
     }
 }
 
-/// A command line with places to fill in: `{grpc}`, `{http}`, `{admin}`, `{backend_grpc}`,
-/// `{backend_http}` and `{storage}`. The command also finds each in its environment, as
-/// `LOADTEST_GRPC` and so on, for configuration files to read.
+/// A command line with the placeholders `{grpc}`, `{http}`, `{admin}`, `{backend_grpc}`,
+/// `{backend_http}` and `{storage}`. The values are also exported as `LOADTEST_GRPC` and so on, for
+/// use in configuration files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     words: Vec<String>,
@@ -95,7 +96,7 @@ impl Template {
         Ok(Self { words })
     }
 
-    /// The command with its places filled in.
+    /// Returns the command with its placeholders substituted.
     pub fn fill(&self, wiring: &Wiring, log: &Path) -> Command {
         let names = wiring.names();
         let mut words = self.words.iter().map(|word| {
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_filled_in() {
+    fn placeholders_are_substituted() {
         let wiring = Wiring::new("/data".into()).unwrap();
         let template: Template = "relay --in={grpc} {storage}/x {other}".parse().unwrap();
         let command = template.fill(&wiring, Path::new("log"));

@@ -1,13 +1,13 @@
-//! The systems that can be measured beside each other.
+//! The systems that benchmarks can compare.
 
 use std::{net::SocketAddr, path::Path, path::PathBuf, str::FromStr};
 
 use crate::{Error, error::Context, process::Command};
 
-/// What a system is, which says how it is configured.
+/// The kind of a system, which determines how it is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Our gateway.
+    /// Corten.
     Corten,
     /// Grafana Alloy.
     Alloy,
@@ -20,7 +20,7 @@ pub enum Kind {
 /// A system under test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct System {
-    /// What it is.
+    /// The kind of system.
     pub kind: Kind,
     /// Its executable.
     pub program: PathBuf,
@@ -62,8 +62,9 @@ impl System {
         }
     }
 
-    /// The command that starts it with a configuration, which is in Alloy's language for Corten and Alloy and
-    /// in Prometheus's for the others; `more` are further arguments.
+    /// Returns the command that starts the system with `configuration` and the extra arguments
+    /// `more`. The configuration is in Alloy's language for Corten and Alloy, and in Prometheus's
+    /// format for the others.
     pub(crate) fn command(
         &self,
         configuration: &str,
@@ -88,7 +89,7 @@ impl System {
                 format!("-remoteWrite.tmpDataPath={storage}"),
             ],
             Kind::Prometheus => vec![
-                // Version 3 has a flag of its own; version 2 knows the feature.
+                // Prometheus 3 has a flag for agent mode, and Prometheus 2 a feature flag.
                 match self.has_agent_flag() {
                     true => "--agent".to_owned(),
                     false => "--enable-feature=agent".to_owned(),
@@ -99,7 +100,7 @@ impl System {
             ],
         };
         if self.kind == Kind::Alloy {
-            // Measuring is nothing to report to its makers.
+            // Do not send usage statistics from a benchmark.
             arguments.push("--disable-reporting".to_owned());
         }
         arguments.extend_from_slice(more);
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systems_are_named_with_their_programs() {
+    fn system_parses_from_kind_and_path() {
         let system: System = "prometheus=/usr/bin/prometheus".parse().unwrap();
         assert_eq!(system.kind, Kind::Prometheus);
         assert_eq!(system.program, PathBuf::from("/usr/bin/prometheus"));

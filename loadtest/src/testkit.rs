@@ -1,4 +1,4 @@
-//! The gateway as a program that a test runs: its files, its admin server, and a client.
+//! Helpers for tests that run the gateway binary and call its admin server.
 
 use std::{
     ffi::OsString,
@@ -23,13 +23,14 @@ use crate::{
     process::{Command, Process, Ready},
 };
 
-/// How long a gateway may take for anything: far more than it needs.
+/// A generous timeout for any operation.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How often it is asked whether something has happened.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(25);
 
-/// Whether something comes to be so in time. It is asked often at first, when most things happen.
+/// Polls a condition and returns whether it became true before the timeout. It polls more often at
+/// first, when most conditions become true.
 pub async fn holds(mut is_so: impl AsyncFnMut() -> bool) -> bool {
     let start = Instant::now();
     while !is_so().await {
@@ -41,10 +42,10 @@ pub async fn holds(mut is_so: impl AsyncFnMut() -> bool) -> bool {
     true
 }
 
-/// Waits until something is so.
+/// Waits until a condition is true.
 ///
 /// # Panics
-/// If it never is, with the place of the caller.
+/// Panics with the caller's location on timeout.
 #[track_caller]
 pub fn eventually(is_so: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
     let caller = Location::caller();
@@ -53,7 +54,7 @@ pub fn eventually(is_so: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> 
 
 /// A running gateway. It is killed when it is dropped.
 pub struct Gateway {
-    /// Where its admin server listens.
+    /// The address of the admin server.
     pub admin: String,
     /// Its process.
     pub process: Process,
@@ -61,8 +62,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Runs a program with a configuration and some flags. Its files are in `folder`: `config.alloy`, `data`, which
-    /// an earlier gateway may have left, and `log`.
+    /// Starts `program` with a configuration and flags. `folder` holds `config.alloy`, `log` and
+    /// the storage directory `data`, which may remain from an earlier run.
     pub async fn start(
         program: &str,
         folder: &Path,
@@ -72,7 +73,7 @@ impl Gateway {
         Self::start_in(program, folder, configuration, flags, &[]).await
     }
 
-    /// The same with more in its environment.
+    /// Like `start`, with additional environment variables.
     pub async fn start_in(
         program: &str,
         folder: &Path,
@@ -112,24 +113,24 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Waits until it takes data.
+    /// Waits until the gateway is ready.
     pub async fn ready(&mut self) -> Result<(), Error> {
         let (address, path) = (self.admin.clone(), "/-/ready".to_owned());
         let ready = Ready::Http { address, path };
         self.process.wait_ready(&ready, PATIENCE).await
     }
 
-    /// What it has written.
+    /// Returns the gateway's output.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
 
-    /// The status and the text of a page of its admin server.
+    /// Returns the status and body of an admin server path.
     pub async fn get(&self, path: &str) -> Result<(u16, String), Error> {
         fetch::get(&self.admin, path).await
     }
 
-    /// Waits until a page of its admin server says something.
+    /// Waits until the response for `path` contains `text`.
     pub async fn until(&self, path: &str, text: &str) -> Result<(), Error> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -139,32 +140,32 @@ impl Gateway {
             }
             if Instant::now() > deadline {
                 return Err(Error::new(format!(
-                    "{path} does not say {text:?}: {found:?}"
+                    "{path} does not contain {text:?}: {found:?}"
                 )));
             }
             sleep(INTERVAL).await;
         }
     }
 
-    /// Ends it as a power cut would.
+    /// Kills the gateway with SIGKILL.
     pub async fn kill(mut self) -> Result<(), Error> {
         self.process.kill().await.map(drop)
     }
 
-    /// Asks it to end, which it has to do well.
+    /// Sends SIGTERM and waits for a successful exit.
     pub async fn end(self) -> Result<(), Error> {
         self.process.ask_to_end()?;
         self.ended().await
     }
 
-    /// Waits until it has ended, which it has to do well.
+    /// Waits for the gateway to exit, and fails unless it exits successfully.
     pub async fn ended(mut self) -> Result<(), Error> {
         let deadline = Instant::now() + PATIENCE;
         let status = loop {
             match self.process.exited()? {
                 Some(status) => break status,
                 None if Instant::now() > deadline => {
-                    return Err(Error::new("the gateway does not end"));
+                    return Err(Error::new("the gateway did not exit"));
                 }
                 None => sleep(INTERVAL).await,
             }
@@ -174,14 +175,14 @@ impl Gateway {
             false => {
                 let log = self.log();
                 Err(Error::new(format!(
-                    "the gateway ended with {status}: {log}"
+                    "the gateway exited with {status}: {log}"
                 )))
             }
         }
     }
 }
 
-/// Sends a request; the status and the text of the answer.
+/// Sends a request and returns the response's status and body.
 pub async fn ask(
     address: &str,
     method: Method,

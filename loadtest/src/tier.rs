@@ -1,4 +1,4 @@
-//! Our gateway as the nodes of one cluster.
+//! Runs the gateway as the nodes of a cluster.
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
@@ -13,23 +13,22 @@ use crate::{
     sut::Wiring,
 };
 
-/// How long nodes may take to agree on who they are: three seconds to see whether a name is taken, and
-/// some gossip.
+/// Time limit for membership to converge, which includes a three-second check for name conflicts.
 const AGREE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often they are asked.
+/// The polling interval.
 const AGREE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Makes the commands of nodes that find each other on this machine.
+/// Builds the commands for nodes that form a cluster on this machine.
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
-    /// Where the first gossips, once there is one.
+    /// The gossip address of the first node, once it exists.
     first: Option<SocketAddr>,
     nodes: usize,
 }
 
 impl Tier {
-    /// Writes the next node's configuration and makes the command that runs it.
+    /// Writes the next node's configuration and returns its command.
     pub(crate) fn prepare(
         &mut self,
         program: &Path,
@@ -74,7 +73,7 @@ impl Tier {
     }
 }
 
-/// Has the gateway make the key that its nodes share.
+/// Generates the cluster key with the gateway.
 pub(crate) fn make_key(gateway: &Path, file: &Path) -> Result<(), Error> {
     let made = std::process::Command::new(gateway)
         .args(["cluster", "key"])
@@ -82,7 +81,7 @@ pub(crate) fn make_key(gateway: &Path, file: &Path) -> Result<(), Error> {
         .context(|| format!("run {}", gateway.display()))?;
     if !made.status.success() {
         return Err(Error::new(format!(
-            "{} cluster key ended with {}",
+            "{} cluster key exited with {}",
             gateway.display(),
             made.status
         )));
@@ -90,28 +89,29 @@ pub(crate) fn make_key(gateway: &Path, file: &Path) -> Result<(), Error> {
     std::fs::write(file, made.stdout).context(|| format!("write {}", file.display()))
 }
 
-/// How the cluster stands, as the node with this admin server sees it.
+/// Returns the cluster status from a node's admin server.
 pub(crate) async fn standing(admin: &str) -> Result<Value, Error> {
     let (status, text) = fetch::get(admin, "/api/v0/cluster").await?;
     if status != 200 {
-        return Err(Error::new(format!("{admin} says {status}: {text}")));
+        return Err(Error::new(format!("{admin} returned {status}: {text}")));
     }
-    serde_json::from_str(&text).context(|| format!("read how {admin} sees the cluster"))
+    serde_json::from_str(&text).context(|| format!("parse the cluster status of {admin}"))
 }
 
-/// The names of those that take their share, in a standing.
+/// Returns the names of the participants in a cluster status.
 pub(crate) fn participants(standing: &Value) -> Vec<&str> {
     let peers = standing["peers"].as_array().into_iter().flatten();
     let active = peers.filter(|peer| peer["state"] == "participant");
     active.filter_map(|peer| peer["name"].as_str()).collect()
 }
 
-/// Waits until each of these nodes sees as many that take their share as there are; how long it took.
+/// Waits until each node sees as many participants as there are `admins`, and returns the time that
+/// took.
 pub(crate) async fn agree(admins: &[String]) -> Result<Duration, Error> {
     let start = Instant::now();
     let mut left: Vec<&String> = admins.iter().collect();
     while let Some(admin) = left.last() {
-        // One that does not answer yet has not agreed.
+        // A node that does not respond has not converged.
         let seen = standing(admin).await;
         if seen.is_ok_and(|standing| participants(&standing).len() == admins.len()) {
             left.pop();

@@ -1,31 +1,31 @@
-//! What applications send to a system under test.
+//! The traffic that clients send to a system under test.
 
 use crate::{Encoding, Signal, client::Protocol};
 
-/// One kind of application.
+/// One kind of client.
 #[derive(Clone, Debug)]
 pub struct Sender {
-    /// The transport that it uses.
+    /// The protocol.
     pub protocol: Protocol,
-    /// The tenant that it names, if any.
+    /// The tenant, if any.
     pub tenant: Option<String>,
-    /// How it compresses.
+    /// The content encoding.
     pub encoding: Encoding,
 }
 
-/// What the applications send, all together.
+/// The combined traffic of all clients.
 #[derive(Clone, Debug)]
 pub struct Traffic {
-    /// The signals, each sent by each kind of application.
+    /// The signals. Each client sends all of them.
     pub signals: Vec<Signal>,
-    /// The kinds of applications.
+    /// The clients.
     pub senders: Vec<Sender>,
-    /// Items in a request.
+    /// Items per request.
     pub items: usize,
-    /// Items a second of each signal, over all applications.
+    /// Items per second of each signal, across all clients.
     pub rate: f64,
-    /// Requests that each application has in flight.
+    /// Requests in flight per client.
     pub in_flight: usize,
-    /// The seed of all contents.
+    /// The random seed.
     pub seed: u64,
 }

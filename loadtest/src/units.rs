@@ -1,4 +1,4 @@
-//! Durations and counts as command lines write them.
+//! Parses durations and counts in command-line arguments.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub fn duration(text: &str) -> Result<Duration, Error> {
 pub fn count(text: &str) -> Result<usize, Error> {
     match text.parse() {
         Ok(count) if count > 0 => Ok(count),
-        _ => Err(Error::new(format!("{text:?} is not a number from 1 on"))),
+        _ => Err(Error::new(format!("{text:?} is not a positive integer"))),
     }
 }
 

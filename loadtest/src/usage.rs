@@ -1,16 +1,16 @@
-//! What a process costs, as `/proc` tells it.
+//! Reads the resource usage of a process from `/proc`.
 
 use std::{fs, time::Duration};
 
 /// The unit of `/proc/<pid>/stat`: a hundredth of a second on every Linux that Rust runs on.
 const TICK: Duration = Duration::from_millis(10);
 
-/// The costs of a process so far.
+/// The cumulative resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// CPU time in user and kernel mode.
     pub cpu: Duration,
-    /// Its largest resident memory in bytes.
+    /// Peak resident memory in bytes.
     pub resident_peak: u64,
     /// Its resident memory in bytes, when last read.
     pub resident: u64,
@@ -19,8 +19,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Reads the costs of the process `pid`. What cannot be read, for the process has ended or
-    /// the kernel does not tell, stays as it was.
+    /// Reads the usage of process `pid`. Values that cannot be read, because the process has exited
+    /// or the kernel does not report them, stay unchanged.
     pub(crate) fn update(&mut self, pid: u32) {
         let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
         if let Some(cpu) = read("stat").as_deref().and_then(cpu) {
@@ -39,7 +39,7 @@ impl Usage {
         }
     }
 
-    /// The costs of two processes that run at the same time.
+    /// Combines the usage of two concurrent processes.
     pub(crate) fn and(&self, other: &Self) -> Self {
         Self {
             cpu: self.cpu + other.cpu,
@@ -49,7 +49,7 @@ impl Usage {
         }
     }
 
-    /// The costs of this life and the next together.
+    /// Combines the usage before and after a restart.
     pub(crate) fn followed_by(&self, next: &Self) -> Self {
         Self {
             cpu: self.cpu + next.cpu,
@@ -67,17 +67,17 @@ pub(crate) fn state(pid: u32) -> Option<char> {
     stat[stat.rfind(')')? + 1..].trim_start().chars().next()
 }
 
-/// What a process holds besides memory.
+/// The open files and threads of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
-    /// Open files, sockets among them.
+    /// Open files, including sockets.
     pub files: u64,
     /// Threads.
     pub threads: u64,
 }
 
 impl Holdings {
-    /// What the process `pid` holds now; nothing if there is no such process.
+    /// Returns the current counts for process `pid`, or zeros if it does not exist.
     pub fn of(pid: u32) -> Self {
         let files = fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count) as u64;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -86,8 +86,8 @@ impl Holdings {
     }
 }
 
-/// The sum of user and system time. The command's name comes before them, in parentheses and with
-/// any characters, so fields count from the last parenthesis.
+/// Returns user plus system time. Fields are counted from the last parenthesis, because the command
+/// name before them can contain any character.
 fn cpu(stat: &str) -> Option<Duration> {
     let fields = &stat[stat.rfind(')')? + 1..];
     let mut fields = fields.split_ascii_whitespace().skip(11);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn holdings_are_counted() {
+    fn files_and_threads_are_counted() {
         let before = Holdings::of(std::process::id());
         assert!(before.files > 0 && before.threads > 0);
         let _file = fs::File::open("/proc/self/stat").unwrap();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_process_keeps_its_last_costs() {
+    fn exited_process_keeps_its_last_usage() {
         let mut usage = Usage::default();
         usage.update(std::process::id());
         assert!(usage.resident > 0 && usage.resident_peak >= usage.resident);

@@ -1,13 +1,13 @@
-//! The verdict on one destination: what became of what was sent, by signal and tenant.
+//! The verdict for one destination: the outcomes of the items sent, by signal and tenant.
 
 use std::{collections::BTreeMap, fmt};
 
 use crate::{Signal, oracle::Tally};
 
-/// How many obligations a run must have before its verdict means anything.
+/// The minimum number of acknowledged items for a meaningful verdict.
 pub const ACKED_MIN: u64 = 100;
 
-/// What one destination got, against what it was owed.
+/// What one destination received, compared with what was acknowledged.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     /// The destination.
@@ -34,29 +34,29 @@ impl Verdict {
             .add(tally);
     }
 
-    /// All rows together.
+    /// Sums all rows.
     pub fn total(&self) -> Tally {
         self.sum(|_| true)
     }
 
-    /// All tenants of one signal together.
+    /// Sums all tenants of one signal.
     pub fn of_signal(&self, signal: Signal) -> Tally {
         self.sum(|row| row == signal)
     }
 
-    /// Whether the promise was kept: nothing missing, damaged, invented or misdelivered.
-    /// Duplicates and order are for the reader to judge: at-least-once allows both.
+    /// Returns whether no item is missing, corrupted, unexpected or under the wrong tenant.
+    /// At-least-once delivery allows duplicates and reordering, so those are only reported.
     pub fn clean(&self) -> bool {
         let total = self.total();
         let broken = total.missing + total.corrupted + total.invented + total.misdelivered;
         broken + self.undecodable == 0
     }
 
-    /// Why a clean verdict would mean nothing, if so: too little was asked.
+    /// Returns an explanation if too few items were acknowledged for the verdict to be meaningful.
     pub fn vacuous(&self) -> Option<String> {
         let acked = self.total().acked;
         (acked < ACKED_MIN).then(|| {
-            format!("only {acked} items were acknowledged, fewer than {ACKED_MIN} prove nothing")
+            format!("only {acked} items were acknowledged; at least {ACKED_MIN} are required")
         })
     }
 

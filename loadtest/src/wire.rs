@@ -1,15 +1,14 @@
 //! A cursor over the fields of an encoded protobuf message.
 //!
-//! It is our own and not the gateway's: an oracle that shared a reader with what it judges would
-//! share its mistakes.
+//! It is independent of the gateway's parser, so that the oracle does not share that parser's bugs.
 
 use std::ops::Range;
 
-/// The bytes are not a protobuf message of the schema.
+/// The bytes are not a valid protobuf message of the expected schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// What a field holds besides its number.
+/// The wire type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A varint and its value.
@@ -32,7 +31,7 @@ pub(crate) struct Field {
 }
 
 impl Field {
-    /// The payload, if the field is length-delimited as the schema wants it.
+    /// Returns the payload, or an error if the field is not length-delimited.
     pub(crate) fn bytes(&self) -> Result<Range<usize>, Malformed> {
         if self.kind == Kind::Bytes {
             Ok(self.payload.clone())
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_unknown_is_malformed() {
+    fn truncated_or_unknown_fields_are_malformed() {
         let cases: [&[u8]; 6] = [
             &[0x12, 3, b'h'],
             &[0x09, 1, 2],

@@ -1,5 +1,5 @@
-//! A load straight into a backend that does everything wrong, one after the other: nothing that it
-//! acknowledged may be missing, or either end of the harness is wrong.
+//! Tests the harness itself: sends load directly to a backend that goes through every fault. No
+//! acknowledged item may be missing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use loadtest::{
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_between_generator_and_backend() {
+async fn harness_loses_no_acknowledged_items() {
     for protocol in [Protocol::Grpc, Protocol::Http] {
         let oracle = Oracle::new(9, &["backend"]);
         let address = ports::free(1).unwrap()[0];
@@ -67,7 +67,7 @@ async fn nothing_acknowledged_is_lost_between_generator_and_backend() {
             Fault::RefuseConnections,
             Fault::Slow(Duration::from_millis(20)),
             Fault::Reset,
-            // HTTP counts its delays in whole seconds, which would last for all of this test.
+            // HTTP delays are whole seconds, which would outlast this test.
             Fault::Refuse(Refusal::throttled(if protocol == Protocol::Grpc {
                 soon
             } else {
@@ -94,7 +94,7 @@ async fn nothing_acknowledged_is_lost_between_generator_and_backend() {
         );
         assert!(
             total.duplicates > 0,
-            "answers were lost, so that something came twice\n{verdict}"
+            "lost responses must cause duplicates\n{verdict}"
         );
         let sent = gauge.sent();
         assert_eq!(

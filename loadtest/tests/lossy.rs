@@ -1,5 +1,5 @@
-//! The oracle must be able to fail: a proxy that acknowledges everything and passes on less, more
-//! or something else is caught.
+//! Tests that the oracle can fail: it must detect a proxy that acknowledges everything but drops,
+//! repeats or alters requests.
 
 #![expect(clippy::unwrap_used, reason = "all of this file is test code")]
 
@@ -42,7 +42,7 @@ enum Crime {
 
 type Forward = Client<HttpConnector, Full<Bytes>>;
 
-/// Passes requests on to `backend`, and answers each with success whatever became of it.
+/// Forwards requests to `backend` and always responds with success.
 async fn proxy(backend: SocketAddr, crime: Crime) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -134,7 +134,7 @@ async fn verdict_on(crime: Crime) -> Verdict {
 }
 
 #[tokio::test]
-async fn every_crime_is_found_out() {
+async fn oracle_detects_every_proxy_fault() {
     let cases = [
         (Crime::None, true),
         (Crime::Drop, false),

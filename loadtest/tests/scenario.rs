@@ -1,6 +1,5 @@
-//! A whole scenario against a real process: this package's own relay, which keeps nothing and
-//! answers only when both backends have. It must pass; and a system that answers without passing
-//! anything on must not.
+//! Runs complete scenarios against real processes. This package's relay, which responds only after
+//! both backends have, must pass. A system that acknowledges without forwarding must fail.
 
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ const RELAY: &str = "loadtest relay --listen {grpc} --listen {http} --to-grpc {b
                      --to-http {backend_http}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_relay_that_waits_for_its_backends_loses_nothing() {
+async fn synchronous_relay_loses_nothing() {
     let script = [
         "400ms=kill",
         "1700ms=http=down",
@@ -92,14 +91,14 @@ async fn a_relay_that_waits_for_its_backends_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_system_that_swallows_everything_fails() {
+async fn system_that_discards_data_fails() {
     let swallow = "loadtest backend --grpc {grpc} --http {http}";
     let (report, progress) = play(swallow, &["500ms=http=503"]).await.unwrap();
     let failures = report.failures();
     let found = |text: &str| failures.iter().any(|failure| failure.contains(text));
     assert!(found("the grpc backend misses"), "{progress}\n{report}");
-    assert!(found("a fresh request did not come through"), "{report}");
-    // Nothing came to the backend that was told to refuse it.
+    assert!(found("a fresh request was not delivered"), "{report}");
+    // The backend that was set to refuse received nothing.
     assert!(matches!(report.planned[..], [Act::Fault(..)]));
     assert!(
         found("planned, but without any effect: the http backend"),

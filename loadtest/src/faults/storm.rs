@@ -1,7 +1,7 @@
-//! Backends that send the gateway away, in all ways that there are: throttled and unavailable, with
-//! a delay in seconds, as a date, in the past, absurd, or none at all.
+//! Backends that throttle or are unavailable, with every form of `Retry-After`: seconds, a date, in
+//! the past, absurdly long, or missing.
 //!
-//! Nothing is lost to that, and whoever names a delay is left alone for that long.
+//! No data may be lost, and the gateway must wait for the delay that the backend asks for.
 
 use std::{io::Write, time::Duration};
 
@@ -18,29 +18,30 @@ use crate::{
     scenario::say,
 };
 
-/// How long the load runs in peace before each kind of refusal.
+/// How long the load runs undisturbed before each kind of refusal.
 const BEFORE: Duration = Duration::from_millis(400);
 
-/// How long after the first refusal requests are still on their way.
+/// How long requests can still be in flight after the first refusal.
 const ON_ITS_WAY: Duration = Duration::from_millis(700);
 
-/// The delay that refusals name.
+/// The delay that refusals ask for.
 const DELAY: Hint = Hint::Seconds(2.0);
 
-/// The same as a date, which has whole seconds, so that it may be a second less.
+/// The delay as a date. Dates have whole seconds, so it can be up to one second shorter.
 const DATE: Hint = Hint::Date(Duration::from_secs(3));
 
-/// For how long nobody may come within such a delay, less what is on its way.
+/// The part of the delay in which no request may arrive, allowing for requests in flight.
 const QUIET: Duration = Duration::from_millis(1200);
 
-/// Requests that may come all the same in that time, one for each queue: three signals of two tenants.
-/// A queue that was idle learns of a refusal later than the others.
+/// Requests tolerated during the delay: one per queue (three signals, two tenants). An idle queue
+/// learns of a refusal later than the others.
 const STRAGGLERS: usize = 6;
 
-/// How long what was refused may take to arrive when the backend takes data again.
+/// Time limit for the backlog to drain once the backend accepts data again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// A kind of refusal, whether it names a delay to be left alone for, and whether that is absurd.
+/// A kind of refusal. `quiet` means that it asks for a delay, `absurd` that the delay is
+/// unreasonably long.
 struct Kind {
     name: &'static str,
     refusal: fn() -> Refusal,
@@ -57,8 +58,8 @@ const fn kind(name: &'static str, refusal: fn() -> Refusal, quiet: bool, absurd:
     }
 }
 
-/// All of them, for both protocols: RESOURCE_EXHAUSTED and UNAVAILABLE are the gRPC words for 429 and
-/// 503, with or without RetryInfo.
+/// The refusals tested with both protocols. In gRPC, 429 and 503 are RESOURCE_EXHAUSTED and
+/// UNAVAILABLE, with or without RetryInfo.
 const KINDS: [Kind; 8] = [
     kind("429 in seconds", || Refusal::throttled(DELAY), true, false),
     kind("429 as a date", || Refusal::throttled(DATE), true, false),
@@ -87,12 +88,12 @@ const KINDS: [Kind; 8] = [
         false,
     ),
     kind(
-        "429 in no number",
+        "429 with an invalid delay",
         || Refusal::throttled(Hint::Text("soon".into())),
         false,
         false,
     ),
-    // The last: only a restart ends the hour that it is cut to.
+    // Must be last: the delay is capped at one hour, which only a restart ends.
     kind(
         "429 in thirty years",
         || Refusal::throttled(Hint::Seconds(1e9)),
@@ -101,7 +102,7 @@ const KINDS: [Kind; 8] = [
     ),
 ];
 
-/// Plays each kind of refusal as often and for as long as the options say.
+/// Injects each kind of refusal, as often and for as long as the options specify.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -142,7 +143,7 @@ async fn storm(
             let came = requests.iter().filter(|at| **at >= quiet_from).count();
             outcome.require(came <= STRAGGLERS, || {
                 format!(
-                    "{came} requests came to {protocol} within the delay of {}",
+                    "{came} requests reached {protocol} during the delay of {}",
                     kind.name
                 )
             });
@@ -169,12 +170,12 @@ async fn storm(
     let recovered = recover(rig).await?;
     outcome.require(recovered.is_some(), || {
         format!(
-            "after {} data does not flow within {RECOVERY_LIMIT:?}",
+            "after {}, delivery did not resume within {RECOVERY_LIMIT:?}",
             kind.name
         )
     });
     let told = format!(
-        "{}: {attempts} in {:.1?}; flowing again after {:.1?}",
+        "{}: {attempts} in {:.1?}; delivery resumed after {:.1?}",
         kind.name,
         start.elapsed(),
         recovered.unwrap_or_default()
@@ -189,7 +190,7 @@ fn refused(rig: &Rig, protocol: Protocol) -> u64 {
     backend.map_or(0, |backend| backend.counts().refused)
 }
 
-/// Waits until what is owed is little at both backends: how long that took.
+/// Waits until the backlog for both backends is small, and returns the time that took.
 async fn recover(rig: &mut Rig) -> Result<Option<Duration>, Error> {
     let start = Instant::now();
     let little = (rig.scenario.traffic.rate * 3.0) as u64;

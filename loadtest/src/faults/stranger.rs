@@ -1,7 +1,7 @@
-//! Somebody who has no key and shouts at the ports for gossip.
+//! A sender without the cluster key that floods the gossip ports.
 //!
-//! The nodes are told that a member may be found where he listens. So they greet him, and he has true
-//! datagrams of theirs to send again, as they were and changed.
+//! Its address is in the nodes' join list, so it receives valid datagrams that it can replay,
+//! unchanged or corrupted.
 
 use std::{
     net::SocketAddr,
@@ -18,16 +18,16 @@ use tokio::{
 
 use crate::{Error, error::Context};
 
-/// Datagrams a second.
+/// Datagrams per second.
 const SHOUTS: u32 = 10_000;
 
-/// How many are sent at once, for a timer does not tick that often.
+/// Datagrams per timer tick, because timers are too coarse to pace single ones.
 const AT_ONCE: u32 = 50;
 
-/// The longest datagram that UDP carries over IPv4.
+/// The largest UDP payload over IPv4.
 const BYTES_MAX: usize = 65_507;
 
-/// How many of the nodes' datagrams are kept.
+/// How many captured datagrams are kept for replay.
 const HEARD_MAX: usize = 256;
 
 pub(super) struct Stranger {
@@ -37,7 +37,7 @@ pub(super) struct Stranger {
 }
 
 impl Stranger {
-    /// Listens where the nodes look for a member.
+    /// Listens on an address that is in the nodes' join list.
     pub(super) async fn listen(address: SocketAddr) -> Result<Self, Error> {
         let socket = UdpSocket::bind(address).await;
         let socket = Arc::new(socket.context(|| format!("listen on {address}"))?);
@@ -50,8 +50,8 @@ impl Stranger {
         })
     }
 
-    /// Shouts at these ports for so long: rubbish of all lengths, true datagrams once more, and true ones
-    /// with a bit changed. Returns how many datagrams that were, and how many of them had been heard.
+    /// Floods the ports for `time` with random bytes, replayed datagrams and replayed datagrams
+    /// with a flipped bit. Returns the number of datagrams sent and how many of them were replays.
     pub(super) async fn shout(
         &self,
         at: &[SocketAddr],
@@ -76,7 +76,8 @@ impl Stranger {
                         heard[rng.random_range(0..count)].clone()
                     }
                     _ => {
-                        // Mostly short ones: of the longest a machine cannot send itself that many.
+                        // Mostly short datagrams: one machine cannot send maximum-size ones at this
+                        // rate.
                         let longest = if rng.random_bool(0.01) {
                             BYTES_MAX
                         } else {
@@ -92,7 +93,7 @@ impl Stranger {
                     datagram[place] ^= 1 << rng.random_range(0..8);
                 }
                 let to = at[rng.random_range(0..at.len())];
-                // What the system does not send is not counted.
+                // Failed sends are not counted.
                 shouted += u64::from(self.socket.send_to(&datagram, to).await.is_ok());
             }
         }
@@ -109,7 +110,7 @@ impl Drop for Stranger {
 async fn listen(socket: Arc<UdpSocket>, heard: Arc<Mutex<Vec<Vec<u8>>>>) {
     let mut buffer = vec![0; BYTES_MAX];
     loop {
-        // A node that is not there is an error of the next call.
+        // Sending to a node that is down makes the next receive fail.
         let Ok((length, _)) = socket.recv_from(&mut buffer).await else {
             continue;
         };

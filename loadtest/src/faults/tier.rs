@@ -1,8 +1,8 @@
-//! A tier of five under load, in a network of its own: ways are cut, nodes come and go, one runs out of
-//! disk, one is slow, one runs another configuration, and a stranger shouts at all of them.
+//! A five-node cluster under load in its own network, with partitions, restarts, scaling, a full
+//! disk, a slow link, mismatched configurations and a flood of invalid gossip.
 //!
-//! After each of these all nodes agree again on who they are; in the end everything that was acknowledged
-//! has arrived, and no target was left alone for longer than two intervals.
+//! Membership must converge after each fault. At the end, all acknowledged data must have arrived,
+//! and no target may have gone unscraped for more than two intervals.
 
 use std::{
     fmt,
@@ -37,71 +37,72 @@ use crate::{
     tier::{self, standing},
 };
 
-/// Nodes, which are the hosts from 1 on.
+/// The number of nodes. Hosts are numbered from 1.
 const NODES: u8 = 5;
 
-/// Where a node's admin server and its gossip are; peers hand over at the next port.
+/// The port of the admin server and of gossip. Peer forwarding uses the next port.
 const ADMIN: u16 = 12345;
 
 /// The host whose disk fills up.
 const SMALL: u8 = 2;
 
-/// Its size: the gateway keeps a reserve of 256 MiB, and RocksDB holds some.
+/// The size of that disk. The gateway reserves 256 MiB, and RocksDB needs some space too.
 const DISK_BYTES: u64 = 768 << 20;
 
-/// Where the targets are on this machine, and the backend of their samples.
+/// The ports of the scrape targets and of the remote write backend on this machine.
 const SCRAPED: u16 = 9100;
 const WRITTEN: u16 = 9101;
 
-/// Targets that the nodes share out, and series of each.
+/// The number of scrape targets, and of series per target.
 const TARGETS: usize = 20;
 const SERIES: usize = 10;
 
-/// How often each is asked: less often than a node that has died is found to be missing.
+/// The scrape interval, which is longer than failure detection takes.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Requests in flight of each application and signal.
+/// Requests in flight per application and signal.
 const IN_FLIGHT: usize = 2;
 
-/// For how many intervals a target may be left alone: two, for it keeps its place when it moves, and nobody
-/// may have it just then; and a second for a machine that is busy with other tests.
+/// The longest allowed gap between scrapes, in intervals. A target keeps its offset when it moves
+/// and may have no owner at that moment, which makes two intervals. One more second allows for a
+/// busy machine.
 const ALONE_MAX: f64 = 2.1;
 
-/// How long nodes may take to agree again; a machine that is busy with other tests is slower than the ten
-/// seconds that are promised.
+/// Time limit for membership to converge. It is above the documented ten seconds to allow for a
+/// busy machine.
 const AGREE_MAX: Duration = Duration::from_secs(20);
 
-/// How long nodes may take to notice something.
+/// Time limit for nodes to detect a fault.
 const NOTICE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often they are asked whether they have.
+/// The polling interval.
 const ASK: Duration = Duration::from_millis(200);
 
-/// How long a node may take to end.
+/// Time limit for a node to exit.
 const END_LIMIT: Duration = Duration::from_secs(60);
 
-/// What is done to the tier.
+/// A fault or operation applied to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Act {
-    /// Some nodes and the others do not reach each other.
+    /// A network partition.
     Split,
-    /// What one node says is not heard.
+    /// One node's outgoing packets are dropped.
     Muted,
-    /// The network comes and goes every second.
+    /// The network goes down and up every second.
     Flapping,
-    /// A node dies and comes back.
+    /// A node is killed and restarted.
     Kill,
-    /// Each node is started anew, one after the other.
+    /// A rolling restart.
     Roll,
-    /// Two nodes leave, and come back later.
+    /// Two nodes leave and rejoin later.
     Shrink,
     /// A node's link is slow.
     Slow,
     /// A node's disk is full.
     FullDisk,
-    /// A node runs another configuration.
+    /// A node runs a different configuration.
     Differ,
-    /// Somebody without a key shouts.
+    /// A sender without the key floods the gossip ports.
     Shouts,
 }
 
@@ -124,20 +125,20 @@ impl fmt::Display for Act {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Split => "split",
-            Self::Muted => "one is not heard",
+            Self::Muted => "one-way partition",
             Self::Flapping => "flapping",
-            Self::Kill => "one killed",
+            Self::Kill => "node killed",
             Self::Roll => "rolling restart",
             Self::Shrink => "from 5 to 3 to 5",
-            Self::Slow => "one is slow",
-            Self::FullDisk => "one disk is full",
+            Self::Slow => "slow link",
+            Self::FullDisk => "full disk",
             Self::Differ => "two configurations",
             Self::Shouts => "shouts",
         })
     }
 }
 
-/// Does as many of these things to the tier as the options say, in an order that follows from the seed.
+/// Applies `options.count` faults to the cluster, in an order determined by the seed.
 pub(super) async fn run(
     options: &Options,
     acts: &[Act],
@@ -152,14 +153,14 @@ pub(super) async fn run(
 }
 
 struct Cluster {
-    /// Dropped first, for its processes use what follows.
+    /// Dropped first, because its processes use the fields below.
     stage: Stage,
     scenario: Scenario,
     targets: Arc<Targets>,
-    /// Since when they are watched.
+    /// When the measurement of scrape gaps began.
     watched: Instant,
     sink: Arc<Sink>,
-    /// What the nodes' configurations say of targets.
+    /// The scrape section of the nodes' configuration.
     scraping: String,
     stranger: Stranger,
     disk: Disk,
@@ -167,7 +168,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, and lets the applications send when these agree.
+    /// Starts the nodes, and starts the load once membership has converged.
     async fn set(options: &Options) -> Result<Self, Error> {
         let lan = Lan::make(NODES).await?;
         let disk = Disk::make(DISK_BYTES).await?;
@@ -220,13 +221,13 @@ impl Cluster {
         };
         cluster.agree(&cluster.hosts()).await?;
         cluster.stage.start_load(&cluster.scenario.traffic);
-        // Until each was asked once, nobody knows when.
+        // Gaps can be measured only after each target has been scraped once.
         sleep(INTERVAL).await;
         cluster.watched = Instant::now();
         Ok(cluster)
     }
 
-    /// Does it all; returns how many items were sent meanwhile, for they may come twice.
+    /// Applies the faults. Returns the number of items sent meanwhile, which may be duplicated.
     async fn play(
         &mut self,
         options: &Options,
@@ -249,7 +250,7 @@ impl Cluster {
             let agreed = self.agree(&self.hosts()).await?;
             slowest = slowest.max(agreed);
             outcome.require(agreed <= AGREE_MAX, || {
-                format!("nodes took {agreed:.1?} to agree after: {act}")
+                format!("membership took {agreed:.1?} to converge after: {act}")
             });
             let (sent, duplicates) = (
                 self.stage.sent().items - sent,
@@ -257,13 +258,14 @@ impl Cluster {
             );
             disturbed += sent;
             let line = format!(
-                "{act}: {told}; all agree {agreed:.1?} later; {duplicates} duplicates of {sent} items"
+                "{act}: {told}; converged after {agreed:.1?}; {duplicates} duplicates in \
+                 {sent} items"
             );
             say(progress, &line)?;
             outcome.figure(line);
         }
         outcome.figure(format!(
-            "after {} acts all nodes agreed within {slowest:.1?}",
+            "membership converged within {slowest:.1?} after each of {} faults",
             options.count
         ));
         Ok(disturbed)
@@ -288,14 +290,16 @@ impl Cluster {
                 sleep(time).await;
                 self.lan.heal().await?;
                 let (few, many) = (few.len(), many.len());
-                Ok(format!("{few} and {many} noticed it after {noticed:.1?}"))
+                Ok(format!(
+                    "partitions of {few} and {many} nodes detected it after {noticed:.1?}"
+                ))
             }
             Act::Muted => {
                 self.lan.cut(one, others).await?;
                 let noticed = self.agree(others).await?;
                 sleep(time).await;
                 self.lan.heal().await?;
-                Ok(format!("the others noticed it after {noticed:.1?}"))
+                Ok(format!("the other nodes detected it after {noticed:.1?}"))
             }
             Act::Flapping => {
                 let end = Instant::now() + time;
@@ -314,7 +318,7 @@ impl Cluster {
                 self.stage.nodes()[index(one[0])].0.kill().await?;
                 let noticed = self.agree(others).await?;
                 self.start(one).await?;
-                Ok(format!("the others noticed it after {noticed:.1?}"))
+                Ok(format!("the other nodes detected it after {noticed:.1?}"))
             }
             Act::Roll => self.roll(outcome).await,
             Act::Shrink => {
@@ -323,7 +327,7 @@ impl Cluster {
                 let agreed = self.agree(stay).await?;
                 sleep(time).await;
                 self.start(go).await?;
-                Ok(format!("those who stayed agreed after {agreed:.1?}"))
+                Ok(format!("the remaining nodes converged after {agreed:.1?}"))
             }
             Act::Slow => {
                 self.lan.slow_down(one[0]).await?;
@@ -344,13 +348,14 @@ impl Cluster {
             self.start(&[host]).await?;
         }
         let took = began.elapsed();
-        // What moved last is asked again by then, and what that says has arrived.
+        // After one interval, the last target that moved has been scraped and its samples
+        // delivered.
         sleep(INTERVAL).await;
         let rhythm = self.targets.rhythm(INTERVAL, began);
         outcome.require(rhythm.moved > 0, || "vacuous: no target moved".into());
         let ends = self.sink.ends() - ends;
         Ok(format!(
-            "took {took:.1?}; {rhythm}; {ends} living series were said to have ended"
+            "took {took:.1?}; {rhythm}; {ends} live series were marked stale"
         ))
     }
 
@@ -358,7 +363,7 @@ impl Cluster {
         self.disk.fill()?;
         let began = Instant::now();
         let admin = self.admin(SMALL);
-        // It says so when it has used up what it had reserved.
+        // The node reports itself unhealthy once it has used its reserve.
         let mut is_said = false;
         while began.elapsed() < time.max(NOTICE_LIMIT) && !is_said {
             let (status, _) = fetch::get(&admin, "/-/healthy").await?;
@@ -369,7 +374,7 @@ impl Cluster {
         outcome.require(is_said, || "vacuous: no disk was full".into());
         sleep(time).await;
         self.disk.free()?;
-        Ok(format!("it said so after {noticed:.1?}"))
+        Ok(format!("reported unhealthy after {noticed:.1?}"))
     }
 
     async fn differ(&mut self, one: u8, other: u8) -> Result<String, Error> {
@@ -386,7 +391,7 @@ impl Cluster {
                 }
                 if began.elapsed() > NOTICE_LIMIT {
                     return Err(Error::new(format!(
-                        "{admin} sees {configurations} configurations and not {expected}"
+                        "{admin} sees {configurations} configurations instead of {expected}"
                     )));
                 }
                 sleep(ASK).await;
@@ -395,7 +400,7 @@ impl Cluster {
         }
         let [named, over] = took;
         Ok(format!(
-            "named after {named:.1?}, over {over:.1?} after it was"
+            "mismatch reported after {named:.1?}, cleared after {over:.1?}"
         ))
     }
 
@@ -415,13 +420,13 @@ impl Cluster {
         let (shouted, echoed) = self.stranger.shout(&ports, time, rng).await;
         let after = self.stage.usage();
         let dropped = self.dropped().await? - dropped;
-        outcome.require(echoed > 0, || "vacuous: no node was heard".into());
+        outcome.require(echoed > 0, || "vacuous: no datagram was captured".into());
         outcome.require(dropped > 0.0, || "vacuous: nothing was dropped".into());
         for host in &hosts {
             let seen = standing(&self.admin(*host)).await?;
             let peers = seen["peers"].as_array().map_or(0, Vec::len);
             outcome.require(peers == hosts.len(), || {
-                format!("node-{host} sees {peers} members after the shouts")
+                format!("node-{host} sees {peers} members after the flood")
             });
         }
         Ok(format!(
@@ -432,7 +437,7 @@ impl Cluster {
         ))
     }
 
-    /// Datagrams that all nodes have dropped.
+    /// The number of datagrams dropped by all nodes.
     async fn dropped(&self) -> Result<f64, Error> {
         let mut dropped = 0.0;
         for host in self.hosts() {
@@ -455,7 +460,7 @@ impl Cluster {
         SocketAddr::from((self.lan.address(host), ADMIN)).to_string()
     }
 
-    /// Waits until these nodes see each other, and nobody else, as those who take their share.
+    /// Waits until these nodes see exactly each other as participants.
     async fn agree(&self, hosts: &[u8]) -> Result<Duration, Error> {
         let admins: Vec<String> = hosts.iter().map(|host| self.admin(*host)).collect();
         tier::agree(&admins).await
@@ -467,7 +472,7 @@ impl Cluster {
             let (process, _) = &mut nodes[index(*host)];
             let status = process.terminate(END_LIMIT).await?;
             if !status.success() {
-                return Err(Error::new(format!("node-{host} ended with {status}")));
+                return Err(Error::new(format!("node-{host} exited with {status}")));
             }
         }
         Ok(())
@@ -485,7 +490,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a node run a variant of the configuration.
+    /// Reloads a node with a variant of the configuration.
     fn configure(&mut self, host: u8, variant: u32) -> Result<(), Error> {
         let folder = self.stage.wiring().directory().to_owned();
         let wiring = self.stage.wiring_of(index(host));
@@ -493,7 +498,7 @@ impl Cluster {
         self.stage.nodes()[index(host)].0.hang_up()
     }
 
-    /// Lets everything arrive and counts.
+    /// Drains the queues and checks the counts.
     async fn finish(
         mut self,
         disturbed: u64,
@@ -504,7 +509,7 @@ impl Cluster {
         outcome.figure(format!("{TARGETS} {rhythm}"));
         outcome.require(rhythm.longest <= ALONE_MAX, || {
             format!(
-                "a target was left alone for {:.2} intervals",
+                "a target was not scraped for {:.2} intervals",
                 rhythm.longest
             )
         });
@@ -515,7 +520,7 @@ impl Cluster {
         let (samples, ends) = (self.sink.items(), self.sink.ends());
         outcome.require(samples > 0, || "vacuous: no sample arrived".into());
         outcome.require(ends == 0, || {
-            format!("living series were said to have ended {ends} times")
+            format!("live series were marked stale {ends} times")
         });
         outcome.absorb(&report);
         for verdict in &report.verdicts {
@@ -535,7 +540,7 @@ impl Cluster {
     }
 }
 
-/// Where a host's node stands among those of the stage.
+/// The index of a host's node.
 fn index(host: u8) -> usize {
     usize::from(host) - 1
 }
@@ -544,7 +549,7 @@ fn config_file(folder: &Path, host: u8) -> PathBuf {
     folder.join(format!("config-{host}.alloy"))
 }
 
-/// Writes a node's configuration: that of the demonstration, and targets.
+/// Writes a node's configuration: the demo pipeline plus scrape targets.
 fn write_config(
     folder: &Path,
     host: u8,
@@ -552,7 +557,7 @@ fn write_config(
     variant: u32,
     scraping: &str,
 ) -> Result<(), Error> {
-    // The same text on each: on its own host a node may listen everywhere.
+    // Each node has its own host, so all can use the same text with wildcard addresses.
     let everywhere = Wiring {
         grpc: (Ipv4Addr::UNSPECIFIED, wiring.grpc.port()).into(),
         http: (Ipv4Addr::UNSPECIFIED, wiring.http.port()).into(),
@@ -571,7 +576,7 @@ fn command(
     wiring: &Wiring,
 ) -> (Command, Ready) {
     let members = (1..=NODES).map(|host| lan.address(host).to_string());
-    // Where the stranger listens, too.
+    // Include the address of the unauthenticated sender.
     let members: Vec<String> = members.chain([lan.here().to_string()]).collect();
     let arguments = [
         "run".to_owned(),

@@ -1,4 +1,4 @@
-//! Log records as an application's logger writes them.
+//! Generates realistic log records.
 
 use opentelemetry_proto::tonic::{
     collector::logs::v1::ExportLogsServiceRequest,
@@ -10,7 +10,7 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{BASE_TIME, Profile, integer, item_size, resource, scope, shares, string, text};
 
-/// Severities, with the share that each has: information, with a few warnings and errors.
+/// Severities, repeated by frequency: mostly INFO, with a few warnings and errors.
 const SEVERITIES: [(i32, &str); 8] = [
     (9, "INFO"),
     (9, "INFO"),

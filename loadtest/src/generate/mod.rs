@@ -1,8 +1,8 @@
-//! Requests to send: encoded once, then only patched.
+//! Generates requests that are encoded once and then patched.
 //!
-//! A profile is built into 64 distinct bodies. Sending takes a copy of one and writes into each
-//! record its number, the time and its checksum, at offsets found when the body was built. Nothing
-//! is encoded while the load runs, so the generator costs a copy and a hash of what it sends.
+//! Each profile has 64 distinct bodies. To send one, the generator copies it and writes each
+//! record's number, timestamp and checksum at precomputed offsets. Nothing is encoded under load,
+//! so a request costs one copy and one hash.
 
 mod logs;
 mod points;
@@ -24,34 +24,36 @@ use crate::{
     wire::{Cursor, Kind},
 };
 
-/// How many distinct bodies a profile has. Below that a compressor or a branch predictor would
-/// learn them; above it they would not fit a cache, which no real sender's buffer leaves either.
+/// Distinct bodies per profile. With fewer, a compressor or branch predictor would learn them. More
+/// would not fit in the CPU cache, as a real sender's buffer does.
 pub const BODIES: usize = 64;
 
-/// Room in front of a body, for the gRPC frame's header to be written without a copy.
+/// Space before a body, so that the gRPC frame header can be written without a copy.
 pub const HEADROOM: usize = 5;
 
-/// How many items share a resource: what one SDK exports in a batch, or a collector merges.
+/// Items per resource, typical of an SDK's or collector's batch.
 const ITEMS_PER_RESOURCE: usize = 128;
 
-/// The time, in nanoseconds, that templates are built at; sending moves their times to now.
+/// The timestamp of templates, in nanoseconds. Timestamps are shifted to the current time when
+/// sent.
 const BASE_TIME: u64 = 1_767_225_600_000_000_000;
 
-/// What is sent: which items, how large, how many in a request.
+/// The shape of the generated requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Profile {
     /// The signal.
     pub signal: Signal,
-    /// Items in a request, at least 1.
+    /// Items per request, at least 1.
     pub items: usize,
-    /// The mean size of an encoded item in bytes; single ones are up to a fifth off.
+    /// The mean encoded size of an item in bytes. Sizes vary by up to 20%.
     pub item_bytes: usize,
-    /// The seed of all contents.
+    /// The random seed.
     pub seed: u64,
 }
 
 impl Profile {
-    /// `items` of `signal` in a request, of the size that published benchmarks use for it.
+    /// Creates a profile of `items` items per request, with the item size that published benchmarks
+    /// use for `signal`.
     pub const fn new(signal: Signal, items: usize) -> Self {
         let item_bytes = match signal {
             Signal::Logs => 360,
@@ -74,7 +76,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Builds the bodies of a profile. The same profile gives the same bytes.
+    /// Builds the bodies of a profile. The result is deterministic.
     pub fn new(profile: Profile) -> Self {
         let items = profile.items.max(1);
         let profile = Profile { items, ..profile };
@@ -87,13 +89,13 @@ impl Generator {
         Self { profile, templates }
     }
 
-    /// What this generates.
+    /// Returns the profile.
     pub fn profile(&self) -> &Profile {
         &self.profile
     }
 
-    /// The encoded request whose items are numbered from `first` on, as of `time` (nanoseconds
-    /// since 1970), behind [`HEADROOM`] zero bytes. The same arguments give the same bytes.
+    /// Returns an encoded request, preceded by [`HEADROOM`] zero bytes. Its items are numbered from
+    /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
     pub fn request(&self, first: Number, time: u64) -> Vec<u8> {
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
         self.templates[(turn % BODIES as u64) as usize].stamp(first, time)
@@ -111,7 +113,7 @@ struct Slot {
 struct Template {
     bytes: Vec<u8>,
     slots: Vec<Slot>,
-    /// Where times stand, and how far from the request's time.
+    /// The position of each timestamp and its offset from the request's time.
     times: Vec<(usize, u64)>,
 }
 
@@ -164,7 +166,7 @@ impl Template {
     }
 }
 
-/// The time fields of a record: where each stands and how far it is from the template's base.
+/// Returns the position of each timestamp in a record and its offset from the template's base time.
 fn find_times(signal: Signal, body: &[u8], record: Range<usize>) -> Vec<(usize, u64)> {
     let numbers: &[u32] = match signal {
         Signal::Logs => &[1, 11],
@@ -184,13 +186,13 @@ fn find_times(signal: Signal, body: &[u8], record: Range<usize>) -> Vec<(usize, 
     times
 }
 
-/// A size for the next item, up to a fifth off the profile's mean.
+/// Returns a random item size within 20% of the profile's mean.
 fn item_size(profile: &Profile, rng: &mut StdRng) -> usize {
     let fifth = profile.item_bytes / 5;
     rng.random_range(profile.item_bytes - fifth..=profile.item_bytes + fifth)
 }
 
-/// How many items each resource of a request has.
+/// Returns the number of items in each resource of a request.
 fn shares(profile: &Profile) -> impl Iterator<Item = usize> + use<> {
     let items = profile.items;
     (0..items)
@@ -214,7 +216,7 @@ fn attribute(key: &str, value: any_value::Value) -> KeyValue {
     }
 }
 
-/// The resource of one process among a few hundred.
+/// Returns the resource of a random process.
 fn resource(rng: &mut StdRng) -> Resource {
     let service = text::SERVICES[rng.random_range(0..text::SERVICES.len())];
     Resource {

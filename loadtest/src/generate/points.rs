@@ -1,4 +1,4 @@
-//! Data points: counters, gauges and histograms, about as often as a service has them.
+//! Generates a realistic mix of counters, gauges and histograms.
 
 use opentelemetry_proto::tonic::{
     collector::metrics::v1::ExportMetricsServiceRequest,
@@ -14,7 +14,7 @@ use rand::{Rng, rngs::StdRng};
 use super::{BASE_TIME, Profile, item_size, resource, scope, shares, string, text};
 use crate::number::{ATTRIBUTE, ATTRIBUTE_LENGTH};
 
-/// How many points a metric has: its label combinations in one process.
+/// Data points (label combinations) per metric.
 const POINTS_PER_METRIC: usize = 8;
 
 /// The bucket bounds of a histogram of durations, in seconds.
@@ -123,7 +123,7 @@ fn histogram(profile: &Profile, rng: &mut StdRng) -> HistogramDataPoint {
     point
 }
 
-/// The attribute for the number comes first, so that a reader finds it at once.
+/// The number attribute comes first, so that the reader finds it quickly.
 fn attributes(rng: &mut StdRng) -> Vec<KeyValue> {
     vec![
         string(ATTRIBUTE, "0".repeat(ATTRIBUTE_LENGTH)),
@@ -134,7 +134,7 @@ fn attributes(rng: &mut StdRng) -> Vec<KeyValue> {
     ]
 }
 
-/// An attribute that takes about `room` bytes, if there is room for one.
+/// Returns a padding attribute of about `room` bytes, if one fits.
 fn filler(rng: &mut StdRng, room: usize) -> Option<KeyValue> {
     let key = "error.type";
     let length = room.checked_sub(key.len() + 8)?;

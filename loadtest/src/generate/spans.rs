@@ -1,4 +1,4 @@
-//! Spans of an HTTP server that asks a database.
+//! Generates the spans of an HTTP server that queries a database.
 
 use opentelemetry_proto::tonic::{
     collector::trace::v1::ExportTraceServiceRequest,

@@ -1,4 +1,4 @@
-//! The generator's tests: sizes, entropy, determinism, and that no flipped bit goes unseen.
+//! Tests of item size, entropy, determinism and corruption detection.
 
 use opentelemetry_proto::tonic::collector::{
     logs::v1::ExportLogsServiceRequest, metrics::v1::ExportMetricsServiceRequest,
@@ -33,7 +33,7 @@ fn round_trip(signal: Signal, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn items_have_the_size_and_the_entropy_of_real_ones() {
+fn items_have_realistic_size_and_entropy() {
     for signal in Signal::ALL {
         let profile = Profile::new(signal, 512);
         let generator = Generator::new(profile);
@@ -51,7 +51,7 @@ fn items_have_the_size_and_the_entropy_of_real_ones() {
         let nominal = profile.item_bytes as f64;
         assert!(
             (0.95 * nominal..1.08 * nominal).contains(&size),
-            "{signal}: {size} bytes an item"
+            "{signal}: {size} bytes per item"
         );
         let ratio = bytes as f64 / compressed as f64;
         assert!((3.0..5.0).contains(&ratio), "{signal}: gzip ratio {ratio}");
@@ -75,7 +75,7 @@ fn bodies_are_deterministic_distinct_and_canonical() {
             assert_eq!(
                 round_trip(signal, body),
                 body,
-                "{signal}: not as prost writes it"
+                "{signal}: differs from prost's encoding"
             );
             assert!(seen.insert(one.templates[((turn + 9) % 64) as usize].bytes.clone()));
         }
@@ -83,7 +83,7 @@ fn bodies_are_deterministic_distinct_and_canonical() {
 }
 
 #[test]
-fn numbers_run_through_a_request_and_check() {
+fn numbers_are_consecutive_and_checksums_verify() {
     for signal in Signal::ALL {
         let generator = Generator::new(Profile::new(signal, 300));
         let request = generator.request(FIRST, BASE_TIME);
@@ -100,10 +100,10 @@ fn numbers_run_through_a_request_and_check() {
     }
 }
 
-/// Whatever single bit is flipped, the delivery is refused as undecodable or the verdict is not
-/// clean: the damage is seen, or the item is missing.
+/// After any single bit flip, the request fails to decode or the item is reported as corrupted or
+/// missing.
 #[test]
-fn a_flipped_bit_never_passes() {
+fn every_bit_flip_is_detected() {
     for signal in Signal::ALL {
         let generator = Generator::new(Profile {
             item_bytes: 150,
@@ -128,7 +128,10 @@ fn a_flipped_bit_never_passes() {
                     && delivery.strangers == 0
                     && delivery.items == 2
                     && delivery.runs == whole.runs;
-                assert!(!good, "{signal}: byte {at} bit {bit} went unseen");
+                assert!(
+                    !good,
+                    "{signal}: flip of byte {at} bit {bit} was not detected"
+                );
             }
         }
     }

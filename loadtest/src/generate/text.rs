@@ -1,6 +1,6 @@
-//! Text with the entropy of real telemetry: words from a small stock, with numbers, addresses and
-//! identifiers between them. Gzip makes three to five times less of it, as of real logs; the test
-//! beside the generator holds it there.
+//! Generates text with the entropy of real telemetry: a small vocabulary mixed with numbers,
+//! addresses and identifiers. Like real logs, it compresses three to five times with gzip, which a
+//! test checks.
 
 use rand::{Rng, rngs::StdRng};
 

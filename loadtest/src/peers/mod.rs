@@ -1,6 +1,8 @@
-//! Our gateway beside the fastest peer for each kind of work, in one run, as ratios.
+//! Compares the gateway with the fastest other program for each workload in one run, and reports
+//! ratios.
 //!
-//! Peers are programs in a folder, by the names of [`Program`]. Rows of one that is not there are left out.
+//! The other programs are executables in a directory, named as in [`Program`]. Rows for missing
+//! programs are omitted.
 
 mod otlp;
 mod row;
@@ -24,17 +26,17 @@ use crate::{
     throughput,
 };
 
-/// Bytes of profiles in a run, without compression: some seconds of work.
+/// Uncompressed profile bytes per run, which take a few seconds to process.
 const PROFILE_BYTES: u64 = 600_000_000;
 
-/// A kind of work.
+/// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Work {
-    /// OTLP with and without a log.
+    /// OTLP with and without a WAL.
     Otlp,
-    /// OTLP that goes to the node that owns it.
+    /// OTLP forwarded to the owning node.
     Cluster,
-    /// Profiles that are pushed.
+    /// Pushed profiles.
     Profiles,
     /// 200 targets of 1,000 series every 15 s.
     Scrape,
@@ -42,7 +44,7 @@ pub enum Work {
     Million,
 }
 
-/// A peer, as it is called in the folder.
+/// A program to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     /// `df_engine`
@@ -55,26 +57,26 @@ pub enum Program {
     Alloy,
 }
 
-/// What to measure.
+/// The options of a comparison.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Our gateway's executable.
+    /// The gateway's executable.
     pub gateway: PathBuf,
-    /// This program's, which is the bare server.
+    /// This program's executable, which provides the bare server.
     pub loadtest: PathBuf,
-    /// Where the peers are.
+    /// The directory with the other programs.
     pub folder: PathBuf,
-    /// How often each figure is taken, but for those of scraping, which take minutes.
+    /// Repetitions per measurement. Scrape workloads take minutes and run once.
     pub repeats: usize,
-    /// How long each load of OTLP lasts.
+    /// The duration of each OTLP load.
     pub duration: Duration,
 }
 
 impl Program {
-    /// All of them.
+    /// All programs.
     pub const ALL: [Self; 4] = [Self::Dataflow, Self::Collector, Self::Vmagent, Self::Alloy];
 
-    /// The name of its file.
+    /// Returns the executable's file name.
     pub fn file(self) -> &'static str {
         match self {
             Self::Dataflow => "df_engine",
@@ -84,13 +86,13 @@ impl Program {
         }
     }
 
-    /// Its executable, if the folder has it.
+    /// Returns the executable's path, if it exists in `folder`.
     pub fn find(self, folder: &Path) -> Option<PathBuf> {
         Some(folder.join(self.file())).filter(|path| path.is_file())
     }
 }
 
-/// Measures one kind of work, telling `progress` about each measurement.
+/// Measures one workload and writes each result to `progress`.
 pub async fn measure(
     work: Work,
     options: &Options,
@@ -105,7 +107,7 @@ pub async fn measure(
     }
 }
 
-/// Ours and a peer, if that is there.
+/// Returns the gateway and the other program, if that is installed.
 fn both(options: &Options, program: Program, kind: Kind) -> Option<[System; 2]> {
     let ours = System {
         kind: Kind::Corten,
@@ -116,15 +118,15 @@ fn both(options: &Options, program: Program, kind: Kind) -> Option<[System; 2]> 
 }
 
 fn directory() -> Result<tempfile::TempDir, Error> {
-    tempfile::tempdir().context(|| "make a folder for a system".to_owned())
+    tempfile::tempdir().context(|| "create a temporary directory".to_owned())
 }
 
-/// A figure with an item lost is void.
+/// Fails if items were lost, which invalidates the measurement.
 fn complete(system: &System, given: u64, arrived: u64) -> Result<(), Error> {
     match arrived >= given {
         true => Ok(()),
         false => Err(Error::new(format!(
-            "{} passed {arrived} of {given} items on",
+            "{} delivered {arrived} of {given} items",
             system.name()
         ))),
     }
@@ -143,10 +145,7 @@ async fn profiles(options: &Options, progress: &mut (dyn Write + Send)) -> Resul
             complete(system, figures.given, figures.arrived)?;
             let rate = figures.given as f64 / figures.usage.cpu.as_secs_f64().max(0.01);
             let name = system.name();
-            say(
-                progress,
-                &format!("profiles {name}: {rate:.0} for each core"),
-            )?;
+            say(progress, &format!("profiles {name}: {rate:.0} per core"))?;
             rates.push(rate);
         }
     }

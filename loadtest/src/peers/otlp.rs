@@ -1,4 +1,4 @@
-//! The rows about OTLP.
+//! The OTLP comparisons.
 
 use std::io::Write;
 
@@ -11,21 +11,21 @@ use crate::{
 /// Nodes of the cluster.
 const NODES: usize = 3;
 
-/// Spans a second that they get together: what two cores carry beside the load.
+/// Total spans per second: what two cores sustain alongside the load generator.
 const CLUSTER_RATE: f64 = 60_000.0;
 
-/// Ours without and with a log, and the bare server.
-const FORWARDING: &str = "Corten without a log";
+/// The names of the gateway without and with a WAL, and of the bare server.
+const FORWARDING: &str = "Corten without a WAL";
 const DURABLE: &str = "Corten";
 const TONIC: &str = "a bare tonic server";
 
-/// What is sent.
+/// The shape of the requests.
 #[derive(Clone, Copy)]
 struct Requests {
     signal: Signal,
     items: usize,
     encoding: Encoding,
-    /// Under way at once, on each of four connections.
+    /// Requests in flight on each of four connections.
     in_flight: usize,
 }
 
@@ -43,7 +43,7 @@ const GZIP: Requests = Requests {
 
 const SMALL: Requests = Requests { items: 10, ..LOGS };
 
-/// Of hundreds of applications, which share a sync.
+/// Simulates hundreds of applications, whose requests share a sync.
 const MANY_SMALL: Requests = Requests {
     in_flight: 64,
     ..SMALL
@@ -54,7 +54,7 @@ const SPANS: Requests = Requests {
     ..LOGS
 };
 
-/// The samples of systems that were measured in turn, by their names.
+/// The samples of systems measured in turn, by system name.
 struct Measured(Vec<(String, Vec<Sample>)>);
 
 impl Measured {
@@ -63,7 +63,7 @@ impl Measured {
         own.flat_map(|(_, samples)| samples).map(figure).collect()
     }
 
-    /// A row for one system beside each of the others.
+    /// Returns a row that compares one system with each of the others.
     fn rows(&self, work: &str, ours: &str) -> Vec<Row> {
         let rates = |system| self.figures(system, Sample::rate_per_core);
         let others = self.0.iter().filter(|(name, _)| name != ours);
@@ -85,10 +85,10 @@ pub(super) async fn forwarding(
     let mut rows = Vec::new();
     let systems = [vec![passing.clone()], peers(options, false)].concat();
     for (work, requests) in [
-        ("logs, 512 a request, without a log", LOGS),
-        ("the same in gzip", GZIP),
-        ("logs, 10 a request, without a log", SMALL),
-        ("spans, 512 a request, without a log", SPANS),
+        ("logs, 512 per request, no WAL", LOGS),
+        ("the same with gzip", GZIP),
+        ("logs, 10 per request, no WAL", SMALL),
+        ("spans, 512 per request, no WAL", SPANS),
     ] {
         if systems.len() > 1 {
             let measured = measure(options, &systems, requests, None, progress).await?;
@@ -98,20 +98,23 @@ pub(super) async fn forwarding(
 
     let systems = [vec![durable.clone(), passing], peers(options, true)].concat();
     let large = measure(options, &systems, LOGS, None, progress).await?;
-    rows.extend(large.rows("durable: logs, 512 a request", DURABLE));
+    rows.extend(large.rows("durable: logs, 512 per request", DURABLE));
 
     let program = options.loadtest.clone();
     let ours = [durable, System::new(TONIC, Kind::TonicServer { program })];
     let systems = [ours.to_vec(), peers(options, true)].concat();
     let small = measure(options, &systems, SMALL, None, progress).await?;
-    rows.extend(small.rows("durable: logs, 10 a request", DURABLE));
+    rows.extend(small.rows("durable: logs, 10 per request", DURABLE));
     let many = measure(options, &ours, MANY_SMALL, None, progress).await?;
-    rows.extend(many.rows("the same, 256 requests at once and not 32", DURABLE));
+    rows.extend(many.rows(
+        "the same with 256 requests in flight instead of 32",
+        DURABLE,
+    ));
 
     let half = median(large.figures(DURABLE, Sample::rate)) / 2.0;
     let paced = measure(options, &ours[..1], LOGS, Some(half), progress).await?;
     let waits = paced.figures(DURABLE, |sample| sample.p99.as_secs_f64() * 1e3);
-    let work = "durable: logs, 512 a request, p99 at half the load";
+    let work = "durable: logs, 512 per request, p99 at half load";
     rows.push(Row::new(work, Unit::Milliseconds, &waits));
     Ok(rows)
 }
@@ -134,14 +137,15 @@ pub(super) async fn cluster(
         .map(|(mixed, own)| foreign(*mixed, *own))
         .collect();
     let row = Row::new(
-        "a span that another node owns",
+        "a span forwarded to another node",
         Unit::Microseconds,
         &foreign,
     );
-    Ok(vec![row.beside("one that stays", &own)])
+    Ok(vec![row.beside("a local span", &own)])
 }
 
-/// What a span of another node costs, of the mean in a cluster, where each node owns its share.
+/// Derives the cost of a forwarded span from the mean cost in a cluster whose nodes own equal
+/// shares.
 fn foreign(mixed: f64, own: f64) -> f64 {
     (mixed * NODES as f64 - own) / (NODES - 1) as f64
 }
@@ -155,7 +159,7 @@ fn gateway(options: &Options, name: &str, durable: bool, clustered: bool) -> Sys
     System::new(name, kind)
 }
 
-/// The peers that are there. The dataflow engine does most with a second of CPU time if it has one core alone.
+/// Returns the installed programs. The dataflow engine is most CPU-efficient on a single core.
 fn peers(options: &Options, durable: bool) -> Vec<System> {
     let dataflow = |cores| Peer::Dataflow { cores };
     let known = [
@@ -221,8 +225,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_spans_that_stay_are_taken_out_of_the_mean() {
-        // One of three costs 4, the other two 10 each.
+    fn forwarding_cost_excludes_local_spans() {
+        // One span in three costs 4, and the other two cost 10 each.
         assert_eq!(foreign(8.0, 4.0), 10.0);
     }
 }

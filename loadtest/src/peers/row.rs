@@ -1,23 +1,24 @@
-//! A figure of ours beside another's.
+//! A row of the comparison table.
 
 use std::fmt::Write;
 
 use crate::bench::median;
 
-/// What a figure counts.
+/// The unit of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Items for each second of the system's own CPU time.
+    /// Items per second of the system's CPU time.
     Rate,
-    /// Microseconds of CPU time for an item.
+    /// Microseconds of CPU time per item.
     Microseconds,
-    /// Milliseconds of waiting.
+    /// Latency in milliseconds.
     Milliseconds,
     /// Resident memory.
     Mebibytes,
 }
 
-/// Our figure for some work, once for each repeat, and that of somebody who was measured in turn.
+/// The gateway's results for a workload, one per repetition, and those of another program measured
+/// in turn.
 #[derive(Clone, Debug)]
 pub struct Row {
     work: String,
@@ -53,7 +54,8 @@ impl Row {
     }
 }
 
-/// The rows as a table. A ratio is the median of those of each turn: a slow minute hits both sides of one.
+/// Formats the rows as a table. The ratio is the median of the per-repetition ratios, so that a
+/// slow period affects both sides.
 pub fn markdown(rows: &[Row]) -> String {
     let mut text = String::from("| work | Corten | beside | | ratio |\n|---|--:|---|--:|--:|\n");
     for row in rows {
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_is_of_the_same_turn() {
+    fn ratio_is_computed_per_repetition() {
         let rows = [
             Row::new("logs", Unit::Rate, &[20e3, 60e3, 40e3]).beside("x", &[10e3, 30e3, 50e3]),
             Row::new("p99", Unit::Milliseconds, &[4.0, 6.0]),

@@ -1,4 +1,4 @@
-//! Configurations that do the same in each system: ask all targets and write to the sink.
+//! Equivalent configurations for each system: scrape all targets and write to the sink.
 
 use std::{fmt::Write, net::SocketAddr, path::Path, time::Duration};
 
@@ -27,7 +27,7 @@ pub(super) fn prepare(
         Kind::Vmagent => {
             let more = vec![
                 format!("-remoteWrite.url={}", url(sink)),
-                // The sink does not speak its own protocol.
+                // The sink does not support the VictoriaMetrics protocol.
                 "-remoteWrite.forcePromProto".to_owned(),
             ];
             (prometheus(options, targets), more)
@@ -40,7 +40,7 @@ fn url(sink: SocketAddr) -> String {
     format!("http://{sink}/api/v1/write")
 }
 
-/// A configuration of our gateway, which Alloy reads, too. With `clustered` the nodes share the targets out.
+/// Returns a configuration for Corten or Alloy. With `clustered`, the nodes shard the targets.
 pub(crate) fn alloy(
     interval: Duration,
     targets: &Targets,

@@ -1,7 +1,7 @@
-//! Scraping, measured: targets that are asked, a system under test, and a sink for remote write.
+//! The scrape benchmark: mock targets, a system under test and a remote write sink.
 //!
-//! Every sample that a target shows is counted, and every one that reaches the sink, so that a figure
-//! comes with what it left out.
+//! Samples are counted at the targets and at the sink, so that each result shows how many were
+//! lost.
 
 mod configuration;
 mod rhythm;
@@ -23,65 +23,65 @@ use crate::{
 pub(crate) use configuration::alloy;
 use targets::Targets;
 
-/// How long a system may take to start, on a machine that does other things too.
+/// Time limit for a system to start on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long it may take to end: Prometheus tries for a minute to send what it has.
+/// Time limit for a system to exit. Prometheus flushes for up to a minute.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long what is owed may take to arrive when the sink is back.
+/// Time limit for the backlog to arrive once the sink is back.
 const DRAIN_LIMIT: Duration = Duration::from_secs(300);
 
-/// How many targets there are, and how long they are watched.
+/// The size and duration of the benchmark.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Targets.
+    /// The number of targets.
     pub targets: usize,
-    /// Series of each.
+    /// Series per target.
     pub series: usize,
-    /// How often each is asked.
+    /// The scrape interval.
     pub interval: Duration,
     /// How long a system runs before it is measured.
     pub warm_up: Duration,
     /// How long it is measured.
     pub duration: Duration,
-    /// How long the sink is away afterwards; in the middle of it the system is started anew. Zero
-    /// leaves this out.
+    /// The duration of a sink outage after the measurement. The system is restarted halfway through
+    /// it. Zero disables the outage.
     pub outage: Duration,
 }
 
-/// What was measured of a system.
+/// The results for one system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// Samples of the targets that arrived while it was measured.
+    /// Samples that arrived during the measurement.
     pub samples: u64,
-    /// Bytes that arrived with them, compressed.
+    /// Their compressed size in bytes.
     pub bytes: u64,
-    /// The system's CPU time in that.
+    /// The system's CPU time during the measurement.
     pub cpu: Duration,
     /// Its resident memory at the end of the warm-up and at the end of the measurement, in bytes.
     pub resident: [u64; 2],
-    /// Its largest resident memory, over everything.
+    /// Its peak resident memory over the whole run.
     pub resident_peak: u64,
-    /// Samples that the targets showed, over everything.
+    /// Samples that the targets served over the whole run.
     pub shown: u64,
-    /// Samples that arrived, over everything.
+    /// Samples that arrived over the whole run.
     pub arrived: u64,
 }
 
 impl Figures {
-    /// Seconds of CPU time for a million samples.
+    /// CPU seconds per million samples.
     pub fn cpu_per_million(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.samples.max(1) as f64
     }
 
-    /// Bytes sent for each sample.
+    /// Bytes sent per sample.
     pub fn bytes_per_sample(&self) -> f64 {
         self.bytes as f64 / self.samples.max(1) as f64
     }
 }
 
-/// Measures one system; it has `directory` to itself.
+/// Measures one system, which has exclusive use of `directory`.
 pub async fn measure(
     options: &Options,
     system: &System,
@@ -89,7 +89,7 @@ pub async fn measure(
 ) -> Result<Figures, Error> {
     let addresses = ports::free(3)?;
     let [targets, sink, admin] = addresses[..] else {
-        return Err(Error::new("found no three ports"));
+        return Err(Error::new("cannot find three free ports"));
     };
     let (targets, sink) = (
         Targets::start(targets, options.targets, options.series).await?,
@@ -126,7 +126,7 @@ pub async fn measure(
     Ok(figures)
 }
 
-/// Takes the sink away for a while, and the system in the middle of it.
+/// Simulates a sink outage and restarts the system halfway through it.
 async fn outage(
     options: &Options,
     sink: &Arc<Sink>,
@@ -143,7 +143,7 @@ async fn outage(
     Ok(())
 }
 
-/// Waits until everything that was shown has arrived, or nothing comes any more.
+/// Waits until all served samples have arrived or arrivals stop.
 async fn drain(targets: &Targets, sink: &Sink) {
     let deadline = Instant::now() + DRAIN_LIMIT;
     let (mut before, mut still) = (0, 0);
@@ -157,7 +157,7 @@ async fn drain(targets: &Targets, sink: &Sink) {
     }
 }
 
-/// Makes a folder anew.
+/// Recreates a directory as empty.
 pub fn fresh(directory: &Path) -> Result<(), Error> {
     if directory.exists() {
         std::fs::remove_dir_all(directory).context(|| format!("empty {}", directory.display()))?;

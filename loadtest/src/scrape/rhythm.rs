@@ -1,29 +1,29 @@
-//! How regularly targets are asked, whoever asks them.
+//! Measures the gaps between scrapes of each target, across all nodes.
 
 use std::{fmt, net::IpAddr, time::Duration};
 
 use tokio::time::Instant;
 
-/// That a target was asked.
+/// One scrape of a target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Asked {
     pub(super) at: Instant,
     pub(super) by: IpAddr,
 }
 
-/// How regularly targets were asked for a while, in their intervals.
+/// Scrape gaps over a period, in units of the scrape interval.
 #[derive(Clone, Debug)]
 pub(crate) struct Rhythm {
-    /// From each time that a target was asked to the next, sorted.
+    /// The gaps between consecutive scrapes of each target, sorted.
     gaps: Vec<f64>,
-    /// The longest time for which a target was not asked, also if it is not over.
+    /// The longest gap, including one that is still open.
     pub(crate) longest: f64,
-    /// Targets that were asked by more than one node.
+    /// The number of targets scraped by more than one node.
     pub(crate) moved: usize,
 }
 
 impl Rhythm {
-    /// Of targets that are to be asked at each `interval`, from one moment until another.
+    /// Computes the gaps between `since` and `until` for targets scraped every `interval`.
     pub(super) fn new<'a>(
         targets: impl Iterator<Item = &'a [Asked]>,
         interval: Duration,
@@ -58,7 +58,7 @@ impl Rhythm {
         middle.copied().unwrap_or_default()
     }
 
-    /// How often a target was asked again within half an interval.
+    /// Returns the number of gaps shorter than half an interval.
     fn early(&self) -> usize {
         self.gaps.partition_point(|gap| *gap < 0.5)
     }
@@ -68,8 +68,8 @@ impl fmt::Display for Rhythm {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
-            "targets were asked {} times, {:.2} intervals apart in the middle and {:.2} at the most, {} \
-             times again within half an interval; {} changed hands",
+            "targets were scraped {} times, with a median gap of {:.2} intervals and a maximum \
+             of {:.2}; {} gaps were under half an interval; {} targets moved",
             self.gaps.len(),
             self.median(),
             self.longest,
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_seen_wherever_it_is() {
+    fn gaps_are_detected_at_any_position() {
         let start = Instant::now();
         let rhythm = |seconds: &[(u64, u8)]| {
             let asked: Vec<Asked> = seconds
@@ -101,7 +101,7 @@ mod tests {
         };
         let regular = [(5, 1), (15, 1), (25, 1), (35, 1), (45, 1), (55, 1)];
         assert_eq!(rhythm(&regular), (1.0, 0, 0));
-        // Taken over, and asked by both meanwhile.
+        // The target moves, and both nodes scrape it for a moment.
         let moved = [(5, 1), (15, 1), (25, 1), (28, 2), (38, 2), (48, 2), (58, 2)];
         assert_eq!(rhythm(&moved), (1.0, 1, 1));
         assert_eq!(rhythm(&[(5, 1), (30, 1), (45, 1), (55, 1)]), (2.5, 0, 0));

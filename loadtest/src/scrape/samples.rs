@@ -1,16 +1,16 @@
-//! Requests of remote write 1.0, as far as their samples are counted.
+//! Counts the samples in remote write 1.0 requests.
 
 use prost::Message;
 
 use crate::{compress, sink::Found};
 
-/// What the names of the targets' series begin with. What systems add of their own does not count.
+/// The prefix of the targets' metric names. Series that a system adds are not counted.
 const PREFIX: &str = "load_";
 
-/// The value, a NaN of its own, that says that a series has ended.
+/// The Prometheus staleness marker.
 const ENDED: u64 = 0x7ff0_0000_0000_0002;
 
-/// `prometheus.WriteRequest`, as far as it is counted.
+/// The fields of `prometheus.WriteRequest` that are needed for counting.
 #[derive(Clone, PartialEq, Message)]
 struct WriteRequest {
     #[prost(message, repeated, tag = "1")]
@@ -39,7 +39,7 @@ struct Sample {
     value: f64,
 }
 
-/// The targets' samples in a request, and those of their series that have ended.
+/// Counts the targets' samples and staleness markers in a request.
 pub(crate) fn count(body: &[u8]) -> Option<Found> {
     let plain = compress::unsnap(body)?;
     let request = WriteRequest::decode(&plain[..]).ok()?;
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_samples_of_targets_count() {
+    fn only_target_samples_are_counted() {
         let series = |name: &str, values: &[f64]| Series {
             labels: vec![Label {
                 name: "__name__".to_owned(),

@@ -1,4 +1,4 @@
-//! Targets on one port, told apart by their paths.
+//! Mock scrape targets on one port, one per path.
 
 use std::{
     convert::Infallible,
@@ -24,16 +24,16 @@ use tokio::{net::TcpListener, time::Instant};
 use super::rhythm::{Asked, Rhythm};
 use crate::{Error, error::Context};
 
-/// Series of one family, so that there are types and sentences in between as there are elsewhere.
+/// Series per metric family, so that TYPE and HELP lines are realistically frequent.
 const FAMILY: usize = 10;
 
-/// Targets that are served.
+/// A set of running targets.
 pub(crate) struct Targets {
     address: SocketAddr,
     series: usize,
-    /// When each was asked, in that order.
+    /// The scrapes of each target, in order.
     asked: Box<[Mutex<Vec<Asked>>]>,
-    /// Samples that were shown.
+    /// The number of samples served.
     shown: AtomicU64,
     stopped: AtomicBool,
 }
@@ -66,12 +66,12 @@ impl Targets {
         self.shown.load(Ordering::Relaxed)
     }
 
-    /// From now on nothing is shown.
+    /// Stops serving samples.
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// How regularly they were asked since a moment, if that is to be at each `interval`.
+    /// Returns the scrape gaps since `since`, given the expected `interval`.
     pub(crate) fn rhythm(&self, interval: Duration, since: Instant) -> Rhythm {
         let asked: Vec<_> = self.asked.iter().map(|asked| lock(asked).clone()).collect();
         Rhythm::new(
@@ -82,7 +82,7 @@ impl Targets {
         )
     }
 
-    /// The paths, each with the value of the label that tells its series from others'.
+    /// Returns each target's path and `instance` label.
     pub(crate) fn paths(&self) -> impl Iterator<Item = (String, String)> {
         (0..self.asked.len()).map(|number| (format!("/{number}"), format!("target-{number}")))
     }
@@ -111,7 +111,7 @@ fn lock(asked: &Mutex<Vec<Asked>>) -> MutexGuard<'_, Vec<Asked>> {
     asked.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An exposition with so many series; their values grow with `round`.
+/// Returns an exposition of `series` series, whose values grow with `round`.
 fn text(series: usize, round: u64) -> String {
     let mut text = String::with_capacity(series * 110);
     for number in 0..series {
@@ -136,7 +136,7 @@ fn text(series: usize, round: u64) -> String {
 
 async fn serve(listener: TcpListener, targets: Arc<Targets>) {
     loop {
-        // The errors of accept are those of the connection that would have been: take the next.
+        // An accept error concerns only that connection.
         let Ok((stream, from)) = listener.accept().await else {
             continue;
         };
@@ -147,7 +147,7 @@ async fn serve(listener: TcpListener, targets: Arc<Targets>) {
         });
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new());
-            // How a connection ends is the asker's concern.
+            // Connection errors are the client's concern.
             drop(server.serve_connection(TokioIo::new(stream), service).await);
         });
     }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_has_as_many_series_as_it_should() {
+    fn exposition_has_the_requested_series_count() {
         let text = text(25, 7);
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(samples.len(), 25);

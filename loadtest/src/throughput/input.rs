@@ -1,4 +1,4 @@
-//! Log lines and profiles as services make them: much is alike, little is the same.
+//! Generates realistic log lines and profiles: similar, but rarely identical.
 
 use std::fmt::Write;
 
@@ -7,15 +7,15 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{Encoding, Error, compress, sink::Found};
 
-/// Lines of a push request: about a mebibyte, as agents send them.
+/// Lines per push request: about 1 MiB, as agents send.
 pub(super) const LINES_OF_REQUEST: usize = 6000;
 
-/// Stacks of a profile, and how deep they are: those of 15 seconds of a busy service in Go.
+/// The number and depth of stacks in a profile, typical of 15 seconds of a busy Go service.
 const STACKS: u64 = 300;
 const DEPTH: u64 = 20;
 const FUNCTIONS: u64 = 1200;
 
-/// `logproto.PushRequest`, as far as it is needed.
+/// The required fields of `logproto.PushRequest`.
 #[derive(Clone, PartialEq, Message)]
 struct PushRequest {
     #[prost(message, repeated, tag = "1")]
@@ -75,7 +75,7 @@ struct RawProfile {
     pprof: Vec<u8>,
 }
 
-/// `perftools.profiles.Profile`, as far as it is written here.
+/// The generated fields of `perftools.profiles.Profile`.
 #[derive(Clone, PartialEq, Message)]
 struct Profile {
     #[prost(message, repeated, tag = "1")]
@@ -141,7 +141,7 @@ struct Function {
     name: i64,
 }
 
-/// The lines of a service that answers requests, without end; always the same ones.
+/// An endless, deterministic sequence of request log lines.
 pub(super) struct Lines(StdRng);
 
 impl Lines {
@@ -171,7 +171,7 @@ impl Lines {
     }
 }
 
-/// A push request of [`LINES_OF_REQUEST`] lines, and the bytes of their text.
+/// Returns a push request of [`LINES_OF_REQUEST`] lines and the total size of the lines.
 pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     let mut lines = Lines::new(seed);
     let entries = (0..LINES_OF_REQUEST).map(|_| {
@@ -198,14 +198,14 @@ pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     Ok((body, bytes))
 }
 
-/// The lines of a push request.
+/// Counts the lines of a push request.
 pub(super) fn count_lines(body: &[u8]) -> Option<Found> {
     let request = PushRequest::decode(&compress::unsnap(body)?[..]).ok()?;
     let lines = request.streams.iter().map(|stream| stream.entries.len());
     Some(found(lines.sum()))
 }
 
-/// A request with one profile of processor time, and the bytes of that without compression.
+/// Returns a request with one CPU profile and the profile's uncompressed size.
 pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut texts: Vec<String> = ["", "samples", "count", "cpu", "nanoseconds"]
@@ -268,7 +268,8 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     Ok((request.encode_to_vec(), plain.len() as u64))
 }
 
-/// The profiles of a push request, which may be compressed: no message begins as gzip does.
+/// Counts the profiles of a push request. Gzip is detected by its magic bytes, which no valid
+/// message starts with.
 pub(super) fn count_profiles(body: &[u8]) -> Option<Found> {
     let encoding = match body.starts_with(&[0x1f, 0x8b]) {
         true => Encoding::Gzip,
@@ -291,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pushed_can_be_counted() {
+    fn generated_requests_can_be_counted() {
         let (body, bytes) = push_request(1).unwrap();
         assert_eq!(count_lines(&body), Some(found(LINES_OF_REQUEST)));
         assert!(bytes > 100 * LINES_OF_REQUEST as u64);

@@ -1,7 +1,7 @@
-//! How much log text, or how many profiles, a second of CPU time passes on.
+//! Measures log and profile throughput per CPU second.
 //!
-//! A system gets a fixed amount of work and is watched until all of it has arrived at the sink, where every
-//! line and every profile is counted.
+//! A system gets a fixed amount of input and runs until all of it has reached the sink, which
+//! counts every line and profile.
 
 mod input;
 mod work;
@@ -21,33 +21,34 @@ pub use work::Work;
 /// How long a system may take to start.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long it may take to end.
+/// Time limit for a system to exit.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long nothing may arrive before what is missing counts as lost.
+/// Missing items count as lost once nothing has arrived for this long.
 const STILL_LIMIT: Duration = Duration::from_secs(45);
 
-/// How often is looked whether all has arrived.
+/// The polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What was measured of a system.
+/// The results for one system.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
-    /// Lines or profiles that it was given.
+    /// Lines or profiles sent to the system.
     pub given: u64,
     /// How many of them arrived.
     pub arrived: u64,
-    /// Their bytes as they were given, without compression.
+    /// Their uncompressed size in bytes.
     pub bytes: u64,
     /// Bytes that arrived, compressed.
     pub sent: u64,
-    /// From the first to the last.
+    /// The time from the first item to the last.
     pub time: Duration,
-    /// What the system cost in that time.
+    /// The system's resource usage during that time.
     pub usage: Usage,
 }
 
-/// Measures one system with about `bytes` of one kind of work; it has `directory` to itself.
+/// Measures one system with about `bytes` of a workload. The system has exclusive use of
+/// `directory`.
 pub async fn measure(
     work: Work,
     bytes: u64,
@@ -56,7 +57,7 @@ pub async fn measure(
 ) -> Result<Figures, Error> {
     let addresses = ports::free(3)?;
     let [sink, input, admin] = addresses[..] else {
-        return Err(Error::new("found no three ports"));
+        return Err(Error::new("cannot find three free ports"));
     };
     let sink = Sink::start(sink, work.count()).await?;
     let given = work.prepare(bytes, directory)?;
@@ -67,7 +68,7 @@ pub async fn measure(
         path: "/-/ready".to_owned(),
     };
     process.wait_ready(&ready, START_LIMIT).await?;
-    // What is tailed is under way by now; that this is missing from the time is less than a percent.
+    // Tailing has already begun, which shortens the measured time by less than 1%.
     let (start, before) = (Instant::now(), process.usage());
     let before = if work.is_pushed() {
         before.cpu

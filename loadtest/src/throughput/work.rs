@@ -1,4 +1,4 @@
-//! The kinds of work: where it comes from, and what is done on the way.
+//! The throughput workloads: their inputs and processing.
 
 use std::{
     fs::File,
@@ -22,21 +22,21 @@ use tokio::{net::TcpStream, task::JoinSet, time::sleep};
 use super::input::{self, LINES_OF_REQUEST, Lines};
 use crate::{Error, error::Context, sink::Count};
 
-/// Requests that are made beforehand, and sent again and again.
+/// The number of prepared requests, which are sent repeatedly.
 const REQUESTS: u64 = 16;
 
-/// Connections that push, each a request at a time.
+/// Connections, each with one request in flight.
 const SENDERS: u64 = 16;
 
-/// How long a sender waits that was refused.
+/// The delay before a refused request is retried.
 const REFUSED_DELAY: Duration = Duration::from_millis(100);
 
-/// A kind of work.
+/// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// The lines of a file.
+    /// Lines tailed from a file.
     Tailed,
-    /// The same, through five stages.
+    /// Lines tailed from a file and processed by five stages.
     Staged,
     /// Lines that come in push requests.
     Pushed,
@@ -44,7 +44,7 @@ pub enum Work {
     Profiles,
 }
 
-/// How much there is of it.
+/// The size of a workload.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Amount {
     pub(super) items: u64,
@@ -58,13 +58,13 @@ impl FromStr for Work {
         let known = Self::ALL.into_iter().find(|work| work.name() == text);
         known.ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
-            Error::new(format!("{text:?} is none of {names}"))
+            Error::new(format!("{text:?} is not one of {names}"))
         })
     }
 }
 
 impl Work {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Self; 4] = [Self::Tailed, Self::Staged, Self::Pushed, Self::Profiles];
 
     /// Its name on the command line.
@@ -88,7 +88,8 @@ impl Work {
         }
     }
 
-    /// Makes what does not have to be pushed, and says how much there is or shall be.
+    /// Writes the input file of a tailed workload. Returns its size, or the target size of a pushed
+    /// workload.
     pub(super) fn prepare(self, bytes: u64, directory: &Path) -> Result<Amount, Error> {
         if self.is_pushed() {
             return Ok(Amount { items: 0, bytes });
@@ -147,7 +148,7 @@ impl Work {
         }
     }
 
-    /// Pushes as much as there shall be, and says how much was taken.
+    /// Pushes the target amount and returns the amount accepted.
     pub(super) async fn push(self, amount: Amount, to: SocketAddr) -> Result<Amount, Error> {
         let (path, items) = match self {
             Self::Tailed | Self::Staged => return Ok(amount),
@@ -209,7 +210,7 @@ impl Sender {
         })
     }
 
-    /// Sends a request until it is taken.
+    /// Sends a request, retrying until it is accepted.
     async fn send(&mut self, body: &Bytes) -> Result<(), Error> {
         let doing = || format!("push to {}", self.path);
         loop {
@@ -242,7 +243,7 @@ impl Sender {
     }
 }
 
-/// Five stages as most pipelines have them.
+/// Five typical stages.
 const STAGES: &str = r#"
 loki.process "load" {
 	stage.regex {
@@ -276,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn works_have_names() {
+    fn workload_names_round_trip() {
         for work in Work::ALL {
             assert_eq!(work.name().parse::<Work>().unwrap(), work);
         }
