@@ -16,7 +16,7 @@ const QUEUED: &str = "corten_queue_items";
 
 /// The labels that identify an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holder {
+pub struct AccountKey {
     /// The component.
     pub component: String,
     /// The signal.
@@ -43,7 +43,7 @@ pub struct Account {
 /// A snapshot of all accounts of a gateway.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    accounts: BTreeMap<Holder, Account>,
+    accounts: BTreeMap<AccountKey, Account>,
     /// The components that have a queue or have delivered items.
     destinations: BTreeSet<String>,
 }
@@ -88,8 +88,8 @@ impl Ledger {
         for address in addresses {
             let ledger = Self::read(&address).await?;
             all.destinations.extend(ledger.destinations);
-            for (holder, account) in ledger.accounts {
-                all.accounts.entry(holder).or_default().add(&account);
+            for (key, account) in ledger.accounts {
+                all.accounts.entry(key).or_default().add(&account);
             }
         }
         Ok(all)
@@ -106,16 +106,16 @@ impl Ledger {
             let broken = || Error::new(format!("cannot read the metric {line:?}"));
             let (labels, value) = sample(&line[name.len()..]).ok_or_else(broken)?;
             let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
-            let holder = Holder {
+            let key = AccountKey {
                 component: label("component"),
                 signal: label("signal"),
                 tenant: label("tenant"),
             };
             let outcome = label("outcome");
             if name == QUEUED || outcome == "delivered" {
-                ledger.destinations.insert(holder.component.clone());
+                ledger.destinations.insert(key.component.clone());
             }
-            let account = ledger.accounts.entry(holder).or_default();
+            let account = ledger.accounts.entry(key).or_default();
             match (name, outcome.as_str()) {
                 (QUEUED, _) => account.queued += value,
                 (_, "accepted") => account.accepted += value,
@@ -133,32 +133,32 @@ impl Ledger {
 
     /// Sums the accounts of a component over all signals and tenants.
     pub fn of_component(&self, component: &str) -> Account {
-        self.sum(|holder| holder.component == component)
+        self.sum(|key| key.component == component)
     }
 
     /// Sums the accounts of a component and signal over all tenants.
     pub fn of_signal(&self, component: &str, signal: &str) -> Account {
-        self.sum(|holder| holder.component == component && holder.signal == signal)
+        self.sum(|key| key.component == component && key.signal == signal)
     }
 
     /// The destinations' accounts that do not balance.
     pub fn imbalances(&self) -> Vec<Imbalance> {
         self.accounts
             .iter()
-            .filter(|(holder, account)| {
-                self.destinations.contains(&holder.component) && !account.balances()
+            .filter(|(key, account)| {
+                self.destinations.contains(&key.component) && !account.balances()
             })
-            .map(|(holder, account)| Imbalance {
-                holder: holder.clone(),
+            .map(|(key, account)| Imbalance {
+                key: key.clone(),
                 account: account.clone(),
             })
             .collect()
     }
 
-    fn sum(&self, wanted: impl Fn(&Holder) -> bool) -> Account {
+    fn sum(&self, wanted: impl Fn(&AccountKey) -> bool) -> Account {
         let mut sum = Account::default();
-        for (holder, account) in &self.accounts {
-            if wanted(holder) {
+        for (key, account) in &self.accounts {
+            if wanted(key) {
                 sum.add(account);
             }
         }
@@ -170,20 +170,20 @@ impl Ledger {
 #[derive(Clone, Debug)]
 pub struct Imbalance {
     /// The labels of the account.
-    pub holder: Holder,
+    pub key: AccountKey,
     /// The counts.
     pub account: Account,
 }
 
 impl fmt::Display for Imbalance {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (holder, account) = (&self.holder, &self.account);
+        let (key, account) = (&self.key, &self.account);
         write!(
             out,
             "{} {} tenant {:?}: accepted {} is not delivered {} + queued {} + dropped {}",
-            holder.component,
-            holder.signal,
-            holder.tenant,
+            key.component,
+            key.signal,
+            key.tenant,
             account.accepted,
             account.delivered,
             account.queued,
@@ -262,7 +262,7 @@ corten_queue_items_other{component="?"} nonsense
             ledger
                 .accounts
                 .keys()
-                .any(|holder| holder.tenant == "odd \"name\"\n{}")
+                .any(|key| key.tenant == "odd \"name\"\n{}")
         );
     }
 

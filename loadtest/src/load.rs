@@ -148,27 +148,27 @@ impl Load {
         gauge: &Arc<Gauge>,
         stop: &watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let lanes = self.connections * self.in_flight;
-        if lanes == 0 {
+        let workers = self.connections * self.in_flight;
+        if workers == 0 {
             return Err(Error::new(
                 "a load needs at least one connection and one request in flight",
             ));
         }
         let per_request = generator.profile().items as f64;
         let interval = |pace: f64| {
-            let interval = Duration::try_from_secs_f64(per_request * lanes as f64 / pace);
+            let interval = Duration::try_from_secs_f64(per_request * workers as f64 / pace);
             interval.context(|| format!("send {pace} items per second"))
         };
         let interval = self.pace.map(interval).transpose()?;
         let mut tasks = JoinSet::new();
         let mut client = Arc::new(Client::new(self.target.clone()));
-        for index in 0..lanes {
+        for index in 0..workers {
             if index > 0 && (self.target.protocol == Protocol::Http || index % self.in_flight == 0)
             {
                 client = Arc::new(Client::new(self.target.clone()));
             }
             let signal = generator.profile().signal;
-            let lane = Lane {
+            let worker = Worker {
                 client: Arc::clone(&client),
                 generator: Arc::clone(generator),
                 stream: oracle.open_stream(signal, self.target.tenant.as_deref()),
@@ -180,13 +180,13 @@ impl Load {
                 interval,
                 requests: self.limit.map(|items| {
                     let requests = items.div_ceil(generator.profile().items as u64);
-                    (requests + index as u64) / lanes as u64
+                    (requests + index as u64) / workers as u64
                 }),
             };
             // Stagger the workers' starts over the interval.
-            let share = index as f64 / lanes as f64;
+            let share = index as f64 / workers as f64;
             let delay = interval.unwrap_or_default().mul_f64(share);
-            tasks.spawn(lane.run(delay, stop.clone()));
+            tasks.spawn(worker.run(delay, stop.clone()));
         }
         while let Some(outcome) = tasks.join_next().await {
             outcome.context(|| "join a load worker".into())??;
@@ -195,7 +195,7 @@ impl Load {
     }
 }
 
-struct Lane {
+struct Worker {
     client: Arc<Client>,
     generator: Arc<Generator>,
     stream: Stream,
@@ -208,7 +208,7 @@ struct Lane {
     requests: Option<u64>,
 }
 
-impl Lane {
+impl Worker {
     async fn run(self, delay: Duration, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
         let replay = self.replay.as_deref().map_or(&[][..], Vec::as_slice);
         let mut again = replay.iter().cycle().skip(self.index);

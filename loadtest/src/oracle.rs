@@ -22,14 +22,14 @@ use crate::{
 pub struct Oracle {
     run: u32,
     streams: RwLock<Vec<Arc<Ledger>>>,
-    destinations: Vec<Mutex<Strays>>,
+    destinations: Vec<Mutex<UnknownItems>>,
     names: Vec<String>,
     power: Arc<Power>,
 }
 
 /// Items that arrived at a destination and belong to no stream.
 #[derive(Clone, Copy, Debug, Default)]
-struct Strays {
+struct UnknownItems {
     invented: [u64; 3],
     corrupted: [u64; 3],
     undecodable: u64,
@@ -248,7 +248,7 @@ impl Stream {
 
     /// Records that `count` numbers starting at `first`, sent at `sent`, were acknowledged.
     pub fn acknowledged(&self, sent: Moment, first: Number, count: u64) {
-        if self.power.obliges(sent, count) {
+        if self.power.is_binding(sent, count) {
             lock(&self.ledger.account)
                 .acked
                 .insert(first.sequence, count);

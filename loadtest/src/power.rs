@@ -16,7 +16,7 @@ pub struct Moment(u64);
 #[derive(Default)]
 pub struct Power {
     step: AtomicU64,
-    baseless: Counter,
+    acked_without_storage: Counter,
 }
 
 impl Power {
@@ -37,8 +37,8 @@ impl Power {
     }
 
     /// Returns the number of items that were both sent and acknowledged while the storage was gone.
-    pub fn baseless(&self) -> u64 {
-        self.baseless.get()
+    pub fn acked_without_storage(&self) -> u64 {
+        self.acked_without_storage.get()
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -47,12 +47,12 @@ impl Power {
 
     /// Returns whether an acknowledgement is binding, which requires that the storage has been
     /// present since `sent`.
-    pub(crate) fn obliges(&self, sent: Moment, items: u64) -> bool {
+    pub(crate) fn is_binding(&self, sent: Moment, items: u64) -> bool {
         if sent != self.now() {
             return false;
         }
         if sent.0 % STEPS == STEPS - 1 {
-            self.baseless.add(items);
+            self.acked_without_storage.add(items);
         }
         sent.0.is_multiple_of(STEPS)
     }
@@ -66,24 +66,24 @@ mod tests {
     fn acknowledgements_bind_only_while_storage_is_present() {
         let power = Power::default();
         let before = power.now();
-        assert!(power.obliges(before, 1));
+        assert!(power.is_binding(before, 1));
         power.fail();
         assert!(
-            !power.obliges(before, 1),
+            !power.is_binding(before, 1),
             "the response came after the cut began"
         );
-        assert!(!power.obliges(power.now(), 1), "it may still be written");
+        assert!(!power.is_binding(power.now(), 1), "it may still be written");
         power.failed();
-        assert_eq!(power.baseless(), 0);
+        assert_eq!(power.acked_without_storage(), 0);
         let without = power.now();
-        assert!(!power.obliges(without, 7));
-        assert_eq!(power.baseless(), 7);
+        assert!(!power.is_binding(without, 7));
+        assert_eq!(power.acked_without_storage(), 7);
         power.back();
-        assert!(!power.obliges(without, 1), "it was sent during the cut");
-        assert_eq!(power.baseless(), 7);
-        assert!(power.obliges(power.now(), 1));
+        assert!(!power.is_binding(without, 1), "it was sent during the cut");
+        assert_eq!(power.acked_without_storage(), 7);
+        assert!(power.is_binding(power.now(), 1));
         power.fail();
         power.back();
-        assert!(power.obliges(power.now(), 1), "a cut can be cancelled");
+        assert!(power.is_binding(power.now(), 1), "a cut can be cancelled");
     }
 }

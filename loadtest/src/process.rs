@@ -33,7 +33,7 @@ const DROP_LIMIT: Duration = Duration::from_secs(1);
 const DROP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How many characters of the last output line are quoted in errors.
-const LAST_WORDS_MAX: usize = 500;
+const LAST_LINE_CHARS_MAX: usize = 500;
 
 /// What to run, and where its output goes.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl Process {
                      with: {}",
                     self.command.program.display(),
                     self.command.log.display(),
-                    last_words(&self.command.log)
+                    last_log_line(&self.command.log)
                 )));
             }
             let is_ready = match ready {
@@ -262,13 +262,13 @@ fn spawn(command: &Command) -> Result<(Child, Pid), Error> {
 }
 
 /// Returns the last line of the log, truncated.
-fn last_words(log: &Path) -> String {
+fn last_log_line(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let line = text.lines().rev().find(|line| !line.trim().is_empty());
     line.unwrap_or("nothing")
         .chars()
-        .take(LAST_WORDS_MAX)
+        .take(LAST_LINE_CHARS_MAX)
         .collect()
 }
 

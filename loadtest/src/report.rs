@@ -66,13 +66,13 @@ impl Report {
 
     /// Returns a message for each failed check.
     pub fn failures(&self) -> Vec<String> {
-        let mut failures = self.broken_promises();
+        let mut failures = self.delivery_failures();
         failures.extend(self.ledger_failures());
-        failures.extend(self.vacuities());
+        failures.extend(self.missing_events());
         failures
     }
 
-    fn broken_promises(&self) -> Vec<String> {
+    fn delivery_failures(&self) -> Vec<String> {
         let mut broken = Vec::new();
         for verdict in self.verdicts.iter().filter(|verdict| !verdict.clean()) {
             let total = verdict.total();
@@ -89,12 +89,12 @@ impl Report {
         }
         for row in self
             .rows_by_signal()
-            .filter(|row| turned_away(&row.sent) > 0)
+            .filter(|row| unsent_items(&row.sent) > 0)
         {
             broken.push(format!(
                 "{} good {} were refused permanently or until retries ran out (first permanent \
                  error: {})",
-                turned_away(&row.sent),
+                unsent_items(&row.sent),
                 row.signal,
                 row.refusal.as_deref().unwrap_or("none")
             ));
@@ -147,28 +147,28 @@ impl Report {
     }
 
     /// Returns the planned events that did not happen, which make the result meaningless.
-    fn vacuities(&self) -> Vec<String> {
-        let mut vacuities = Vec::new();
+    fn missing_events(&self) -> Vec<String> {
+        let mut missing_events = Vec::new();
         for act in self
             .planned
             .iter()
             .filter(|act| !act.happened(&self.done, &self.counts))
         {
-            vacuities.push(format!("planned, but without any effect: {act}"));
+            missing_events.push(format!("planned, but without any effect: {act}"));
         }
         if self.rows.is_empty() {
-            vacuities.push("nothing was sent".into());
+            missing_events.push("nothing was sent".into());
         }
         for row in self
             .rows_by_signal()
             .filter(|row| row.tally.acked < ACKED_MIN)
         {
-            vacuities.push(format!(
+            missing_events.push(format!(
                 "only {} {} were acknowledged; at least {ACKED_MIN} are required",
                 row.tally.acked, row.signal
             ));
         }
-        vacuities
+        missing_events
     }
 
     /// Returns one row per signal, for checks that do not depend on the destination.
@@ -208,7 +208,7 @@ impl Report {
                 row.tally.acked,
                 row.tally.delivered,
                 queued.as_deref().unwrap_or("-"),
-                turned_away(&row.sent),
+                unsent_items(&row.sent),
                 row.tally.excused,
                 row.tally.duplicates,
                 row.tally.missing
@@ -266,7 +266,7 @@ impl Report {
 }
 
 /// Returns the number of items that the clients failed to send.
-fn turned_away(sent: &Sent) -> u64 {
+fn unsent_items(sent: &Sent) -> u64 {
     sent.refused + sent.rejected + sent.abandoned
 }
 

@@ -11,7 +11,7 @@ use crate::{
     error::Context,
     ledger::Ledger,
     report::{Report, Row},
-    stage::Stage,
+    test_bed::TestBed,
     traffic::Traffic,
 };
 
@@ -44,79 +44,81 @@ impl Scenario {
     /// interrupted with Ctrl-C. The report says whether the system passed.
     pub async fn play(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
         tokio::select! {
-            report = self.play_on(stage, progress) => report,
+            report = self.play_on(test_bed, progress) => report,
             _ = tokio::signal::ctrl_c() => Err(Error::new("interrupted")),
         }
     }
 
     async fn play_on(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
         let mut clock = Clock::start();
-        stage.start_load(&self.traffic);
+        test_bed.start_load(&self.traffic);
         for due in &self.script {
             clock
-                .run_until(clock.start + due.at, stage, progress, |_| false)
+                .run_until(clock.start + due.at, test_bed, progress, |_| false)
                 .await?;
-            let told = stage.perform(&due.act).await?;
-            say(
+            let told = test_bed.perform(&due.act).await?;
+            print_progress(
                 progress,
                 &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
             )?;
         }
         clock
-            .run_until(clock.start + self.duration, stage, progress, |_| false)
+            .run_until(clock.start + self.duration, test_bed, progress, |_| false)
             .await?;
-        self.end(stage, clock, progress).await
+        self.end(test_bed, clock, progress).await
     }
 
     /// Stops a load that the caller started, then drains, probes and reports. The caller checks the
     /// faults that it applied.
     pub(crate) async fn finish(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
-        self.end(stage, Clock::start(), progress).await
+        self.end(test_bed, Clock::start(), progress).await
     }
 
     async fn end(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         mut clock: Clock,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
-        stage.stop_load().await?;
+        test_bed.stop_load().await?;
         let told = "the load has ended, waiting for acknowledged data to drain";
-        say(
+        print_progress(
             progress,
             &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
         )?;
 
         let end = Instant::now() + self.drain;
         clock
-            .run_until(end, stage, progress, |stage| stage.outstanding() == 0)
+            .run_until(end, test_bed, progress, |test_bed| {
+                test_bed.outstanding() == 0
+            })
             .await?;
-        let alive = stage.probe(&self.traffic).await?;
+        let alive = test_bed.probe(&self.traffic).await?;
         let ledger = if self.ledger.is_empty() {
             None
         } else {
-            Some(self.settle(stage).await?)
+            Some(self.settle(test_bed).await?)
         };
-        say(progress, &line(stage, clock.start))?;
+        print_progress(progress, &line(test_bed, clock.start))?;
         let ended = if self.keep {
             None
         } else {
-            Some(stage.end().await?)
+            Some(test_bed.end().await?)
         };
         let ended = ended.map(|status| (status.success(), status.to_string()));
-        let report = self.report(stage, ledger.as_ref());
+        let report = self.report(test_bed, ledger.as_ref());
         Ok(Report {
             alive,
             ended,
@@ -125,8 +127,8 @@ impl Scenario {
         })
     }
 
-    fn report(&self, stage: &Stage, ledger: Option<&Ledger>) -> Report {
-        let verdicts = stage.verdicts();
+    fn report(&self, test_bed: &TestBed, ledger: Option<&Ledger>) -> Report {
+        let verdicts = test_bed.verdicts();
         let mut rows = Vec::new();
         for signal in Signal::ALL
             .iter()
@@ -136,8 +138,8 @@ impl Scenario {
                 rows.push(Row {
                     signal: *signal,
                     destination: verdict.destination.clone(),
-                    sent: stage.gauge(*signal).sent(),
-                    refusal: stage.gauge(*signal).refusal().map(String::from),
+                    sent: test_bed.gauge(*signal).sent(),
+                    refusal: test_bed.gauge(*signal).refusal().map(String::from),
                     tally: verdict.of_signal(*signal),
                     account: self
                         .component(&verdict.destination)
@@ -154,20 +156,20 @@ impl Scenario {
                 .iter()
                 .map(|due| due.act.clone())
                 .collect::<Vec<Act>>(),
-            done: stage.done(),
-            counts: stage.counts(),
-            outage: stage.outage(),
-            usage: stage.usage(),
+            done: test_bed.done(),
+            counts: test_bed.counts(),
+            outage: test_bed.outage(),
+            usage: test_bed.usage(),
             ..Report::default()
         }
     }
 
     /// Returns the ledger once the queues are empty and it balances, or its last state at the time
     /// limit.
-    async fn settle(&self, stage: &Stage) -> Result<Ledger, Error> {
+    async fn settle(&self, test_bed: &TestBed) -> Result<Ledger, Error> {
         let deadline = Instant::now() + SETTLE;
         loop {
-            let ledger = Ledger::read_all(stage.admins()).await?;
+            let ledger = Ledger::read_all(test_bed.admins()).await?;
             let queued = |(_, component): &(_, String)| ledger.of_component(component).queued;
             let queued: u64 = self.ledger.iter().map(queued).sum();
             if (queued == 0 && ledger.imbalances().is_empty()) || Instant::now() >= deadline {
@@ -204,15 +206,15 @@ impl Clock {
     async fn run_until(
         &mut self,
         end: Instant,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
-        enough: impl Fn(&Stage) -> bool,
+        enough: impl Fn(&TestBed) -> bool,
     ) -> Result<(), Error> {
-        while Instant::now() < end && !enough(stage) {
+        while Instant::now() < end && !enough(test_bed) {
             sleep(TICK.min(end - Instant::now())).await;
-            stage.check_alive()?;
+            test_bed.check_alive()?;
             if Instant::now() >= self.next_line {
-                say(progress, &line(stage, self.start))?;
+                print_progress(progress, &line(test_bed, self.start))?;
                 self.next_line = Instant::now() + Duration::from_secs(1);
             }
         }
@@ -220,15 +222,15 @@ impl Clock {
     }
 }
 
-fn line(stage: &Stage, start: Instant) -> String {
-    let sent = stage.sent();
+fn line(test_bed: &TestBed, start: Instant) -> String {
+    let sent = test_bed.sent();
     let mut text = format!(
         "{:>4}s  sent {:>9}  acknowledged {:>9}",
         start.elapsed().as_secs(),
         sent.items,
         sent.acked
     );
-    for verdict in stage.verdicts() {
+    for verdict in test_bed.verdicts() {
         let total = verdict.total();
         text.push_str(&format!(
             "  {} {:>9} (queued {})",
@@ -238,7 +240,7 @@ fn line(stage: &Stage, start: Instant) -> String {
     text
 }
 
-pub(crate) fn say(progress: &mut (dyn Write + Send), text: &str) -> Result<(), Error> {
+pub(crate) fn print_progress(progress: &mut (dyn Write + Send), text: &str) -> Result<(), Error> {
     let written = writeln!(progress, "{text}").and_then(|()| progress.flush());
     written.context(|| "report progress".into())
 }

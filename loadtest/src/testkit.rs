@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A generous timeout for any operation.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -34,7 +34,7 @@ const INTERVAL: Duration = Duration::from_millis(25);
 pub async fn holds(mut is_so: impl AsyncFnMut() -> bool) -> bool {
     let start = Instant::now();
     while !is_so().await {
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             return false;
         }
         sleep((start.elapsed() / 4).clamp(INTERVAL / 10, INTERVAL * 4)).await;
@@ -49,7 +49,7 @@ pub async fn holds(mut is_so: impl AsyncFnMut() -> bool) -> bool {
 #[track_caller]
 pub fn eventually(is_so: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
     let caller = Location::caller();
-    async move { assert!(holds(is_so).await, "not within {PATIENCE:?}: {caller}") }
+    async move { assert!(holds(is_so).await, "not within {TIMEOUT:?}: {caller}") }
 }
 
 /// A running gateway. It is killed when it is dropped.
@@ -117,7 +117,7 @@ impl Gateway {
     pub async fn ready(&mut self) -> Result<(), Error> {
         let (address, path) = (self.admin.clone(), "/-/ready".to_owned());
         let ready = Ready::Http { address, path };
-        self.process.wait_ready(&ready, PATIENCE).await
+        self.process.wait_ready(&ready, TIMEOUT).await
     }
 
     /// Returns the gateway's output.
@@ -132,7 +132,7 @@ impl Gateway {
 
     /// Waits until the response for `path` contains `text`.
     pub async fn until(&self, path: &str, text: &str) -> Result<(), Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let found = self.get(path).await;
             if matches!(&found, Ok((200, says)) if says.contains(text)) {
@@ -160,7 +160,7 @@ impl Gateway {
 
     /// Waits for the gateway to exit, and fails unless it exits successfully.
     pub async fn ended(mut self) -> Result<(), Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let status = loop {
             match self.process.exited()? {
                 Some(status) => break status,

@@ -90,7 +90,7 @@ pub(crate) fn make_key(gateway: &Path, file: &Path) -> Result<(), Error> {
 }
 
 /// Returns the cluster status from a node's admin server.
-pub(crate) async fn standing(admin: &str) -> Result<Value, Error> {
+pub(crate) async fn cluster_status(admin: &str) -> Result<Value, Error> {
     let (status, text) = fetch::get(admin, "/api/v0/cluster").await?;
     if status != 200 {
         return Err(Error::new(format!("{admin} returned {status}: {text}")));
@@ -99,8 +99,8 @@ pub(crate) async fn standing(admin: &str) -> Result<Value, Error> {
 }
 
 /// Returns the names of the participants in a cluster status.
-pub(crate) fn participants(standing: &Value) -> Vec<&str> {
-    let peers = standing["peers"].as_array().into_iter().flatten();
+pub(crate) fn participants(cluster_status: &Value) -> Vec<&str> {
+    let peers = cluster_status["peers"].as_array().into_iter().flatten();
     let active = peers.filter(|peer| peer["state"] == "participant");
     active.filter_map(|peer| peer["name"].as_str()).collect()
 }
@@ -112,8 +112,8 @@ pub(crate) async fn agree(admins: &[String]) -> Result<Duration, Error> {
     let mut left: Vec<&String> = admins.iter().collect();
     while let Some(admin) = left.last() {
         // A node that does not respond has not converged.
-        let seen = standing(admin).await;
-        if seen.is_ok_and(|standing| participants(&standing).len() == admins.len()) {
+        let seen = cluster_status(admin).await;
+        if seen.is_ok_and(|cluster_status| participants(&cluster_status).len() == admins.len()) {
             left.pop();
             continue;
         }

@@ -69,14 +69,14 @@ pub(crate) fn state(pid: u32) -> Option<char> {
 
 /// The open files and threads of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holdings {
+pub struct HandleCounts {
     /// Open files, including sockets.
     pub files: u64,
     /// Threads.
     pub threads: u64,
 }
 
-impl Holdings {
+impl HandleCounts {
     /// Returns the current counts for process `pid`, or zeros if it does not exist.
     pub fn of(pid: u32) -> Self {
         let files = fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count) as u64;
@@ -119,11 +119,11 @@ mod tests {
 
     #[test]
     fn files_and_threads_are_counted() {
-        let before = Holdings::of(std::process::id());
+        let before = HandleCounts::of(std::process::id());
         assert!(before.files > 0 && before.threads > 0);
         let _file = fs::File::open("/proc/self/stat").unwrap();
-        assert!(Holdings::of(std::process::id()).files > 0);
-        assert_eq!(Holdings::of(u32::MAX), Holdings::default());
+        assert!(HandleCounts::of(std::process::id()).files > 0);
+        assert_eq!(HandleCounts::of(u32::MAX), HandleCounts::default());
     }
 
     #[test]

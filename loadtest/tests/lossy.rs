@@ -31,7 +31,7 @@ use tokio::{net::TcpListener, sync::watch};
 
 /// What the proxy does to every tenth request.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Crime {
+enum ProxyFault {
     None,
     Drop,
     Repeat,
@@ -43,7 +43,7 @@ enum Crime {
 type Forward = Client<HttpConnector, Full<Bytes>>;
 
 /// Forwards requests to `backend` and always responds with success.
-async fn proxy(backend: SocketAddr, crime: Crime) -> SocketAddr {
+async fn proxy(backend: SocketAddr, fault: ProxyFault) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let client: Forward = Client::builder(TokioExecutor::new()).build_http();
@@ -54,8 +54,8 @@ async fn proxy(backend: SocketAddr, crime: Crime) -> SocketAddr {
             let (client, count) = (client.clone(), Arc::clone(&count));
             let service = service_fn(move |request| {
                 let struck = count.fetch_add(1, Ordering::Relaxed) % 10 == 3;
-                let crime = if struck { crime } else { Crime::None };
-                pass_on(client.clone(), backend, crime, request)
+                let fault = if struck { fault } else { ProxyFault::None };
+                pass_on(client.clone(), backend, fault, request)
             });
             let server = hyper::server::conn::http1::Builder::new();
             tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
@@ -67,25 +67,25 @@ async fn proxy(backend: SocketAddr, crime: Crime) -> SocketAddr {
 async fn pass_on(
     client: Forward,
     backend: SocketAddr,
-    crime: Crime,
+    fault: ProxyFault,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (mut head, body) = request.into_parts();
     let mut body = body.collect().await.unwrap().to_bytes().to_vec();
     let mut times = 1;
-    match crime {
-        Crime::None => {}
-        Crime::Drop => times = 0,
-        Crime::Repeat => times = 2,
-        Crime::FlipBit => {
+    match fault {
+        ProxyFault::None => {}
+        ProxyFault::Drop => times = 0,
+        ProxyFault::Repeat => times = 2,
+        ProxyFault::FlipBit => {
             let middle = body.len() / 2;
             body[middle] ^= 1;
         }
-        Crime::ChangeTenant => {
+        ProxyFault::ChangeTenant => {
             head.headers
                 .insert("x-scope-orgid", HeaderValue::from_static("blue"));
         }
-        Crime::CutInHalf => body.truncate(body.len() / 2),
+        ProxyFault::CutInHalf => body.truncate(body.len() / 2),
     }
     head.uri = format!("http://{backend}{}", head.uri.path())
         .parse()
@@ -102,7 +102,7 @@ async fn pass_on(
     Ok(Response::new(Full::new(Bytes::new())))
 }
 
-async fn verdict_on(crime: Crime) -> Verdict {
+async fn verdict_on(fault: ProxyFault) -> Verdict {
     let oracle = Oracle::new(77, &["backend"]);
     let options = Options {
         protocol: Protocol::Http,
@@ -113,7 +113,7 @@ async fn verdict_on(crime: Crime) -> Verdict {
     let backend = Backend::start(options).await.unwrap();
     let target = Target::new(
         Protocol::Http,
-        proxy(backend.address(), crime).await.to_string(),
+        proxy(backend.address(), fault).await.to_string(),
     );
     let load = Load {
         limit: Some(2000),
@@ -136,32 +136,32 @@ async fn verdict_on(crime: Crime) -> Verdict {
 #[tokio::test]
 async fn oracle_detects_every_proxy_fault() {
     let cases = [
-        (Crime::None, true),
-        (Crime::Drop, false),
-        (Crime::Repeat, true),
-        (Crime::FlipBit, false),
-        (Crime::ChangeTenant, false),
-        (Crime::CutInHalf, false),
+        (ProxyFault::None, true),
+        (ProxyFault::Drop, false),
+        (ProxyFault::Repeat, true),
+        (ProxyFault::FlipBit, false),
+        (ProxyFault::ChangeTenant, false),
+        (ProxyFault::CutInHalf, false),
     ];
-    for (crime, clean) in cases {
-        let verdict = verdict_on(crime).await;
+    for (fault, clean) in cases {
+        let verdict = verdict_on(fault).await;
         let total = verdict.total();
-        assert_eq!(verdict.clean(), clean, "{crime:?}\n{verdict}");
+        assert_eq!(verdict.clean(), clean, "{fault:?}\n{verdict}");
         assert_eq!(total.acked, 2000);
         // Every tenth request of twenty items.
-        let (missing, duplicates, misdelivered) = match crime {
-            Crime::None => (0, 0, 0),
-            Crime::Drop | Crime::CutInHalf => (200, 0, 0),
-            Crime::Repeat => (0, 200, 0),
-            Crime::ChangeTenant => (0, 0, 200),
-            Crime::FlipBit => (total.missing, 0, 0),
+        let (missing, duplicates, misdelivered) = match fault {
+            ProxyFault::None => (0, 0, 0),
+            ProxyFault::Drop | ProxyFault::CutInHalf => (200, 0, 0),
+            ProxyFault::Repeat => (0, 200, 0),
+            ProxyFault::ChangeTenant => (0, 0, 200),
+            ProxyFault::FlipBit => (total.missing, 0, 0),
         };
         assert_eq!(
             (total.missing, total.duplicates, total.misdelivered),
             (missing, duplicates, misdelivered),
-            "{crime:?}\n{verdict}"
+            "{fault:?}\n{verdict}"
         );
-        if crime == Crime::FlipBit {
+        if fault == ProxyFault::FlipBit {
             assert!(total.missing > 0, "{verdict}");
             assert!(total.corrupted + verdict.undecodable > 0, "{verdict}");
         }

@@ -10,8 +10,8 @@ use loadtest::{
     process::Ready,
     report::Report,
     scenario::Scenario,
-    stage::Stage,
     sut::{Template, Wiring},
+    test_bed::TestBed,
     traffic::{Sender, Traffic},
 };
 
@@ -52,9 +52,9 @@ async fn play(command: &str, script: &[&str]) -> Result<(Report, String), Error>
         ))
     };
     let destinations = [Protocol::Grpc, Protocol::Http];
-    let mut stage = Stage::set(5, &destinations, Check::Verify, prepare).await?;
+    let mut test_bed = TestBed::set(5, &destinations, Check::Verify, prepare).await?;
     let mut progress = Vec::new();
-    let report = scenario(script).play(&mut stage, &mut progress).await?;
+    let report = scenario(script).play(&mut test_bed, &mut progress).await?;
     Ok((report, String::from_utf8_lossy(&progress).into_owned()))
 }
 

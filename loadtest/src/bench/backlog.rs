@@ -23,8 +23,8 @@ use crate::{
     client::{Protocol, Target},
     generate::{Generator, Profile},
     load::{Gauge, Load},
-    scenario::say,
-    stage::Stage,
+    scenario::print_progress,
+    test_bed::TestBed,
     tier::Tier,
 };
 
@@ -42,7 +42,7 @@ const READY_LIMIT: Duration = Duration::from_secs(120);
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The results of the backlog benchmark.
 #[derive(Clone, Copy, Debug, Default)]
@@ -90,51 +90,57 @@ pub async fn backlog(
         storage.clone_from(&wiring.storage);
         system.prepare(&mut Tier::default(), wiring, Encoding::Identity)
     };
-    let mut stage = Stage::set(1, &[Protocol::Grpc], Check::Skim, prepare).await?;
-    stage.backend(Protocol::Grpc)?.inject(Fault::Down).await?;
+    let mut test_bed = TestBed::set(1, &[Protocol::Grpc], Check::Skim, prepare).await?;
+    test_bed
+        .backend(Protocol::Grpc)?
+        .inject(Fault::Down)
+        .await?;
     let mut found = Backlog::default();
-    fill(&mut stage, bytes, &mut found).await?;
-    say(
+    fill(&mut test_bed, bytes, &mut found).await?;
+    print_progress(
         progress,
         &format!("{} MB are queued", found.bytes / 1_000_000),
     )?;
-    stage.system().kill().await?;
-    found.filling = stage.usage();
+    test_bed.system().kill().await?;
+    found.filling = test_bed.usage();
     forget(&storage, &mut found.on_disk);
-    stage
+    test_bed
         .backend(Protocol::Grpc)?
         .inject(Fault::Healthy)
         .await?;
-    stage.system().restart()?;
-    found.ready = stage.wait_ready(READY_LIMIT).await?;
+    test_bed.system().restart()?;
+    found.ready = test_bed.wait_ready(READY_LIMIT).await?;
     let (start, gigabytes) = (Instant::now(), bytes.div_ceil(1_000_000_000));
     let limit = DRAIN_LIMIT * u32::try_from(gigabytes).unwrap_or(u32::MAX);
-    while stage.outstanding() > 0 && start.elapsed() < limit {
-        stage.check_alive()?;
-        sleep(LOOK).await;
+    while test_bed.outstanding() > 0 && start.elapsed() < limit {
+        test_bed.check_alive()?;
+        sleep(POLL_INTERVAL).await;
     }
     found.drained = start.elapsed();
-    let usage = stage.usage();
+    let usage = test_bed.usage();
     found.draining_cpu = usage.cpu.saturating_sub(found.filling.cpu);
     found.resident_peak = usage.resident_peak;
-    found.lost = stage.outstanding();
+    found.lost = test_bed.outstanding();
     Ok(found)
 }
 
 /// Sends at the maximum rate until `bytes` are queued.
-async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
+async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
     let generator = Arc::new(Generator::new(Profile::new(Signal::Logs, ITEMS)));
     let (gauge, stop) = (Arc::new(Gauge::default()), watch::Sender::new(false));
     let load = Load {
         connections: CONNECTIONS,
         in_flight: IN_FLIGHT,
-        ..Load::new(Target::new(Protocol::Grpc, stage.wiring().grpc.to_string()))
+        ..Load::new(Target::new(
+            Protocol::Grpc,
+            test_bed.wiring().grpc.to_string(),
+        ))
     };
-    let (oracle, stopping) = (Arc::clone(stage.oracle()), stop.subscribe());
+    let (oracle, stopping) = (Arc::clone(test_bed.oracle()), stop.subscribe());
     let start = Instant::now();
     let enough = async {
         while gauge.sent().bytes < bytes {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         stop.send_replace(true);
     };
@@ -142,7 +148,7 @@ async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), 
     loaded?;
     let sent = gauge.sent();
     (found.filled, found.bytes, found.items) = (start.elapsed(), sent.bytes, sent.acked);
-    stage.check_alive()
+    test_bed.check_alive()
 }
 
 /// Sums the disk usage of all files, and evicts them from the page cache.

@@ -36,9 +36,9 @@ use crate::{
     client::{Prepared, Protocol, Target},
     generate::{BODIES, Generator, Profile},
     load::{Gauge, Load, Sent, now},
-    scenario::say,
-    stage::Stage,
+    scenario::print_progress,
     sut::Wiring,
+    test_bed::TestBed,
     tier::{self, Tier},
 };
 
@@ -142,7 +142,7 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
                             encoding: *encoding,
                             system: system.name.clone(),
                         };
-                        say(
+                        print_progress(
                             progress,
                             &format!("{cell} {repeat}/{}: {sample}", options.repeats),
                         )?;
@@ -187,18 +187,18 @@ async fn measure(
         .as_nanos() as u32;
     let mut tier = Tier::default();
     let mut prepare = |wiring: &Wiring| system.prepare(&mut tier, wiring, load.encoding);
-    let mut stage = Stage::set(run, destinations, Check::Skim, &mut prepare).await?;
+    let mut test_bed = TestBed::set(run, destinations, Check::Skim, &mut prepare).await?;
     for number in 1..system.nodes {
-        let wiring = stage.wiring().another(&format!("data-{number}"))?;
+        let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
-        stage.add_peer(wiring, command, true).await?;
+        test_bed.add_peer(wiring, command, true).await?;
     }
     if system.is_clustered() {
-        let admins: Vec<String> = stage.admins().collect();
+        let admins: Vec<String> = test_bed.admins().collect();
         tier::agree(&admins).await?;
     }
-    let admin = stage.wiring().admin.to_string();
-    let sampling = sample(options, system, &mut stage, generator, load);
+    let admin = test_bed.wiring().admin.to_string();
+    let sampling = sample(options, system, &mut test_bed, generator, load);
     let Some(visitor) = system.visitor else {
         return sampling.await;
     };
@@ -212,22 +212,22 @@ async fn measure(
 async fn sample(
     options: &Options,
     system: &System,
-    stage: &mut Stage,
+    test_bed: &mut TestBed,
     generator: &Arc<Generator>,
     load: &Load,
 ) -> Result<Sample, Error> {
-    let idle = stage.usage();
-    let warm_up = drive(stage, load, generator, options.duration / 5).await?;
-    drain(stage, &[warm_up.sent()]).await?;
-    let (before, own_before) = (stage.usage(), own_usage());
+    let idle = test_bed.usage();
+    let warm_up = drive(test_bed, load, generator, options.duration / 5).await?;
+    drain(test_bed, &[warm_up.sent()]).await?;
+    let (before, own_before) = (test_bed.usage(), own_usage());
     let start = Instant::now();
-    let gauge = drive(stage, load, generator, options.duration).await?;
+    let gauge = drive(test_bed, load, generator, options.duration).await?;
     let wall = start.elapsed();
-    drain(stage, &[warm_up.sent(), gauge.sent()]).await?;
-    let (after, own_after) = (stage.usage(), own_usage());
+    drain(test_bed, &[warm_up.sent(), gauge.sent()]).await?;
+    let (after, own_after) = (test_bed.usage(), own_usage());
 
     let (sent, latency) = (gauge.sent(), gauge.latency());
-    let arrived = stage.counts().items;
+    let arrived = test_bed.counts().items;
     let owed = if system.delivers() {
         sent.acked + warm_up.sent().acked
     } else {
@@ -244,17 +244,19 @@ async fn sample(
         written: after.written - before.written,
         p50: latency.quantile(0.5),
         p99: latency.quantile(0.99),
-        lost: owed.saturating_sub(arrived).max(stage.outstanding()) + sent.refused + sent.abandoned,
+        lost: owed.saturating_sub(arrived).max(test_bed.outstanding())
+            + sent.refused
+            + sent.abandoned,
     })
 }
 
 async fn drive(
-    stage: &mut Stage,
+    test_bed: &mut TestBed,
     load: &Load,
     generator: &Arc<Generator>,
     duration: Duration,
 ) -> Result<Arc<Gauge>, Error> {
-    let addresses: Vec<String> = stage.receivers().collect();
+    let addresses: Vec<String> = test_bed.receivers().collect();
     let shared = |address: &String| Load {
         target: Target {
             address: address.clone(),
@@ -274,23 +276,23 @@ async fn drive(
     });
     let running = loads
         .iter()
-        .map(|load| load.run(generator, stage.oracle(), &gauge, &stopping));
+        .map(|load| load.run(generator, test_bed.oracle(), &gauge, &stopping));
     try_join_all(running).await?;
     timer.abort();
-    stage.check_alive()?;
+    test_bed.check_alive()?;
     Ok(gauge)
 }
 
 /// Waits until all acknowledged items have arrived. Items still missing at the timeout count as
 /// lost.
-async fn drain(stage: &mut Stage, sent: &[Sent]) -> Result<(), Error> {
+async fn drain(test_bed: &mut TestBed, sent: &[Sent]) -> Result<(), Error> {
     let acked: u64 = sent.iter().map(|sent| sent.acked).sum();
     let deadline = Instant::now() + DRAIN;
-    while !stage.verdicts().is_empty()
-        && (stage.outstanding() > 0 || stage.counts().items < acked)
+    while !test_bed.verdicts().is_empty()
+        && (test_bed.outstanding() > 0 || test_bed.counts().items < acked)
         && Instant::now() < deadline
     {
-        stage.check_alive()?;
+        test_bed.check_alive()?;
         sleep(Duration::from_millis(5)).await;
     }
     Ok(())

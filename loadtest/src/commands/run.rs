@@ -9,8 +9,8 @@ use loadtest::{
     client::Protocol,
     process::Ready,
     scenario::Scenario,
-    stage::Stage,
     sut::{Template, Wiring},
+    test_bed::TestBed,
     traffic::{Sender, Traffic},
     units,
 };
@@ -95,13 +95,13 @@ impl Arguments {
                 self.ready(wiring),
             ))
         };
-        let mut stage =
-            Stage::set(self.seed as u32, &self.backends, Check::Verify, prepare).await?;
-        super::print(&stage.addresses())?;
-        let report = self.scenario().play(&mut stage, &mut stdout()).await?;
+        let mut test_bed =
+            TestBed::set(self.seed as u32, &self.backends, Check::Verify, prepare).await?;
+        super::print(&test_bed.addresses())?;
+        let report = self.scenario().play(&mut test_bed, &mut stdout()).await?;
         super::print(&format!("\n{report}"))?;
         if !report.passed() {
-            let directory = stage.keep_directory();
+            let directory = test_bed.keep_directory();
             super::print(&format!("data and logs are in {}", directory.display()))?;
         }
         Ok(report.passed())

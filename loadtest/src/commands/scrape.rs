@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 use loadtest::{
     Error,
-    scrape::{self, Figures, Options},
+    scrape::{self, Measurements, Options},
     system::System,
     units,
 };
@@ -66,7 +66,7 @@ impl Arguments {
     }
 }
 
-fn row(name: &str, figures: &Figures) -> String {
+fn row(name: &str, figures: &Measurements) -> String {
     let mib = |bytes: u64| bytes >> 20;
     let [start, end] = figures.resident.map(mib);
     format!(

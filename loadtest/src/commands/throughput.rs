@@ -6,7 +6,7 @@ use clap::Args;
 use loadtest::{
     Error, scrape,
     system::System,
-    throughput::{self, Figures, Work},
+    throughput::{self, Measurements, Work},
     units,
 };
 
@@ -57,7 +57,7 @@ impl Arguments {
     }
 }
 
-fn row(work: Work, system: &System, figures: &Figures) -> String {
+fn row(work: Work, system: &System, figures: &Measurements) -> String {
     let cpu = figures.usage.cpu.as_secs_f64().max(0.01);
     let megabytes = figures.bytes as f64 / 1e6;
     format!(

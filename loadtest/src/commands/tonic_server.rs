@@ -62,14 +62,14 @@ impl Service<http::Request<Body>> for Sink {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         Box::pin(async move {
             let mut grpc = Grpc::new(Raw).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            Ok(grpc.unary(Swallow, request).await)
+            Ok(grpc.unary(NullService, request).await)
         })
     }
 }
 
-struct Swallow;
+struct NullService;
 
-impl UnaryService<Bytes> for Swallow {
+impl UnaryService<Bytes> for NullService {
     type Response = Bytes;
     type Future = Ready<Result<Response<Bytes>, Status>>;
 

@@ -15,9 +15,9 @@ use crate::{
     client::Protocol,
     error::Context,
     report::Report,
-    scenario::{Scenario, say},
-    stage::Stage,
+    scenario::{Scenario, print_progress},
     sut::Wiring,
+    test_bed::TestBed,
     tier::Tier,
     traffic::{Sender, Traffic},
 };
@@ -90,7 +90,7 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     let mut tier = Tier::default();
     let mut prepare =
         |wiring: &Wiring| tier.prepare(&options.gateway, wiring, &config::text(wiring, 0));
-    let mut stage = Stage::set(
+    let mut test_bed = TestBed::set(
         options.seed as u32,
         &destinations,
         Check::Verify,
@@ -98,32 +98,32 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     )
     .await?;
     for number in 1..=NODES {
-        let wiring = stage.wiring().another(&format!("data-{number}"))?;
+        let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
-        stage.add_peer(wiring, command, number < NODES).await?;
+        test_bed.add_peer(wiring, command, number < NODES).await?;
     }
-    let addresses = stage.addresses();
-    say(progress, &format!("{addresses}\n"))?;
-    let report = match scenario(options).play(&mut stage, progress).await {
+    let addresses = test_bed.addresses();
+    print_progress(progress, &format!("{addresses}\n"))?;
+    let report = match scenario(options).play(&mut test_bed, progress).await {
         Ok(report) => report,
         Err(error) => {
-            let directory = stage.keep_directory();
+            let directory = test_bed.keep_directory();
             let directory = directory.display();
             return Err(Error::new(format!(
                 "{error} (configuration and logs are in {directory})"
             )));
         }
     };
-    say(progress, &format!("\n{report}"))?;
+    print_progress(progress, &format!("\n{report}"))?;
     if !report.passed() {
-        let directory = stage.keep_directory();
-        say(
+        let directory = test_bed.keep_directory();
+        print_progress(
             progress,
             &format!("configuration and logs are in {}", directory.display()),
         )?;
     }
     if options.keep {
-        say(
+        print_progress(
             progress,
             &format!("\nleft running until interrupted (ctrl-c):\n{addresses}"),
         )?;

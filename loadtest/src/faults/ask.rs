@@ -8,7 +8,7 @@ use super::rig::Rig;
 use crate::{Error, Signal, client::Answer, fetch};
 
 /// The polling interval while waiting for a change.
-const ASK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends one item, and returns the response and its latency.
 pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration), Error> {
@@ -16,7 +16,7 @@ pub(super) async fn answer(rig: &Rig, turn: usize) -> Result<(Answer, Duration),
     let signal = Signal::ALL[turn % Signal::ALL.len()];
     let start = Instant::now();
     let answer = rig
-        .stage
+        .test_bed
         .send_one(signal, &senders[turn % senders.len()])
         .await?;
     Ok((answer, start.elapsed()))
@@ -31,7 +31,7 @@ pub(super) async fn until_taken(
 ) -> Result<Option<Duration>, Error> {
     let start = Instant::now();
     for turn in 0.. {
-        rig.stage.check_alive()?;
+        rig.test_bed.check_alive()?;
         let asked = start.elapsed();
         if asked > limit {
             break;
@@ -40,7 +40,7 @@ pub(super) async fn until_taken(
         if matches!(answer, Answer::Acked { .. }) == wanted {
             return Ok(Some(asked));
         }
-        sleep(ASK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(None)
 }
@@ -60,13 +60,13 @@ pub(super) fn fault_of_refusal(answer: &Answer) -> Option<String> {
 
 /// The status and body of `/-/healthy`.
 pub(super) async fn health(rig: &Rig) -> Result<(u16, String), Error> {
-    let admin = rig.stage.wiring().admin.to_string();
+    let admin = rig.test_bed.wiring().admin.to_string();
     fetch::get(&admin, "/-/healthy").await
 }
 
 /// The items that the gateway reports as redelivered since it started.
 pub(super) async fn replayed(rig: &Rig) -> Result<u64, Error> {
-    let admin = rig.stage.wiring().admin.to_string();
+    let admin = rig.test_bed.wiring().admin.to_string();
     let (_, text) = fetch::get(&admin, "/metrics").await?;
     Ok(sum(&text, "corten_redelivered_items_total"))
 }

@@ -16,7 +16,7 @@ use crate::{
     Error,
     backend::Fault,
     client::{Answer, Protocol},
-    scenario::say,
+    scenario::print_progress,
 };
 
 /// Twice the gateway's reserve of 256 MiB, plus space for RocksDB.
@@ -70,13 +70,13 @@ pub(super) async fn run(
         }
         if number % 10 == 0 {
             let acked = rig.acked();
-            say(
+            print_progress(
                 progress,
                 &format!("full {number} times, {acked} acknowledged"),
             )?;
         }
     }
-    let refused = rig.stage.sent().refusals;
+    let refused = rig.test_bed.sent().refusals;
     rig.finish(outcome, progress).await?;
     tally.resumed.sort();
     outcome.figure(format!(
@@ -149,16 +149,16 @@ async fn cycle(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Resul
 
 /// Restores the backend while the disk is still full, and checks that the backlog arrives.
 async fn drain(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
-    let owed = rig.stage.outstanding();
+    let owed = rig.test_bed.outstanding();
     rig.inject(Protocol::Http, Fault::Healthy).await?;
     let start = Instant::now();
     let drained = rig
-        .wait_until(DRAIN_LIMIT, |stage| stage.outstanding() == 0)
+        .wait_until(DRAIN_LIMIT, |test_bed| test_bed.outstanding() == 0)
         .await?;
     // Requests in flight can still add to the backlog.
     tally.drained += owed;
     outcome.require(drained, || {
-        let left = rig.stage.outstanding();
+        let left = rig.test_bed.outstanding();
         format!("of {owed} queued items {left} did not arrive with the disk full")
     });
     let (answer, _) = ask::answer(rig, 0).await?;

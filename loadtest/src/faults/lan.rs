@@ -13,7 +13,7 @@ use super::shell::run;
 use crate::{Error, process::Command};
 
 /// A MAC address that no interface has.
-const NOBODY: &str = "02:00:00:00:00:01";
+const UNUSED_MAC: &str = "02:00:00:00:00:01";
 
 /// The traffic shaping for a slow link.
 const SLOW: [&str; 7] = ["tbf", "rate", "4mbit", "burst", "32kb", "latency", "200ms"];
@@ -99,7 +99,7 @@ impl Lan {
             for to in to {
                 let (space, to) = (self.space(*from), self.address(*to));
                 ip(&format!(
-                    "-n {space} neigh replace {to} lladdr {NOBODY} dev eth0 nud permanent"
+                    "-n {space} neigh replace {to} lladdr {UNUSED_MAC} dev eth0 nud permanent"
                 ))
                 .await?;
             }

@@ -12,7 +12,7 @@ use super::{
     disk::Disk,
     rig::{Parts, Rig},
 };
-use crate::{Error, client::Answer, scenario::say};
+use crate::{Error, client::Answer, scenario::print_progress};
 
 /// The disk size.
 const DISK_BYTES: u64 = 1 << 30;
@@ -53,20 +53,20 @@ pub(super) async fn run(
             return Err(rig.keep(error));
         }
         let acked = rig.acked();
-        say(
+        print_progress(
             progress,
             &format!("lost the disk {number} times, {acked} acknowledged"),
         )?;
     }
-    let baseless = rig.stage.oracle().power().baseless();
+    let acked_without_storage = rig.test_bed.oracle().power().acked_without_storage();
     rig.finish(outcome, progress).await?;
     tally.resumed.sort();
-    outcome.require(baseless == 0, || {
-        format!("{baseless} items were acknowledged without a disk")
+    outcome.require(acked_without_storage == 0, || {
+        format!("{acked_without_storage} items were acknowledged without a disk")
     });
     outcome.figure(format!(
         "the disk was lost {} times with {} unsynced bytes; in the meantime {} requests were \
-         throttled and {baseless} items acknowledged",
+         throttled and {acked_without_storage} items acknowledged",
         tally.lost, tally.lost_bytes, tally.refusals
     ));
     outcome.figure(format!("/-/healthy returned: {}", tally.words.trim()));
@@ -85,9 +85,9 @@ pub(super) async fn run(
 async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result<(), Error> {
     rig.take(BEFORE).await?;
     rig.disk()?.write_unsynced()?;
-    rig.stage.oracle().power().fail();
+    rig.test_bed.oracle().power().fail();
     rig.disk()?.cut().await?;
-    rig.stage.oracle().power().failed();
+    rig.test_bed.oracle().power().failed();
     // Deliveries that were not recorded on disk are repeated.
     rig.crashed();
     let end = Instant::now() + AWAY;
@@ -116,7 +116,7 @@ async fn lose(rig: &mut Rig, tally: &mut Tally, outcome: &mut Outcome) -> Result
     });
     tally.lost_bytes += lost;
     tally.lost += 1;
-    rig.stage.oracle().power().back();
+    rig.test_bed.oracle().power().back();
     match ask::until_taken(rig, true, RESUME_LIMIT).await? {
         Some(took) => tally.resumed.push(took),
         None => {

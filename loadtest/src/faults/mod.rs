@@ -8,9 +8,10 @@
 //! Disk and network scenarios need root, and are skipped with a reason without it.
 
 mod ask;
-mod blows;
+mod crashes;
 mod disk;
 mod files;
+mod flooder;
 mod full_disk;
 mod lan;
 mod lost_disk;
@@ -21,7 +22,6 @@ mod shell;
 mod slow_disk;
 mod soak;
 mod storm;
-mod stranger;
 mod tier;
 
 use std::{fmt, io::Write, path::PathBuf, str::FromStr, time::Duration};
@@ -29,7 +29,7 @@ use std::{fmt, io::Write, path::PathBuf, str::FromStr, time::Duration};
 pub use outcome::Outcome;
 
 use crate::Error;
-use blows::Weapon;
+use crashes::CrashKind;
 use disk::Disk;
 use lan::Lan;
 use tier::Act;
@@ -162,8 +162,10 @@ pub async fn run(
         return Ok(outcome);
     }
     match fault {
-        Fault::Kills => blows::run(options, Weapon::Kill, &mut outcome, progress).await?,
-        Fault::PowerCuts => blows::run(options, Weapon::PowerCut, &mut outcome, progress).await?,
+        Fault::Kills => crashes::run(options, CrashKind::Kill, &mut outcome, progress).await?,
+        Fault::PowerCuts => {
+            crashes::run(options, CrashKind::PowerCut, &mut outcome, progress).await?
+        }
         Fault::FullDisk => full_disk::run(options, &mut outcome, progress).await?,
         Fault::LostDisk => lost_disk::run(options, &mut outcome, progress).await?,
         Fault::SlowDisk => slow_disk::run(options, &mut outcome, progress).await?,

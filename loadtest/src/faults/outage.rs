@@ -11,7 +11,7 @@ use super::{
     Options, Outcome, disk,
     rig::{Parts, READY_LIMIT, Rig},
 };
-use crate::{Error, backend::Fault, client::Protocol, scenario::say, stage::Stage};
+use crate::{Error, backend::Fault, client::Protocol, scenario::print_progress, test_bed::TestBed};
 
 /// The warm-up before the outage, so that the memory baseline is taken under load.
 const BEFORE: Duration = Duration::from_secs(3);
@@ -25,7 +25,7 @@ const AMPLIFICATION_MAX: f64 = 1.15;
 
 /// The minimum backlog for checking disk usage, because log files are 64 MiB even when nearly
 /// empty.
-const OWED_MIN: u64 = 512 << 20;
+const BACKLOG_MIN: u64 = 512 << 20;
 
 /// The maximum lag of the other backend, as time at the ingestion rate.
 const LAG_MAX: Duration = Duration::from_secs(5);
@@ -68,10 +68,10 @@ async fn play(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
-    let resident = rig.stage.usage().resident;
+    let resident = rig.test_bed.usage().resident;
     let (acked, sent, disk_before) = (
         rig.acked(),
-        rig.stage.sent(),
+        rig.test_bed.sent(),
         disk::allocated_bytes(rig.storage()),
     );
     rig.inject(Protocol::Http, Fault::Down).await?;
@@ -80,12 +80,12 @@ async fn play(
     let part = options.duration / u32::try_from(parts).unwrap_or(u32::MAX);
     let mut seen = watch(rig, part).await?;
     for _ in 1..parts {
-        rig.stage.system().kill().await?;
+        rig.test_bed.system().kill().await?;
         rig.crashed();
-        rig.stage.system().restart()?;
-        let ready = rig.stage.wait_ready(READY_LIMIT).await?;
-        let owed = rig.stage.oracle().outstanding(Protocol::Http.as_str());
-        say(
+        rig.test_bed.system().restart()?;
+        let ready = rig.test_bed.wait_ready(READY_LIMIT).await?;
+        let owed = rig.test_bed.oracle().outstanding(Protocol::Http.as_str());
+        print_progress(
             progress,
             &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
         )?;
@@ -98,9 +98,9 @@ async fn play(
             disk: later.disk,
         };
     }
-    let now = rig.stage.sent();
+    let now = rig.test_bed.sent();
     let (owed, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
-    judge(
+    evaluate(
         options,
         outcome,
         &seen,
@@ -116,8 +116,8 @@ async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
     let (mut resident, mut lag) = (0, 0);
     while Instant::now() < end {
         rig.wait(SAMPLE).await?;
-        resident = rig.stage.usage().resident.max(resident);
-        let behind = rig.stage.oracle().outstanding(Protocol::Grpc.as_str());
+        resident = rig.test_bed.usage().resident.max(resident);
+        let behind = rig.test_bed.oracle().outstanding(Protocol::Grpc.as_str());
         lag = behind.max(lag);
     }
     let disk = disk::allocated_bytes(rig.storage());
@@ -128,7 +128,7 @@ async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
     })
 }
 
-fn judge(
+fn evaluate(
     options: &Options,
     outcome: &mut Outcome,
     seen: &Seen,
@@ -158,7 +158,7 @@ fn judge(
     outcome.require((seen.lag as f64) < lag_max, || {
         format!("the other backend was {} items behind", seen.lag)
     });
-    if bytes >= OWED_MIN {
+    if bytes >= BACKLOG_MIN {
         outcome.require(amplification <= AMPLIFICATION_MAX, || {
             format!("{amplification:.2} bytes on disk for each byte queued")
         });
@@ -168,17 +168,17 @@ fn judge(
 /// Restores the backend, and checks that the backlog drains while the load continues.
 async fn catch_up(options: &Options, rig: &mut Rig, outcome: &mut Outcome) -> Result<(), Error> {
     let name = Protocol::Http.as_str();
-    let backlog = rig.stage.oracle().outstanding(name);
-    let before = rig.stage.backend(Protocol::Http)?.counts().items;
+    let backlog = rig.test_bed.oracle().outstanding(name);
+    let before = rig.test_bed.backend(Protocol::Http)?.counts().items;
     let (start, acked) = (Instant::now(), rig.acked());
     rig.inject(Protocol::Http, Fault::Healthy).await?;
     // The amount that is normally in flight.
     let little = (options.rate * 3.0 / 2.0) as u64;
-    let caught_up = move |stage: &Stage| stage.oracle().outstanding(name) <= little;
+    let caught_up = move |test_bed: &TestBed| test_bed.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;
     let caught_up = rig.wait_until(limit, caught_up).await?;
     let took = start.elapsed().as_secs_f64();
-    let delivered = rig.stage.backend(Protocol::Http)?.counts().items - before;
+    let delivered = rig.test_bed.backend(Protocol::Http)?.counts().items - before;
     let ingested = rig.acked() - acked;
     let ratio = delivered as f64 / (ingested as f64).max(1.0);
     outcome.figure(format!(

@@ -22,8 +22,8 @@ use crate::{
     process::{Command, Ready},
     report::Report,
     scenario::Scenario,
-    stage::Stage,
     sut::Wiring,
+    test_bed::TestBed,
     traffic::{Sender, Traffic},
 };
 
@@ -50,7 +50,7 @@ const DRAIN: Duration = Duration::from_secs(600);
 const TAKE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The polling interval for backend counters.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Items delivered this long before a crash may be redelivered. The gateway records a delivery
 /// within 10 ms, but the fsync can be slow on a busy host.
@@ -59,7 +59,7 @@ const UNNOTED: Duration = Duration::from_secs(1);
 /// The gateway with its load, backends and disk.
 pub(super) struct Rig {
     /// Dropped before the disk, which its process uses.
-    pub(super) stage: Stage,
+    pub(super) test_bed: TestBed,
     pub(super) scenario: Scenario,
     disk: Option<Disk>,
     storage: PathBuf,
@@ -114,10 +114,10 @@ impl Rig {
             Ok((command, Ready::Http { address, path }))
         };
         let run = options.seed as u32;
-        let stage = Stage::begin(run, &DESTINATIONS, Check::Verify, prepare).await?;
+        let test_bed = TestBed::begin(run, &DESTINATIONS, Check::Verify, prepare).await?;
         let in_flight = parts.in_flight.unwrap_or(IN_FLIGHT);
         Ok(Self {
-            stage,
+            test_bed,
             scenario: scenario(options, in_flight),
             disk: parts.disk,
             storage,
@@ -132,7 +132,7 @@ impl Rig {
     /// Starts the gateway, waits until it is ready and lets the applications send.
     pub(super) async fn set(options: &Options, parts: Parts) -> Result<Self, Error> {
         let mut rig = Self::begin(options, parts).await?;
-        rig.stage.wait_ready(READY_LIMIT).await?;
+        rig.test_bed.wait_ready(READY_LIMIT).await?;
         rig.start_load();
         Ok(rig)
     }
@@ -140,7 +140,7 @@ impl Rig {
     pub(super) fn start_load(&mut self) {
         // Take a first sample, because a crash can happen before the first wait.
         self.look();
-        self.stage.start_load(&self.scenario.traffic);
+        self.test_bed.start_load(&self.scenario.traffic);
     }
 
     /// Sends logs at the maximum rate from this many tenants, each with `in_flight` concurrent
@@ -161,7 +161,7 @@ impl Rig {
                 ..Profile::new(Signal::Logs, BURST_ITEMS)
             };
             self.burst
-                .push(self.stage.start_burst(&sender, profile, in_flight));
+                .push(self.test_bed.start_burst(&sender, profile, in_flight));
         }
     }
 
@@ -187,12 +187,12 @@ impl Rig {
         let end = Instant::now() + time;
         loop {
             self.look();
-            self.stage.check_alive()?;
+            self.test_bed.check_alive()?;
             let now = Instant::now();
             if now >= end {
                 return Ok(());
             }
-            sleep(LOOK.min(end - now)).await;
+            sleep(POLL_INTERVAL.min(end - now)).await;
         }
     }
 
@@ -200,14 +200,14 @@ impl Rig {
     pub(super) async fn wait_until(
         &mut self,
         limit: Duration,
-        is_so: impl Fn(&Stage) -> bool,
+        is_so: impl Fn(&TestBed) -> bool,
     ) -> Result<bool, Error> {
         let end = Instant::now() + limit;
-        while !is_so(&self.stage) {
+        while !is_so(&self.test_bed) {
             if Instant::now() >= end {
                 return Ok(false);
             }
-            self.wait(LOOK).await?;
+            self.wait(POLL_INTERVAL).await?;
         }
         Ok(true)
     }
@@ -215,7 +215,7 @@ impl Rig {
     /// Waits until this many more items are acknowledged. Fails on timeout.
     pub(super) async fn take(&mut self, items: u64) -> Result<(), Error> {
         let goal = self.acked() + items;
-        let taken = move |stage: &Stage| stage.sent().acked >= goal;
+        let taken = move |test_bed: &TestBed| test_bed.sent().acked >= goal;
         match self.wait_until(TAKE_LIMIT, taken).await? {
             true => Ok(()),
             false => Err(Error::new(format!(
@@ -228,7 +228,7 @@ impl Rig {
     fn look(&mut self) {
         let now = Instant::now();
         let taken = DESTINATIONS.map(|one| {
-            let backend = self.stage.backend(one);
+            let backend = self.test_bed.backend(one);
             backend.map_or(0, |backend| backend.counts().items)
         });
         self.looks.push_back((now, taken));
@@ -241,7 +241,7 @@ impl Rig {
     /// recent deliveries that the gateway may not have recorded.
     pub(super) fn crashed(&mut self) {
         self.look();
-        let sent = self.stage.sent();
+        let sent = self.test_bed.sent();
         let settled = sent.acked + sent.rejected + sent.refused + sent.abandoned;
         let sending = sent.items - settled;
         let (Some((_, before)), Some((_, now))) = (self.looks.front(), self.looks.back()) else {
@@ -255,18 +255,18 @@ impl Rig {
     /// Changes the configuration and triggers a reload.
     pub(super) fn reload(&mut self) -> Result<(), Error> {
         self.variant = 1 - self.variant;
-        write_config(&self.config, self.stage.wiring(), self.variant)?;
-        self.stage.system().hang_up()
+        write_config(&self.config, self.test_bed.wiring(), self.variant)?;
+        self.test_bed.system().hang_up()
     }
 
     /// Injects a fault into the backend for a protocol.
     pub(super) async fn inject(&mut self, protocol: Protocol, fault: Fault) -> Result<(), Error> {
-        self.stage.backend(protocol)?.inject(fault).await
+        self.test_bed.backend(protocol)?.inject(fault).await
     }
 
     /// Items acknowledged so far.
     pub(super) fn acked(&self) -> u64 {
-        self.stage.sent().acked
+        self.test_bed.sent().acked
     }
 
     /// Stops the load, waits for the drain, and adds the counts to the outcome.
@@ -278,7 +278,7 @@ impl Rig {
         for protocol in DESTINATIONS {
             self.inject(protocol, Fault::Healthy).await?;
         }
-        let report = match self.scenario.finish(&mut self.stage, progress).await {
+        let report = match self.scenario.finish(&mut self.test_bed, progress).await {
             Ok(report) => report,
             Err(error) => return Err(self.keep(error)),
         };
@@ -288,7 +288,7 @@ impl Rig {
             outcome.duplicated(&verdict.destination, duplicates, self.allowed[index]);
         }
         if !outcome.failures.is_empty() {
-            let directory = self.stage.keep_directory();
+            let directory = self.test_bed.keep_directory();
             outcome.figure(format!("its files are in {}", directory.display()));
         }
         Ok(report)
@@ -296,7 +296,7 @@ impl Rig {
 
     /// Keeps the gateway's files, and adds their location to the error.
     pub(super) fn keep(&mut self, error: Error) -> Error {
-        let directory = self.stage.keep_directory();
+        let directory = self.test_bed.keep_directory();
         Error::new(format!("{error} (files are in {})", directory.display()))
     }
 }

@@ -12,7 +12,7 @@ use super::{
     disk::Disk,
     rig::{Parts, Rig},
 };
-use crate::{Error, fetch, scenario::say};
+use crate::{Error, fetch, scenario::print_progress};
 
 /// The disk size.
 const DISK_BYTES: u64 = 2 << 30;
@@ -58,7 +58,7 @@ pub(super) async fn run(
     if let Err(error) = played {
         return Err(rig.keep(error));
     }
-    let refusals = rig.stage.sent().refusals;
+    let refusals = rig.test_bed.sent().refusals;
     rig.finish(outcome, progress).await?;
     outcome.figure(format!("{refusals} requests were throttled"));
     outcome.require(refusals > 0, || "vacuous: nothing was throttled".into());
@@ -72,7 +72,7 @@ async fn play(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
-    let before = rig.stage.usage();
+    let before = rig.test_bed.usage();
     let (mut stalls, mut stalled, mut longest) = (0u64, Duration::ZERO, Duration::ZERO);
     for number in 1..=options.count {
         let end = Instant::now() + options.duration;
@@ -86,15 +86,15 @@ async fn play(
         outcome.require(meanwhile == 0, || {
             format!("{meanwhile} items were acknowledged while nothing could be written")
         });
-        say(progress, &format!("stall {number} of {took:.2?} is over"))?;
+        print_progress(progress, &format!("stall {number} of {took:.2?} is over"))?;
         rig.take(1).await?;
     }
-    let after = rig.stage.usage();
+    let after = rig.test_bed.usage();
     let growth = after.resident.saturating_sub(before.resident) >> 20;
     let latency = |share| {
         let gauges = rig.scenario.traffic.signals.iter();
         gauges
-            .map(|signal| rig.stage.gauge(*signal).latency().quantile(share))
+            .map(|signal| rig.test_bed.gauge(*signal).latency().quantile(share))
             .max()
             .unwrap_or_default()
     };
@@ -123,13 +123,13 @@ async fn play(
 /// admin server stops responding.
 async fn long_stall(rig: &Rig) -> Result<(Duration, u64), Error> {
     let meanwhile = async {
-        let (start, refusals) = (Instant::now(), rig.stage.sent().refusals);
+        let (start, refusals) = (Instant::now(), rig.test_bed.sent().refusals);
         // Data that was synced before the stall can still be acknowledged.
         sleep(SETTLED).await;
         let acked = rig.acked();
         sleep(LONG_STALL - SETTLED).await;
-        fetch::get(&rig.stage.wiring().admin.to_string(), "/metrics").await?;
-        while rig.stage.sent().refusals == refusals && start.elapsed() < STALL_MAX {
+        fetch::get(&rig.test_bed.wiring().admin.to_string(), "/metrics").await?;
+        while rig.test_bed.sent().refusals == refusals && start.elapsed() < STALL_MAX {
             sleep(PAUSE).await;
         }
         Ok((start.elapsed(), rig.acked() - acked))

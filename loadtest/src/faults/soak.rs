@@ -10,9 +10,9 @@ use super::{
     rig::{DESTINATIONS, Parts, Rig},
 };
 use crate::{
-    Error, Holdings,
+    Error, HandleCounts,
     backend::{Fault, Hint, Refusal},
-    scenario::say,
+    scenario::print_progress,
 };
 
 /// The duration of each fault, in milliseconds.
@@ -68,7 +68,7 @@ async fn play(
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
     rig.wait(PEACE).await?;
-    let before = Holdings::of(rig.stage.system().id());
+    let before = HandleCounts::of(rig.test_bed.system().id());
     let (start, mut samples) = (Instant::now(), Vec::new());
     let (mut spells, mut reloads, mut told) = (0u64, 0u64, 0);
     while start.elapsed() < options.duration {
@@ -90,13 +90,13 @@ async fn play(
         spells += 1;
         samples.push(Sample {
             at: start.elapsed(),
-            resident: rig.stage.usage().resident,
+            resident: rig.test_bed.usage().resident,
         });
         let minute = start.elapsed().as_secs() / 60;
         if minute > told {
             told = minute;
-            let (acked, owed) = (rig.acked(), rig.stage.outstanding());
-            say(
+            let (acked, owed) = (rig.acked(), rig.test_bed.outstanding());
+            print_progress(
                 progress,
                 &format!("{minute:>4} min  {acked} acknowledged, {owed} queued"),
             )?;
@@ -105,10 +105,10 @@ async fn play(
     for protocol in DESTINATIONS {
         rig.inject(protocol, Fault::Healthy).await?;
     }
-    let drained = |stage: &crate::stage::Stage| stage.outstanding() < 5000;
+    let drained = |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() < 5000;
     rig.wait_until(Duration::from_secs(60), drained).await?;
     rig.wait(PEACE).await?;
-    let after = Holdings::of(rig.stage.system().id());
+    let after = HandleCounts::of(rig.test_bed.system().id());
     outcome.figure(format!(
         "{spells} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
         before.files, after.files, before.threads, after.threads
@@ -123,7 +123,7 @@ async fn play(
             after.threads, before.threads
         )
     });
-    judge_memory(options, &samples, outcome);
+    evaluate_memory(options, &samples, outcome);
     Ok(())
 }
 
@@ -144,7 +144,7 @@ fn draw(rng: &mut StdRng) -> Fault {
     faults.choose(rng).cloned().unwrap_or(Fault::Healthy)
 }
 
-fn judge_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
+fn evaluate_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
     let quarter = samples.len() / 4;
     if quarter == 0 {
         return outcome.fail("vacuous: the run is too short to check memory");

@@ -15,14 +15,14 @@ use crate::{
     Error,
     backend::{Fault, Hint, Refusal},
     client::Protocol,
-    scenario::say,
+    scenario::print_progress,
 };
 
 /// How long the load runs undisturbed before each kind of refusal.
 const BEFORE: Duration = Duration::from_millis(400);
 
 /// How long requests can still be in flight after the first refusal.
-const ON_ITS_WAY: Duration = Duration::from_millis(700);
+const IN_FLIGHT_TIME: Duration = Duration::from_millis(700);
 
 /// The delay that refusals ask for.
 const DELAY: Hint = Hint::Seconds(2.0);
@@ -134,12 +134,12 @@ async fn storm(
         rig.inject(protocol, fault).await?;
     }
     let start = Instant::now();
-    rig.wait(ON_ITS_WAY).await?;
+    rig.wait(IN_FLIGHT_TIME).await?;
     let quiet_from = Instant::now();
     if kind.quiet {
         rig.wait(QUIET).await?;
         for protocol in DESTINATIONS {
-            let requests = rig.stage.backend(protocol)?.recent_requests();
+            let requests = rig.test_bed.backend(protocol)?.recent_requests();
             let came = requests.iter().filter(|at| **at >= quiet_from).count();
             outcome.require(came <= STRAGGLERS, || {
                 format!(
@@ -162,10 +162,10 @@ async fn storm(
     }
     let attempts = attempts.join(" and ");
     if kind.absurd {
-        rig.stage.system().kill().await?;
+        rig.test_bed.system().kill().await?;
         rig.crashed();
-        rig.stage.system().restart()?;
-        rig.stage.wait_ready(READY_LIMIT).await?;
+        rig.test_bed.system().restart()?;
+        rig.test_bed.wait_ready(READY_LIMIT).await?;
     }
     let recovered = recover(rig).await?;
     outcome.require(recovered.is_some(), || {
@@ -180,13 +180,13 @@ async fn storm(
         start.elapsed(),
         recovered.unwrap_or_default()
     );
-    say(progress, &told)?;
+    print_progress(progress, &told)?;
     outcome.figure(told);
     Ok(())
 }
 
 fn refused(rig: &Rig, protocol: Protocol) -> u64 {
-    let backend = rig.stage.backend(protocol);
+    let backend = rig.test_bed.backend(protocol);
     backend.map_or(0, |backend| backend.counts().refused)
 }
 
@@ -194,7 +194,7 @@ fn refused(rig: &Rig, protocol: Protocol) -> u64 {
 async fn recover(rig: &mut Rig) -> Result<Option<Duration>, Error> {
     let start = Instant::now();
     let little = (rig.scenario.traffic.rate * 3.0) as u64;
-    let flows = move |stage: &crate::stage::Stage| stage.outstanding() <= little;
+    let flows = move |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() <= little;
     let recovered = rig.wait_until(RECOVERY_LIMIT, flows).await?;
     Ok(recovered.then(|| start.elapsed()))
 }

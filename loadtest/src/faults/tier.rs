@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep};
 use super::{
     Options, Outcome,
     disk::Disk,
+    flooder::Flooder,
     lan::Lan,
     rig::{self, DESTINATIONS, READY_LIMIT},
-    stranger::Stranger,
 };
 use crate::{
     Check, Error,
@@ -29,12 +29,12 @@ use crate::{
     error::Context,
     fetch,
     process::{Command, Ready},
-    scenario::{Scenario, say},
+    scenario::{Scenario, print_progress},
     scrape::{self, samples, targets::Targets},
     sink::Sink,
-    stage::Stage,
     sut::Wiring,
-    tier::{self, standing},
+    test_bed::TestBed,
+    tier::{self, cluster_status},
 };
 
 /// The number of nodes. Hosts are numbered from 1.
@@ -66,7 +66,7 @@ const IN_FLIGHT: usize = 2;
 /// The longest allowed gap between scrapes, in intervals. A target keeps its offset when it moves
 /// and may have no owner at that moment, which makes two intervals. One more second allows for a
 /// busy machine.
-const ALONE_MAX: f64 = 2.1;
+const SCRAPE_GAP_MAX: f64 = 2.1;
 
 /// Time limit for membership to converge. It is above the documented ten seconds to allow for a
 /// busy machine.
@@ -76,7 +76,7 @@ const AGREE_MAX: Duration = Duration::from_secs(20);
 const NOTICE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The polling interval.
-const ASK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time limit for a node to exit.
 const END_LIMIT: Duration = Duration::from_secs(60);
@@ -154,7 +154,7 @@ pub(super) async fn run(
 
 struct Cluster {
     /// Dropped first, because its processes use the fields below.
-    stage: Stage,
+    test_bed: TestBed,
     scenario: Scenario,
     targets: Arc<Targets>,
     /// When the measurement of scrape gaps began.
@@ -162,7 +162,7 @@ struct Cluster {
     sink: Arc<Sink>,
     /// The scrape section of the nodes' configuration.
     scraping: String,
-    stranger: Stranger,
+    flooder: Flooder,
     disk: Disk,
     lan: Lan,
 }
@@ -175,7 +175,7 @@ impl Cluster {
         let targets = Targets::start((lan.here(), SCRAPED).into(), TARGETS, SERIES).await?;
         let sink = Sink::start((lan.here(), WRITTEN).into(), samples::count).await?;
         let scraping = scrape::alloy(INTERVAL, &targets, sink.address(), true);
-        let stranger = Stranger::listen((lan.here(), ADMIN).into()).await?;
+        let flooder = Flooder::listen((lan.here(), ADMIN).into()).await?;
         let place = |host: u8, storage: PathBuf| Wiring {
             grpc: (lan.address(host), 4317).into(),
             http: (lan.address(host), 4318).into(),
@@ -194,9 +194,9 @@ impl Cluster {
         };
         let run = options.seed as u32;
         let at_first = |storage| Ok(place(1, storage));
-        let begun = Stage::begin_at(at_first, run, &DESTINATIONS, Check::Verify, first);
-        let mut stage = begun.await?;
-        let folder = stage.wiring().directory().to_owned();
+        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, Check::Verify, first);
+        let mut test_bed = begun.await?;
+        let folder = test_bed.wiring().directory().to_owned();
         for host in 2..=NODES {
             let storage = match host {
                 SMALL => disk.path().join("data"),
@@ -204,23 +204,23 @@ impl Cluster {
             };
             let wiring = place(host, storage);
             let command = prepare(host, &folder, &wiring)?;
-            stage.add_peer(wiring, command, false).await?;
+            test_bed.add_peer(wiring, command, false).await?;
         }
-        stage.start_peers().await?;
-        stage.wait_ready(READY_LIMIT).await?;
+        test_bed.start_peers().await?;
+        test_bed.wait_ready(READY_LIMIT).await?;
         let mut cluster = Self {
-            stage,
+            test_bed,
             scenario: rig::scenario(options, IN_FLIGHT),
             targets,
             watched: Instant::now(),
             sink,
             scraping,
-            stranger,
+            flooder,
             disk,
             lan,
         };
         cluster.agree(&cluster.hosts()).await?;
-        cluster.stage.start_load(&cluster.scenario.traffic);
+        cluster.test_bed.start_load(&cluster.scenario.traffic);
         // Gaps can be measured only after each target has been scraped once.
         sleep(INTERVAL).await;
         cluster.watched = Instant::now();
@@ -243,7 +243,7 @@ impl Cluster {
                 left.shuffle(&mut rng);
             }
             let Some(act) = left.pop() else { break };
-            let (sent, duplicates) = (self.stage.sent().items, self.duplicates());
+            let (sent, duplicates) = (self.test_bed.sent().items, self.duplicates());
             let told = self
                 .perform(act, options.duration, &mut rng, outcome)
                 .await?;
@@ -253,7 +253,7 @@ impl Cluster {
                 format!("membership took {agreed:.1?} to converge after: {act}")
             });
             let (sent, duplicates) = (
-                self.stage.sent().items - sent,
+                self.test_bed.sent().items - sent,
                 self.duplicates() - duplicates,
             );
             disturbed += sent;
@@ -261,7 +261,7 @@ impl Cluster {
                 "{act}: {told}; converged after {agreed:.1?}; {duplicates} duplicates in \
                  {sent} items"
             );
-            say(progress, &line)?;
+            print_progress(progress, &line)?;
             outcome.figure(line);
         }
         outcome.figure(format!(
@@ -315,7 +315,7 @@ impl Cluster {
                 Ok(format!("cut off {cuts} times"))
             }
             Act::Kill => {
-                self.stage.nodes()[index(one[0])].0.kill().await?;
+                self.test_bed.nodes()[index(one[0])].0.kill().await?;
                 let noticed = self.agree(others).await?;
                 self.start(one).await?;
                 Ok(format!("the other nodes detected it after {noticed:.1?}"))
@@ -337,7 +337,7 @@ impl Cluster {
             }
             Act::FullDisk => self.fill_disk(time, outcome).await,
             Act::Differ => self.differ(one[0], others[0]).await,
-            Act::Shouts => self.shout(time, rng, outcome).await,
+            Act::Shouts => self.flood(time, rng, outcome).await,
         }
     }
 
@@ -368,7 +368,7 @@ impl Cluster {
         while began.elapsed() < time.max(NOTICE_LIMIT) && !is_said {
             let (status, _) = fetch::get(&admin, "/-/healthy").await?;
             is_said = status >= 500;
-            sleep(ASK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let noticed = began.elapsed();
         outcome.require(is_said, || "vacuous: no disk was full".into());
@@ -384,7 +384,7 @@ impl Cluster {
             self.configure(one, variant)?;
             let began = Instant::now();
             loop {
-                let seen = standing(&admin).await?;
+                let seen = cluster_status(&admin).await?;
                 let configurations = seen["configurations"].as_array().map_or(0, Vec::len);
                 if configurations == expected {
                     break;
@@ -394,7 +394,7 @@ impl Cluster {
                         "{admin} sees {configurations} configurations instead of {expected}"
                     )));
                 }
-                sleep(ASK).await;
+                sleep(POLL_INTERVAL).await;
             }
             took[usize::from(expected == 0)] = began.elapsed();
         }
@@ -404,7 +404,7 @@ impl Cluster {
         ))
     }
 
-    async fn shout(
+    async fn flood(
         &mut self,
         time: Duration,
         rng: &mut StdRng,
@@ -416,14 +416,14 @@ impl Cluster {
             .map(|host| (self.lan.address(*host), ADMIN).into())
             .collect();
         let dropped = self.dropped().await?;
-        let before = self.stage.usage();
-        let (shouted, echoed) = self.stranger.shout(&ports, time, rng).await;
-        let after = self.stage.usage();
+        let before = self.test_bed.usage();
+        let (shouted, echoed) = self.flooder.flood(&ports, time, rng).await;
+        let after = self.test_bed.usage();
         let dropped = self.dropped().await? - dropped;
         outcome.require(echoed > 0, || "vacuous: no datagram was captured".into());
         outcome.require(dropped > 0.0, || "vacuous: nothing was dropped".into());
         for host in &hosts {
-            let seen = standing(&self.admin(*host)).await?;
+            let seen = cluster_status(&self.admin(*host)).await?;
             let peers = seen["peers"].as_array().map_or(0, Vec::len);
             outcome.require(peers == hosts.len(), || {
                 format!("node-{host} sees {peers} members after the flood")
@@ -448,7 +448,7 @@ impl Cluster {
     }
 
     fn duplicates(&self) -> u64 {
-        let verdicts = self.stage.verdicts();
+        let verdicts = self.test_bed.verdicts();
         verdicts.iter().map(|one| one.total().duplicates).sum()
     }
 
@@ -468,7 +468,7 @@ impl Cluster {
 
     async fn end(&mut self, hosts: &[u8]) -> Result<(), Error> {
         for host in hosts {
-            let mut nodes = self.stage.nodes();
+            let mut nodes = self.test_bed.nodes();
             let (process, _) = &mut nodes[index(*host)];
             let status = process.terminate(END_LIMIT).await?;
             if !status.success() {
@@ -480,10 +480,10 @@ impl Cluster {
 
     async fn start(&mut self, hosts: &[u8]) -> Result<(), Error> {
         for host in hosts {
-            self.stage.nodes()[index(*host)].0.restart()?;
+            self.test_bed.nodes()[index(*host)].0.restart()?;
         }
         for host in hosts {
-            let mut nodes = self.stage.nodes();
+            let mut nodes = self.test_bed.nodes();
             let (process, ready) = &mut nodes[index(*host)];
             process.wait_ready(ready, READY_LIMIT).await?;
         }
@@ -492,10 +492,10 @@ impl Cluster {
 
     /// Reloads a node with a variant of the configuration.
     fn configure(&mut self, host: u8, variant: u32) -> Result<(), Error> {
-        let folder = self.stage.wiring().directory().to_owned();
-        let wiring = self.stage.wiring_of(index(host));
+        let folder = self.test_bed.wiring().directory().to_owned();
+        let wiring = self.test_bed.wiring_of(index(host));
         write_config(&folder, host, wiring, variant, &self.scraping)?;
-        self.stage.nodes()[index(host)].0.hang_up()
+        self.test_bed.nodes()[index(host)].0.hang_up()
     }
 
     /// Drains the queues and checks the counts.
@@ -507,13 +507,13 @@ impl Cluster {
     ) -> Result<(), Error> {
         let rhythm = self.targets.rhythm(INTERVAL, self.watched);
         outcome.figure(format!("{TARGETS} {rhythm}"));
-        outcome.require(rhythm.longest <= ALONE_MAX, || {
+        outcome.require(rhythm.longest <= SCRAPE_GAP_MAX, || {
             format!(
                 "a target was not scraped for {:.2} intervals",
                 rhythm.longest
             )
         });
-        let report = match self.scenario.finish(&mut self.stage, progress).await {
+        let report = match self.scenario.finish(&mut self.test_bed, progress).await {
             Ok(report) => report,
             Err(error) => return Err(self.keep(&error)),
         };
@@ -528,14 +528,14 @@ impl Cluster {
             outcome.duplicated(&verdict.destination, duplicates, disturbed);
         }
         if !outcome.failures.is_empty() {
-            let directory = self.stage.keep_directory();
+            let directory = self.test_bed.keep_directory();
             outcome.figure(format!("its files are in {}", directory.display()));
         }
         Ok(())
     }
 
     fn keep(&mut self, error: &Error) -> Error {
-        let directory = self.stage.keep_directory();
+        let directory = self.test_bed.keep_directory();
         Error::new(format!("{error} (files are in {})", directory.display()))
     }
 }

@@ -20,7 +20,7 @@ pub use row::{Row, Unit, markdown};
 use crate::{
     Error,
     error::Context,
-    scenario::say,
+    scenario::print_progress,
     scrape,
     system::{Kind, System},
     throughput,
@@ -145,12 +145,12 @@ async fn profiles(options: &Options, progress: &mut (dyn Write + Send)) -> Resul
             complete(system, figures.given, figures.arrived)?;
             let rate = figures.given as f64 / figures.usage.cpu.as_secs_f64().max(0.01);
             let name = system.name();
-            say(progress, &format!("profiles {name}: {rate:.0} per core"))?;
+            print_progress(progress, &format!("profiles {name}: {rate:.0} per core"))?;
             rates.push(rate);
         }
     }
     Ok(vec![
-        Row::new("profiles", Unit::Rate, &rates[0]).beside("Alloy", &rates[1]),
+        Row::new("profiles", Unit::Rate, &rates[0]).compared_with("Alloy", &rates[1]),
     ])
 }
 
@@ -177,7 +177,7 @@ async fn scraping(
         let figures = scrape::measure(&load, system, directory()?.path()).await?;
         complete(system, figures.shown, figures.arrived)?;
         let peak = figures.resident_peak as f64 / f64::from(1 << 20);
-        say(
+        print_progress(
             progress,
             &format!("{work} {}: {peak:.0} MiB", system.name()),
         )?;
@@ -185,7 +185,7 @@ async fn scraping(
         rates.push(1e6 / figures.cpu_per_million());
     }
     let row = |work: &str, unit, figures: &[f64]| {
-        Row::new(work, unit, &figures[..1]).beside("vmagent", &figures[1..])
+        Row::new(work, unit, &figures[..1]).compared_with("vmagent", &figures[1..])
     };
     Ok(vec![
         row(&format!("{work}, peak memory"), Unit::Mebibytes, &peaks),

@@ -69,7 +69,7 @@ impl Measured {
         let others = self.0.iter().filter(|(name, _)| name != ours);
         let row = Row::new(work, Unit::Rate, &rates(ours));
         others
-            .map(|(name, _)| row.clone().beside(name, &rates(name)))
+            .map(|(name, _)| row.clone().compared_with(name, &rates(name)))
             .collect()
     }
 }
@@ -141,7 +141,7 @@ pub(super) async fn cluster(
         Unit::Microseconds,
         &foreign,
     );
-    Ok(vec![row.beside("a local span", &own)])
+    Ok(vec![row.compared_with("a local span", &own)])
 }
 
 /// Derives the cost of a forwarded span from the mean cost in a cluster whose nodes own equal

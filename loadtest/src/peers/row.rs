@@ -37,7 +37,7 @@ impl Row {
         }
     }
 
-    pub(super) fn beside(self, name: &str, figures: &[f64]) -> Self {
+    pub(super) fn compared_with(self, name: &str, figures: &[f64]) -> Self {
         let other = Some((name.to_owned(), figures.to_vec()));
         Self { other, ..self }
     }
@@ -57,7 +57,7 @@ impl Row {
 /// Formats the rows as a table. The ratio is the median of the per-repetition ratios, so that a
 /// slow period affects both sides.
 pub fn markdown(rows: &[Row]) -> String {
-    let mut text = String::from("| work | Corten | beside | | ratio |\n|---|--:|---|--:|--:|\n");
+    let mut text = String::from("| workload | Corten | compared with | | ratio |\n|---|--:|---|--:|--:|\n");
     for row in rows {
         let other = row.other.as_ref().map_or_else(
             || "| |".to_owned(),
@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn ratio_is_computed_per_repetition() {
         let rows = [
-            Row::new("logs", Unit::Rate, &[20e3, 60e3, 40e3]).beside("x", &[10e3, 30e3, 50e3]),
+            Row::new("logs", Unit::Rate, &[20e3, 60e3, 40e3])
+                .compared_with("x", &[10e3, 30e3, 50e3]),
             Row::new("p99", Unit::Milliseconds, &[4.0, 6.0]),
         ];
         let text = markdown(&rows);

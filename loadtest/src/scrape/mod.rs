@@ -4,7 +4,7 @@
 //! lost.
 
 mod configuration;
-mod rhythm;
+mod gaps;
 pub(crate) mod samples;
 pub(crate) mod targets;
 
@@ -52,7 +52,7 @@ pub struct Options {
 
 /// The results for one system.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Figures {
+pub struct Measurements {
     /// Samples that arrived during the measurement.
     pub samples: u64,
     /// Their compressed size in bytes.
@@ -69,7 +69,7 @@ pub struct Figures {
     pub arrived: u64,
 }
 
-impl Figures {
+impl Measurements {
     /// CPU seconds per million samples.
     pub fn cpu_per_million(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.samples.max(1) as f64
@@ -86,7 +86,7 @@ pub async fn measure(
     options: &Options,
     system: &System,
     directory: &Path,
-) -> Result<Figures, Error> {
+) -> Result<Measurements, Error> {
     let addresses = ports::free(3)?;
     let [targets, sink, admin] = addresses[..] else {
         return Err(Error::new("cannot find three free ports"));
@@ -107,12 +107,12 @@ pub async fn measure(
     let before = (process.usage(), sink.items(), sink.bytes());
     sleep(options.duration).await;
     let after = (process.usage(), sink.items(), sink.bytes());
-    let mut figures = Figures {
+    let mut figures = Measurements {
         samples: after.1 - before.1,
         bytes: after.2 - before.2,
         cpu: after.0.cpu.saturating_sub(before.0.cpu),
         resident: [before.0.resident, after.0.resident],
-        ..Figures::default()
+        ..Measurements::default()
     };
     if !options.outage.is_zero() {
         outage(options, &sink, &mut process, &ready).await?;

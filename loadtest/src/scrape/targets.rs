@@ -21,7 +21,7 @@ use hyper_util::{
 };
 use tokio::{net::TcpListener, time::Instant};
 
-use super::rhythm::{Asked, Rhythm};
+use super::gaps::{ScrapeEvent, ScrapeGaps};
 use crate::{Error, error::Context};
 
 /// Series per metric family, so that TYPE and HELP lines are realistically frequent.
@@ -32,7 +32,7 @@ pub(crate) struct Targets {
     address: SocketAddr,
     series: usize,
     /// The scrapes of each target, in order.
-    asked: Box<[Mutex<Vec<Asked>>]>,
+    asked: Box<[Mutex<Vec<ScrapeEvent>>]>,
     /// The number of samples served.
     shown: AtomicU64,
     stopped: AtomicBool,
@@ -72,9 +72,9 @@ impl Targets {
     }
 
     /// Returns the scrape gaps since `since`, given the expected `interval`.
-    pub(crate) fn rhythm(&self, interval: Duration, since: Instant) -> Rhythm {
+    pub(crate) fn rhythm(&self, interval: Duration, since: Instant) -> ScrapeGaps {
         let asked: Vec<_> = self.asked.iter().map(|asked| lock(asked).clone()).collect();
-        Rhythm::new(
+        ScrapeGaps::new(
             asked.iter().map(Vec::as_slice),
             interval,
             since,
@@ -98,7 +98,7 @@ impl Targets {
             return response;
         };
         let at = Instant::now();
-        lock(asked).push(Asked { at, by });
+        lock(asked).push(ScrapeEvent { at, by });
         let round = self.shown.fetch_add(self.series as u64, Ordering::Relaxed);
         let mut response = Response::new(Full::from(text(self.series, round)));
         let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -107,7 +107,7 @@ impl Targets {
     }
 }
 
-fn lock(asked: &Mutex<Vec<Asked>>) -> MutexGuard<'_, Vec<Asked>> {
+fn lock(asked: &Mutex<Vec<ScrapeEvent>>) -> MutexGuard<'_, Vec<ScrapeEvent>> {
     asked.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -28,11 +28,11 @@ const STOP_LIMIT: Duration = Duration::from_secs(120);
 const STILL_LIMIT: Duration = Duration::from_secs(45);
 
 /// The polling interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results for one system.
 #[derive(Clone, Copy, Debug)]
-pub struct Figures {
+pub struct Measurements {
     /// Lines or profiles sent to the system.
     pub given: u64,
     /// How many of them arrived.
@@ -54,7 +54,7 @@ pub async fn measure(
     bytes: u64,
     system: &System,
     directory: &Path,
-) -> Result<Figures, Error> {
+) -> Result<Measurements, Error> {
     let addresses = ports::free(3)?;
     let [sink, input, admin] = addresses[..] else {
         return Err(Error::new("cannot find three free ports"));
@@ -78,7 +78,7 @@ pub async fn measure(
     let given = work.push(given, input).await?;
     let (mut seen, mut since) = (0, Instant::now());
     while seen < given.items && since.elapsed() < STILL_LIMIT {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         let now = sink.items();
         if now != seen {
             (seen, since) = (now, Instant::now());
@@ -88,7 +88,7 @@ pub async fn measure(
     usage.cpu = usage.cpu.saturating_sub(before);
     let time = since.duration_since(start);
     process.terminate(STOP_LIMIT).await?;
-    Ok(Figures {
+    Ok(Measurements {
         given: given.items,
         arrived: sink.items(),
         bytes: given.bytes,

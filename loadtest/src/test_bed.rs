@@ -36,7 +36,7 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 const PROBE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A running test.
-pub struct Stage {
+pub struct TestBed {
     wiring: Wiring,
     system: Process,
     ready: Ready,
@@ -70,7 +70,7 @@ struct Outage {
     before: Duration,
 }
 
-impl Stage {
+impl TestBed {
     /// Starts a backend for each destination, verifying requests as `check` specifies. Then starts
     /// the command that `prepare` returns and waits until it is ready.
     pub async fn set(
@@ -79,11 +79,11 @@ impl Stage {
         check: Check,
         prepare: impl FnOnce(&Wiring) -> Result<(Command, Ready), Error>,
     ) -> Result<Self, Error> {
-        let mut stage = Self::begin(run, destinations, check, prepare).await?;
-        match stage.wait_ready(READY_LIMIT).await {
-            Ok(_) => Ok(stage),
+        let mut test_bed = Self::begin(run, destinations, check, prepare).await?;
+        match test_bed.wait_ready(READY_LIMIT).await {
+            Ok(_) => Ok(test_bed),
             Err(error) => {
-                stage.keep_directory();
+                test_bed.keep_directory();
                 Err(error)
             }
         }
@@ -355,7 +355,7 @@ impl Stage {
         &mut self.system
     }
 
-    /// Returns the addresses of the node with this index in [`Stage::nodes`].
+    /// Returns the addresses of the node with this index in [`TestBed::nodes`].
     pub(crate) fn wiring_of(&self, node: usize) -> &Wiring {
         self.wirings().nth(node).unwrap_or(&self.wiring)
     }

@@ -19,7 +19,7 @@ use tokio::{
 use crate::{Error, error::Context};
 
 /// Datagrams per second.
-const SHOUTS: u32 = 10_000;
+const DATAGRAMS_PER_SECOND: u32 = 10_000;
 
 /// Datagrams per timer tick, because timers are too coarse to pace single ones.
 const AT_ONCE: u32 = 50;
@@ -28,15 +28,15 @@ const AT_ONCE: u32 = 50;
 const BYTES_MAX: usize = 65_507;
 
 /// How many captured datagrams are kept for replay.
-const HEARD_MAX: usize = 256;
+const CAPTURED_MAX: usize = 256;
 
-pub(super) struct Stranger {
+pub(super) struct Flooder {
     socket: Arc<UdpSocket>,
     heard: Arc<Mutex<Vec<Vec<u8>>>>,
     listener: JoinHandle<()>,
 }
 
-impl Stranger {
+impl Flooder {
     /// Listens on an address that is in the nodes' join list.
     pub(super) async fn listen(address: SocketAddr) -> Result<Self, Error> {
         let socket = UdpSocket::bind(address).await;
@@ -52,7 +52,7 @@ impl Stranger {
 
     /// Floods the ports for `time` with random bytes, replayed datagrams and replayed datagrams
     /// with a flipped bit. Returns the number of datagrams sent and how many of them were replays.
-    pub(super) async fn shout(
+    pub(super) async fn flood(
         &self,
         at: &[SocketAddr],
         time: Duration,
@@ -64,7 +64,7 @@ impl Stranger {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let (mut shouted, mut echoed) = (0, 0);
-        let mut ticks = interval(Duration::from_secs(1) * AT_ONCE / SHOUTS);
+        let mut ticks = interval(Duration::from_secs(1) * AT_ONCE / DATAGRAMS_PER_SECOND);
         let end = Instant::now() + time;
         let mut rng = StdRng::seed_from_u64(rng.random());
         while Instant::now() < end && !at.is_empty() {
@@ -101,7 +101,7 @@ impl Stranger {
     }
 }
 
-impl Drop for Stranger {
+impl Drop for Flooder {
     fn drop(&mut self) {
         self.listener.abort();
     }
@@ -115,7 +115,7 @@ async fn listen(socket: Arc<UdpSocket>, heard: Arc<Mutex<Vec<Vec<u8>>>>) {
             continue;
         };
         let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-        if heard.len() < HEARD_MAX {
+        if heard.len() < CAPTURED_MAX {
             heard.push(buffer[..length].to_vec());
         }
     }

@@ -6,14 +6,14 @@ use tokio::time::Instant;
 
 /// One scrape of a target.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct ScrapeEvent {
     pub(super) at: Instant,
     pub(super) by: IpAddr,
 }
 
 /// Scrape gaps over a period, in units of the scrape interval.
 #[derive(Clone, Debug)]
-pub(crate) struct Rhythm {
+pub(crate) struct ScrapeGaps {
     /// The gaps between consecutive scrapes of each target, sorted.
     gaps: Vec<f64>,
     /// The longest gap, including one that is still open.
@@ -22,10 +22,10 @@ pub(crate) struct Rhythm {
     pub(crate) moved: usize,
 }
 
-impl Rhythm {
+impl ScrapeGaps {
     /// Computes the gaps between `since` and `until` for targets scraped every `interval`.
     pub(super) fn new<'a>(
-        targets: impl Iterator<Item = &'a [Asked]>,
+        targets: impl Iterator<Item = &'a [ScrapeEvent]>,
         interval: Duration,
         since: Instant,
         until: Instant,
@@ -64,7 +64,7 @@ impl Rhythm {
     }
 }
 
-impl fmt::Display for Rhythm {
+impl fmt::Display for ScrapeGaps {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,
@@ -87,16 +87,16 @@ mod tests {
     fn gaps_are_detected_at_any_position() {
         let start = Instant::now();
         let rhythm = |seconds: &[(u64, u8)]| {
-            let asked: Vec<Asked> = seconds
+            let asked: Vec<ScrapeEvent> = seconds
                 .iter()
-                .map(|(at, by)| Asked {
+                .map(|(at, by)| ScrapeEvent {
                     at: start + Duration::from_secs(*at),
                     by: [10, 0, 0, *by].into(),
                 })
                 .collect();
             let at = |seconds| start + Duration::from_secs(seconds);
             let interval = Duration::from_secs(10);
-            let rhythm = Rhythm::new([&asked[..]].into_iter(), interval, at(10), at(60));
+            let rhythm = ScrapeGaps::new([&asked[..]].into_iter(), interval, at(10), at(60));
             (rhythm.longest, rhythm.early(), rhythm.moved)
         };
         let regular = [(5, 1), (15, 1), (25, 1), (35, 1), (45, 1), (55, 1)];

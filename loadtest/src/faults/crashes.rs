@@ -16,8 +16,8 @@ use crate::{
     Error,
     backend::{self, Hint, Refusal},
     client::Protocol,
-    scenario::say,
-    stage::Stage,
+    scenario::print_progress,
+    test_bed::TestBed,
 };
 
 /// How long the gateway runs under load before a crash, in milliseconds.
@@ -67,14 +67,14 @@ const BURST_LIMIT: Duration = Duration::from_secs(20);
 
 /// Above this backlog, crashes pause until half of it is delivered, so that bursts do not fill the
 /// disk.
-const OWED_MAX: u64 = 2_000_000;
+const BACKLOG_MAX: u64 = 2_000_000;
 
 /// The timeout for that delivery.
 const RELIEF_LIMIT: Duration = Duration::from_secs(600);
 
 /// The polling interval for the WAL's files, and the maximum delay from seeing a phase until the
 /// crash.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const SEEN_MAX: Duration = Duration::from_millis(30);
 
 /// Items of each signal that the gateway must accept after a crashed first start.
@@ -82,7 +82,7 @@ const FIRST_ITEMS: u64 = 1000;
 
 /// The kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Weapon {
+pub(super) enum CrashKind {
     Kill,
     PowerCut,
 }
@@ -176,7 +176,7 @@ struct Tally {
     /// Unsynced bytes lost in power cuts.
     lost_bytes: u64,
     /// Items acknowledged for requests that were sent after the disk had failed.
-    baseless: u64,
+    acked_without_storage: u64,
     /// The time to readiness after each crash.
     ready: Vec<Duration>,
     /// Backend faults injected.
@@ -205,8 +205,8 @@ impl Tally {
         }
     }
 
-    fn struck(&self, weapon: Weapon) -> u64 {
-        let ended = u64::from(weapon == Weapon::PowerCut) * self.ended;
+    fn struck(&self, crash_kind: CrashKind) -> u64 {
+        let ended = u64::from(crash_kind == CrashKind::PowerCut) * self.ended;
         self.hits.iter().sum::<u64>() + ended
     }
 }
@@ -214,20 +214,19 @@ impl Tally {
 /// Runs the configured number of crashes.
 pub(super) async fn run(
     options: &Options,
-    weapon: Weapon,
+    crash_kind: CrashKind,
     outcome: &mut Outcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
     let mut tally = Tally::default();
     let first_starts = options.count.div_ceil(FIRST_STARTS);
-    let mut rig = Rig::set(options, parts(weapon).await?).await?;
+    let mut rig = Rig::set(options, parts(crash_kind).await?).await?;
     let rest = options.count - first_starts;
-    if let Err(error) = strike_again_and_again(&mut rig, rest, &mut rng, &mut tally, progress).await
-    {
+    if let Err(error) = crash_repeatedly(&mut rig, rest, &mut rng, &mut tally, progress).await {
         return Err(rig.keep(error));
     }
-    tally.baseless += rig.stage.oracle().power().baseless();
+    tally.acked_without_storage += rig.test_bed.oracle().power().acked_without_storage();
     rig.finish(outcome, progress).await?;
     for number in 1.. {
         let hit = tally.hits[Moment::FirstStart as usize] > 0;
@@ -235,16 +234,16 @@ pub(super) async fn run(
             break;
         }
         let is_retry = number > first_starts;
-        first_start(options, weapon, is_retry, &mut rng, &mut tally, outcome).await?;
+        first_start(options, crash_kind, is_retry, &mut rng, &mut tally, outcome).await?;
     }
-    judge(weapon, &tally, outcome);
+    evaluate(crash_kind, &tally, outcome);
     Ok(())
 }
 
-async fn parts(weapon: Weapon) -> Result<Parts, Error> {
-    let disk = match weapon {
-        Weapon::Kill => None,
-        Weapon::PowerCut => Some(Disk::make(DISK_BYTES).await?),
+async fn parts(crash_kind: CrashKind) -> Result<Parts, Error> {
+    let disk = match crash_kind {
+        CrashKind::Kill => None,
+        CrashKind::PowerCut => Some(Disk::make(DISK_BYTES).await?),
     };
     Ok(Parts {
         disk,
@@ -252,7 +251,7 @@ async fn parts(weapon: Weapon) -> Result<Parts, Error> {
     })
 }
 
-async fn strike_again_and_again(
+async fn crash_repeatedly(
     rig: &mut Rig,
     count: u64,
     rng: &mut StdRng,
@@ -275,9 +274,11 @@ async fn strike_again_and_again(
         meddle(rig, rng, tally).await?;
         if moment != Moment::Start {
             let before = rig.acked();
-            tally.ready.push(rig.stage.wait_ready(READY_LIMIT).await?);
+            tally
+                .ready
+                .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
             // A crash proves something only if there was data to lose.
-            let taken = move |stage: &Stage| stage.sent().acked > before;
+            let taken = move |test_bed: &TestBed| test_bed.sent().acked > before;
             if !rig.wait_until(READY_LIMIT, taken).await? {
                 return Err(Error::new("the gateway is ready but accepts no data"));
             }
@@ -295,7 +296,7 @@ async fn strike_again_and_again(
             }
             Moment::Shutdown => {
                 rig.wait(life / 4).await?;
-                rig.stage.system().ask_to_end()?;
+                rig.test_bed.system().ask_to_end()?;
                 tokio::time::sleep(short).await;
             }
             Moment::Start | Moment::FirstStart => {
@@ -313,11 +314,11 @@ async fn strike_again_and_again(
         if rig.end_burst() {
             rig.inject(Protocol::Http, backend::Fault::Healthy).await?;
         }
-        rig.stage.system().restart()?;
+        rig.test_bed.system().restart()?;
         if number % TELL == 0 {
-            let sent = rig.stage.sent();
-            let owed = rig.stage.outstanding();
-            say(
+            let sent = rig.test_bed.sent();
+            let owed = rig.test_bed.outstanding();
+            print_progress(
                 progress,
                 &format!(
                     "{:>6.0}s  fault {number} of {count}, {} acknowledged, {owed} queued",
@@ -327,25 +328,27 @@ async fn strike_again_and_again(
             )?;
         }
     }
-    tally.ready.push(rig.stage.wait_ready(READY_LIMIT).await?);
+    tally
+        .ready
+        .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
     Ok(())
 }
 
 /// Waits for the backlog to shrink if it is too large.
 async fn relieve(rig: &mut Rig) -> Result<(), Error> {
-    if rig.stage.outstanding() < OWED_MAX {
+    if rig.test_bed.outstanding() < BACKLOG_MAX {
         return Ok(());
     }
-    rig.stage.wait_ready(READY_LIMIT).await?;
+    rig.test_bed.wait_ready(READY_LIMIT).await?;
     for protocol in DESTINATIONS {
         rig.inject(protocol, backend::Fault::Healthy).await?;
     }
-    let less = |stage: &Stage| stage.outstanding() < OWED_MAX / 2;
+    let less = |test_bed: &TestBed| test_bed.outstanding() < BACKLOG_MAX / 2;
     match rig.wait_until(RELIEF_LIMIT, less).await? {
         true => Ok(()),
         false => Err(Error::new(format!(
             "{} items are still queued after {RELIEF_LIMIT:?} without faults",
-            rig.stage.outstanding()
+            rig.test_bed.outstanding()
         ))),
     }
 }
@@ -366,7 +369,7 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
         if Instant::now() >= end {
             return Ok(false);
         }
-        rig.wait(LOOK).await?;
+        rig.wait(POLL_INTERVAL).await?;
     }
     rig.wait(SEEN_MAX.mul_f64(rng.random())).await?;
     Ok(true)
@@ -375,13 +378,13 @@ async fn reach(rig: &mut Rig, moment: Moment, rng: &mut StdRng) -> Result<bool, 
 /// Crashes a gateway during its first start, and checks that data accepted afterwards arrives.
 async fn first_start(
     options: &Options,
-    weapon: Weapon,
+    crash_kind: CrashKind,
     is_retry: bool,
     rng: &mut StdRng,
     tally: &mut Tally,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
-    let mut rig = Rig::begin(options, parts(weapon).await?).await?;
+    let mut rig = Rig::begin(options, parts(crash_kind).await?).await?;
     // Preparing the load can take longer than the start, so a retry starts it after the crash.
     if !is_retry {
         rig.start_load();
@@ -393,11 +396,13 @@ async fn first_start(
         if is_retry {
             rig.start_load();
         }
-        rig.stage.system().restart()?;
-        tally.ready.push(rig.stage.wait_ready(READY_LIMIT).await?);
-        let enough = |stage: &Stage| {
+        rig.test_bed.system().restart()?;
+        tally
+            .ready
+            .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
+        let enough = |test_bed: &TestBed| {
             let signals = crate::Signal::ALL.iter();
-            signals.map(|one| stage.gauge(*one).sent().acked).min() >= Some(FIRST_ITEMS)
+            signals.map(|one| test_bed.gauge(*one).sent().acked).min() >= Some(FIRST_ITEMS)
         };
         match rig.wait_until(READY_LIMIT, enough).await? {
             true => Ok(()),
@@ -407,14 +412,14 @@ async fn first_start(
     if let Err(error) = struck.await {
         return Err(rig.keep(error));
     }
-    tally.baseless += rig.stage.oracle().power().baseless();
+    tally.acked_without_storage += rig.test_bed.oracle().power().acked_without_storage();
     rig.finish(outcome, &mut std::io::sink()).await?;
     Ok(())
 }
 
 /// Waits for up to `time`, and returns whether the gateway became ready.
 async fn is_ready_within(rig: &mut Rig, time: Duration) -> Result<bool, Error> {
-    match timeout(time, rig.stage.wait_ready(READY_LIMIT)).await {
+    match timeout(time, rig.test_bed.wait_ready(READY_LIMIT)).await {
         Ok(ready) => ready.map(|_| true),
         Err(_) => Ok(false),
     }
@@ -435,11 +440,11 @@ async fn strike(
         return Ok(());
     };
     disk.write_unsynced()?;
-    let power = rig.stage.oracle().power();
+    let power = rig.test_bed.oracle().power();
     power.fail();
     disk.cut().await?;
     power.failed();
-    let system = rig.stage.system();
+    let system = rig.test_bed.system();
     match system.exited()? {
         Some(_) => tally.note(moment, is_late || moment == Moment::Shutdown),
         None => {
@@ -451,7 +456,7 @@ async fn strike(
     rig.crashed();
     rig.disk()?.remount().await?;
     let lost = rig.disk()?.unsynced_lost();
-    rig.stage.oracle().power().back();
+    rig.test_bed.oracle().power().back();
     if lost == 0 {
         return Err(Error::new("nothing was lost: the power was not cut"));
     }
@@ -461,7 +466,7 @@ async fn strike(
 
 /// Kills the gateway. Returns true if it had already finished a requested shutdown.
 async fn end(rig: &mut Rig, moment: Moment) -> Result<bool, Error> {
-    let system = rig.stage.system();
+    let system = rig.test_bed.system();
     let status = match system.exited()? {
         Some(status) => status,
         // It may exit by itself before the signal arrives.
@@ -499,12 +504,12 @@ async fn meddle(rig: &mut Rig, rng: &mut StdRng, tally: &mut Tally) -> Result<()
     Ok(())
 }
 
-fn judge(weapon: Weapon, tally: &Tally, outcome: &mut Outcome) {
-    let (name, names) = match weapon {
-        Weapon::Kill => ("kill", "kills"),
-        Weapon::PowerCut => ("power cut", "power cuts"),
+fn evaluate(crash_kind: CrashKind, tally: &Tally, outcome: &mut Outcome) {
+    let (name, names) = match crash_kind {
+        CrashKind::Kill => ("kill", "kills"),
+        CrashKind::PowerCut => ("power cut", "power cuts"),
     };
-    let struck = tally.struck(weapon);
+    let struck = tally.struck(crash_kind);
     let mut parts = Vec::new();
     for (moment, name) in Moment::ALL {
         let hits = tally.hits[moment as usize];
@@ -537,12 +542,15 @@ fn judge(weapon: Weapon, tally: &Tally, outcome: &mut Outcome) {
         middle.copied().unwrap_or_default(),
         most.copied().unwrap_or_default()
     ));
-    if weapon == Weapon::PowerCut {
+    if crash_kind == CrashKind::PowerCut {
         let lost = tally.lost_bytes;
         outcome.figure(format!("{lost} unsynced bytes were lost"));
     }
-    outcome.require(tally.baseless == 0, || {
-        format!("{} items were acknowledged without a disk", tally.baseless)
+    outcome.require(tally.acked_without_storage == 0, || {
+        format!(
+            "{} items were acknowledged without a disk",
+            tally.acked_without_storage
+        )
     });
     if outcome.total.missing == 0 && struck > 0 {
         outcome.figure(format!(
