@@ -5,8 +5,33 @@
 use crate::{
     body::{Block, Body, label, list, quote},
     pipes::Pipes,
-    table::{Converter, sorted_object},
+    table::sorted_object,
 };
+
+/// Stands for a dot inside a quoted path segment, where it does not separate fields.
+const QUOTED_DOT: &str = "\u{2024}";
+
+/// Converts a key to a single path segment.
+pub(crate) fn segment(key: &str) -> String {
+    key.replace('.', QUOTED_DOT)
+}
+
+/// Formats a path with ordinary dots.
+pub(crate) fn display(path: &str) -> String {
+    path.replace(QUOTED_DOT, ".")
+}
+
+/// Converts a path to a JMESPath expression.
+pub(crate) fn json_path(path: &str) -> String {
+    let segments = path.split('.').map(|key| {
+        if label_name(key) == key {
+            key.to_owned()
+        } else {
+            quote(&display(key))
+        }
+    });
+    segments.collect::<Vec<_>>().join(".")
+}
 
 /// Returns the label and extracted-value name for a field path.
 pub(crate) fn name(path: &str) -> String {
@@ -78,7 +103,7 @@ pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Bod
 
 /// Adds a stage that replaces a scalar JSON value in the line with null. This only approximates
 /// removing a field, so the caller must report an error.
-pub(crate) fn remove(converter: &mut Converter, line: usize, path: &str, stages: &mut Body) {
+pub(crate) fn remove(path: &str, stages: &mut Body) {
     // These fields are metadata or the line itself, not keys in the line.
     const ADDED: [&str; 11] = [
         "docker",
@@ -96,18 +121,14 @@ pub(crate) fn remove(converter: &mut Converter, line: usize, path: &str, stages:
     if ADDED.contains(&path.split('.').next().unwrap_or_default()) {
         return;
     }
-    let key = path.rsplit('.').next().unwrap_or_default();
+    let key = display(path.rsplit('.').next().unwrap_or_default());
     let text = r#""(?:[^"\\]|\\.)*""#;
     let word = r#"[^\s",{}\[\]]+"#;
     let mut stage = Body::default();
-    let expression = format!(r#""{}"\s*:\s*({text}|{word})"#, escape(key));
+    let expression = format!(r#""{}"\s*:\s*({text}|{word})"#, escape(&key));
     stage.set("expression", quote(&expression));
     stage.set("replace", quote("null"));
     stages.block("stage.replace", stage);
-    let message = format!(
-        "`{key}` is taken out of a line where it is a text, a number or a truth value; a list or a map stays"
-    );
-    converter.report.warn(line, message);
 }
 
 /// Escapes a string for use in a regular expression.
@@ -149,6 +170,34 @@ pub(crate) fn only(found: Vec<(String, String)>, fixed: Vec<(String, String)>, s
     if !is_nothing {
         stages.block("stage.label_keep", keep);
     }
+}
+
+/// Adds a stage that drops these labels, if there are any.
+pub(crate) fn drop_labels(names: &[String], stages: &mut Body) {
+    if !names.is_empty() {
+        let names: Vec<_> = names.iter().map(|name| quote(name)).collect();
+        let mut stage = Body::default();
+        stage.set("values", list(&names));
+        stages.block("stage.label_drop", stage);
+    }
+}
+
+/// Like [`only`], for a sink that also keeps all pod labels. Their names are not known in advance,
+/// so this drops the labels that carry the `read` fields instead.
+pub(crate) fn with_pod_labels<'a>(
+    found: Vec<(String, String)>,
+    fixed: Vec<(String, String)>,
+    read: impl IntoIterator<Item = &'a String>,
+    stages: &mut Body,
+) {
+    let mut helpers: Vec<String> = read.into_iter().map(|path| name(path)).collect();
+    helpers.extend(["filename", "stream"].map(ToOwned::to_owned));
+    helpers.retain(|helper| found.iter().chain(&fixed).all(|(label, _)| label != helper));
+    helpers.sort();
+    helpers.dedup();
+    values("stage.labels", found, stages);
+    values("stage.static_labels", fixed, stages);
+    drop_labels(&helpers, stages);
 }
 
 /// Returns a relabel rule that copies a label.

@@ -7,12 +7,14 @@ mod classic;
 mod filters;
 mod inputs;
 mod outputs;
+mod records;
 
 use std::collections::BTreeSet;
 
 use crate::{
     Exists,
     body::{Body, label, list, quote},
+    events,
     pipes::{Form, Pipes, Taker},
     report::Level,
     scalar::Variables,
@@ -94,6 +96,8 @@ struct Part<'a> {
     settings: &'a Node,
     plugin: String,
     key: String,
+    /// The position among the plugins of its kind.
+    index: usize,
 }
 
 struct Pipeline<'a> {
@@ -154,8 +158,10 @@ fn known(converter: &mut Converter, fields: &'static [Field], settings: &Node) -
 /// Converts a record accessor to a field path: `$a['b']` becomes `a.b`.
 fn path(accessor: &str) -> String {
     let accessor = accessor.trim().trim_start_matches('$');
-    let accessor = accessor.replace("']['", ".").replace("['", ".");
-    accessor.trim_end_matches("']").replace(['\'', '"'], "")
+    let keys = accessor.trim_end_matches("']").split("['");
+    let keys =
+        keys.map(|key| events::segment(&key.trim_end_matches("']").replace(['\'', '"'], "")));
+    keys.collect::<Vec<_>>().join(".")
 }
 
 /// Whether a key conventionally holds the log line.
@@ -224,13 +230,42 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     for output in &pipeline.outputs {
         outputs::reads(output.settings, &mut pipeline.read);
     }
+    for filter in &pipeline.filters {
+        filters::reads(filter.settings, &mut pipeline.read);
+    }
+    check_routing(&pipeline, &mut converter);
     let mut body = Body::default();
     logging(root, &mut converter, &mut body);
     inputs::convert(&mut pipeline, &mut converter);
     filters::unused(&pipeline, &mut converter);
     outputs::convert(&mut pipeline, &mut converter);
-    pipeline.pipes.append_to(&mut body);
+    pipeline.pipes.append_to(&mut converter, &mut body);
     (converter, body)
+}
+
+/// Reports the routes that depend on tags that are only known at run time.
+fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
+    for part in pipeline.filters.iter().chain(&pipeline.outputs) {
+        converter.decided(part.settings, "match");
+        if let Some(entry) = part.settings.entry("match_regex") {
+            let message = "`match_regex` is not converted: rewrite it as a `match` with wildcards";
+            converter.report.error(entry.line, message);
+            continue;
+        }
+        for input in &pipeline.inputs {
+            let tag = input.tag();
+            if part.takes(&tag) && !part.patterns().any(|pattern| fits(pattern, &tag)) {
+                let message = format!(
+                    "`match` is not converted: the tags of the input `{}` are only known at run time, so the result passes all its records to `{}`; select them by label instead",
+                    input.key, part.key
+                );
+                converter.report.error(part.settings.line, message);
+            }
+        }
+    }
+    for input in &pipeline.inputs {
+        converter.decided(input.settings, "tag");
+    }
 }
 
 /// Labels each plugin instance with its alias or plugin name, plus a number if that is not unique.
@@ -247,10 +282,12 @@ fn parts(settings: &[Node]) -> Vec<Part<'_>> {
             true => format!("{name}_{}", same + 1),
             false => name,
         };
+        let index = parts.len();
         parts.push(Part {
             settings,
             plugin,
             key,
+            index,
         });
     }
     parts
@@ -293,23 +330,44 @@ fn fits(pattern: &str, tag: &str) -> bool {
     }
 }
 
+/// Whether a pattern can match some of the tags that a tag with a `*` expands to at run time.
+fn may_fit(pattern: &str, tag: &str) -> bool {
+    let Some((tag_start, _)) = tag.split_once('*') else {
+        return false;
+    };
+    match pattern.split_once('*') {
+        Some((start, _)) => start.starts_with(tag_start) || tag_start.starts_with(start),
+        None => pattern.starts_with(tag_start),
+    }
+}
+
 // === impl Part ===
 
 impl Part<'_> {
-    /// Returns the tag of an input's records.
+    /// Returns the tag of an input's records. A `*` stands for a part that is set at run time.
     fn tag(&self) -> String {
         match self.settings.text_of("tag") {
-            "" => format!("{}.0", self.plugin),
+            "" if matches!(self.plugin.as_str(), "forward" | "opentelemetry") => {
+                format!("{}*", self.settings.text_of("tag_prefix"))
+            }
+            "" => format!("{}.{}", self.plugin, self.index),
             tag => tag.to_owned(),
         }
     }
 
-    /// Whether a filter or output matches a tag. Without `match`, it matches nothing.
+    /// Whether a filter or output may match a tag. Without `match`, it matches nothing.
     fn takes(&self, tag: &str) -> bool {
-        let patterns = self.settings.get("match").map(Node::elements);
-        let mut patterns = patterns.unwrap_or_default().iter().filter_map(Node::text);
         // `match_regex` is reported as an error, and matches every tag in the meantime.
-        self.settings.get("match_regex").is_some() || patterns.any(|one| fits(one, tag))
+        self.settings.get("match_regex").is_some()
+            || self
+                .patterns()
+                .any(|one| fits(one, tag) || may_fit(one, tag))
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        filters::elements(self.settings, "match")
+            .iter()
+            .filter_map(Node::text)
     }
 }
 

@@ -130,6 +130,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
     let root = match format {
         Format::Fluentbit => fluentbit::read(&text),
         Format::Vector if toml::is(&text) => toml::read(&text),
+        Format::Vector => yaml::read_with_variables(&text),
         _ => yaml::read(&text),
     };
     let is_map = |root: &Node| matches!(root.content, Content::Map(_));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::{
     body::{Block, Body, list, quote},
+    report::Level,
     table::Converter,
 };
 
@@ -129,7 +130,21 @@ impl Pipes {
         }
     }
 
-    pub(crate) fn append_to(self, body: &mut Body) {
+    /// Appends all components, and reports the bridges that change the format of log lines.
+    pub(crate) fn append_to(self, converter: &mut Converter, body: &mut Body) {
+        let mut bridges = Body::default();
+        self.between
+            .iter()
+            .for_each(|block| bridges.push(block.clone()));
+        for id in bridges
+            .ids()
+            .filter(|id| id.starts_with("otelcol.exporter.loki."))
+        {
+            let message = format!(
+                "`{id}` encodes each OTLP log record as a JSON line with its own layout and labels, which differ from the original's; check the stages after it"
+            );
+            converter.report.add(Level::Error, None, message);
+        }
         let parts = [self.sources, self.transforms, self.between, self.sinks];
         parts
             .into_iter()
@@ -162,7 +177,7 @@ pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut
 pub(crate) fn target(converter: &mut Converter, line: usize, url: &str) -> Option<String> {
     let parts = url.split_once("://").and_then(|(scheme, rest)| {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let known = matches!(scheme, "http" | "https") && !host.is_empty();
+        let known = matches!(scheme, "http" | "https") && !host.is_empty() && !rest.contains('?');
         known.then_some((scheme, host, path))
     });
     let Some((scheme, host, path)) = parts else {

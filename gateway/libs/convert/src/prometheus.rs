@@ -1,6 +1,8 @@
 //! Converts the scrape and remote write sections of a Prometheus configuration. Rules, alerting and
 //! local storage have no equivalent.
 
+mod target_labels;
+
 use std::time::Duration;
 
 use crate::{
@@ -304,7 +306,8 @@ pub(crate) fn job(
             .push(Block::new("prometheus.relabel", label, relabel));
         receiver = format!("prometheus.relabel.{label}.receiver");
     }
-    let targets = self::targets(converter, job, label, targets, parts);
+    let presets = target_labels::preset_rules(converter, job);
+    let targets = self::targets(converter, job, label, targets, presets, parts);
     let mut scrape = Body::default();
     scrape.set("targets", targets);
     scrape.set("forward_to", list(&[receiver]));
@@ -314,12 +317,13 @@ pub(crate) fn job(
         .push(Block::new("prometheus.scrape", label, scrape));
 }
 
-/// Returns an expression for a job's targets after relabeling.
+/// Returns an expression for a job's targets after relabeling. `presets` are rules that precede the job's own.
 pub(crate) fn targets(
     converter: &mut Converter,
     job: &Node,
     label: &str,
     mut targets: Vec<String>,
+    presets: Body,
     parts: &mut Parts,
 ) -> String {
     let (blocks, found) = discovery::components(converter, job, label, None, |_, _, _| {});
@@ -332,6 +336,7 @@ pub(crate) fn targets(
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
         let mut relabel = Body::default();
         relabel.set("targets", targets);
+        relabel.append(presets);
         relabel::rules(converter, rules, &mut relabel);
         parts
             .rules

@@ -36,6 +36,11 @@ impl Variables {
         }
     }
 
+    /// Whether substitution changes a string, through a variable or an escaped `$`.
+    pub(crate) fn affect(self, text: &str) -> bool {
+        self.expression(text) != quote(text)
+    }
+
     /// Whether a string refers to variables, so that its value is not known during conversion.
     pub(crate) fn are_in(self, text: &str) -> bool {
         let parts = self.parts(text);

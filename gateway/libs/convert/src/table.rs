@@ -39,6 +39,8 @@ pub(crate) enum Kind {
     /// A number of mebibytes, which becomes a size.
     Mebibytes,
     Texts,
+    /// A list of OTTL statements or conditions.
+    Ottl,
     /// A comma-separated list.
     Commas,
     Map,
@@ -102,6 +104,7 @@ fields! {
     bytes Bytes
     mebibytes Mebibytes
     texts Texts
+    ottl Ottl
     commas Commas
     map Map
     texts_map TextsMap
@@ -240,6 +243,14 @@ impl Converter {
         text
     }
 
+    /// Reports an error if `key` is set to anything but `value`, the only one that is supported.
+    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, instead: &str) {
+        if let Some(other) = map.get(key).filter(|it| it.text() != Some(value)) {
+            let message = format!("`{key}` is converted only if it is `{value}`: {instead}");
+            self.report.error(other.line, message);
+        }
+    }
+
     /// Converts a map with a field table and reports unknown keys.
     pub(crate) fn convert(&mut self, fields: &[Field], map: &Node) -> Body {
         let mut body = Body::default();
@@ -360,6 +371,8 @@ impl Converter {
                     body.set(field.name, body::list(&texts));
                 }
             }
+            Kind::Ottl if value.elements().is_empty() => {}
+            Kind::Ottl => body.set(field.name, self.ottl(value.elements())),
             Kind::Any => body.set(field.name, self.any(value)),
             Kind::Texts | Kind::Map | Kind::TextsMap => {
                 let expression = self.collection(field.kind, value);
@@ -462,6 +475,22 @@ impl Converter {
                 "{}".to_owned()
             }
         }
+    }
+
+    /// Converts OTTL statements to a list with one per line. They are raw strings where possible,
+    /// because they are full of quotes and backslashes.
+    pub(crate) fn ottl<'a>(&mut self, statements: impl IntoIterator<Item = &'a Node>) -> String {
+        let mut list = String::from("[\n");
+        for statement in statements {
+            let (expression, text) = (self.text(statement), statement.text().unwrap_or_default());
+            let is_plain = !text.contains(|it: char| it == '`' || it.is_control());
+            if is_plain && expression == quote(text) {
+                list.push_str(&format!("`{text}`,\n"));
+            } else {
+                list.push_str(&format!("{expression},\n"));
+            }
+        }
+        list + "]"
     }
 
     /// Converts any scalar to a string expression. Null becomes an empty string.

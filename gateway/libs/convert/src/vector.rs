@@ -4,6 +4,7 @@
 //! Vector events have fields and Loki entries have labels. Each field that is used downstream
 //! becomes a label named after its path, and each sink keeps only the labels that it configures.
 
+mod condition;
 mod remap;
 mod sinks;
 mod sources;
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use crate::{
     Exists,
     body::{Block, Body, label},
+    events,
     pipes::{Form, Pipes, Taker},
     report::Level,
     scalar::Variables,
@@ -33,7 +35,7 @@ const FILE: &[Field] = &[
         "healthchecks",
         "an unreachable backend does not prevent startup",
     ),
-    ignored("log_schema", "log lines have no named fields"),
+    refused("log_schema", "use the default field names"),
     ignored("schema", "log lines have no named fields"),
     ignored("timezone", "set `location` in a `stage.timestamp`"),
     ignored("expire_metrics", "internal metrics do not expire"),
@@ -79,6 +81,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     };
     vector.check(&mut converter);
     vector.look();
+    vector.check_fields(&mut converter);
     for source in vector.sources {
         sources::convert(&mut vector, &mut converter, source);
     }
@@ -89,7 +92,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         sinks::convert(&mut vector, &mut converter, sink);
     }
     let mut body = Body::default();
-    vector.pipes.append_to(&mut body);
+    vector.pipes.append_to(&mut converter, &mut body);
     (converter, body)
 }
 
@@ -105,7 +108,13 @@ fn template(text: &str) -> Vec<(bool, String)> {
         if !before.is_empty() {
             parts.push((false, before.to_owned()));
         }
-        let path = field.trim().trim_start_matches('.').replace('"', "");
+        let pieces = field.trim().trim_start_matches('.').split('"').enumerate();
+        let path = pieces
+            .map(|(at, piece)| match at % 2 {
+                0 => piece.to_owned(),
+                _ => events::segment(piece),
+            })
+            .collect();
         parts.push((true, path));
         rest = after;
     }
@@ -145,13 +154,7 @@ impl<'a> Vector<'a> {
     fn look(&mut self) {
         let mut read = BTreeSet::new();
         for sink in self.sinks {
-            for key in ["labels", "structured_metadata"] {
-                let templates = sink.value.get(key).map(Node::entries).unwrap_or_default();
-                for entry in templates {
-                    read.extend(fields(entry.value.text().unwrap_or_default()));
-                }
-            }
-            read.extend(fields(sink.value.text_of("tenant_id")));
+            read.extend(sinks::templates(&sink.value).flat_map(fields));
         }
         for transform in self.transforms {
             transforms::reads(&transform.value, &mut |path| {
@@ -162,6 +165,37 @@ impl<'a> Vector<'a> {
         read.remove("message");
         read.remove("");
         self.read = read;
+    }
+
+    /// Reports the used fields that Vector provides and the result does not.
+    fn check_fields(&self, converter: &mut Converter) {
+        for part in self.transforms.iter().chain(self.sinks) {
+            // A template that is only `source_type` becomes a constant.
+            let is_constant = |text: &&str| template(text) == [(true, "source_type".to_owned())];
+            let templates = sinks::templates(&part.value).filter(|text| !is_constant(text));
+            let mut paths: Vec<String> = templates.flat_map(fields).collect();
+            let parses_time = part.value.text_of("source").contains("parse_timestamp");
+            transforms::reads(&part.value, &mut |path| {
+                if path != "message" && !(path == "timestamp" && parses_time) {
+                    paths.push(path.to_owned());
+                }
+            });
+            let kinds = self.source_kinds(part);
+            for path in paths {
+                let is_ambiguous =
+                    |other: &String| *other != path && events::name(other) == events::name(&path);
+                let problem = if kinds.iter().any(|kind| sources::lacks(kind, &path)) {
+                    "which is not available in the result; set it with a relabel rule or stage"
+                } else if self.read.iter().any(is_ambiguous) {
+                    "which maps to the same label as another field; rename one of them"
+                } else {
+                    continue;
+                };
+                let (key, path) = (&part.key, events::display(&path));
+                let message = format!("`{key}` uses the field `{path}`, {problem}");
+                converter.report.error(part.line, message);
+            }
+        }
     }
 
     /// Resolves an input, which is a name, a name with an output, or a wildcard.
@@ -213,6 +247,12 @@ impl<'a> Vector<'a> {
 
     /// Returns the type of a component's upstream sources, if they all have the same one.
     fn kind_of_sources(&self, part: &'a Entry) -> Option<&'a str> {
+        let mut kinds = self.source_kinds(part);
+        kinds.pop_first().filter(|_| kinds.is_empty())
+    }
+
+    /// Returns the types of a component's upstream sources.
+    fn source_kinds(&self, part: &'a Entry) -> BTreeSet<&'a str> {
         let (mut parts, mut kinds) = (vec![part], BTreeSet::new());
         let mut next = 0;
         while let Some(part) = parts.get(next).copied() {
@@ -228,7 +268,7 @@ impl<'a> Vector<'a> {
                 }
             }
         }
-        kinds.pop_first().filter(|_| kinds.is_empty())
+        kinds
     }
 
     /// Returns the prefixes with which sinks map all pod labels.

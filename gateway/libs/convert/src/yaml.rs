@@ -64,6 +64,61 @@ pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
     }
 }
 
+/// The characters of `${NAME:-default}` that YAML would interpret, and private-use stand-ins.
+const MASKS: [(char, char); 4] = [
+    ('{', '\u{e000}'),
+    ('}', '\u{e001}'),
+    (',', '\u{e002}'),
+    (':', '\u{e003}'),
+];
+
+/// Like [`read`], for a program that substitutes `${NAME}` before parsing. A variable may then
+/// appear unquoted where its braces are not valid YAML, as in `[${NAME}]`.
+pub(crate) fn read_with_variables(text: &str) -> Result<Node, Wrong> {
+    let (mut masked, mut rest) = (String::new(), text);
+    while let Some(start) = rest.find("${") {
+        let (before, variable) = rest.split_at(start);
+        let length = match variable.find(['}', '\n', '"', '\'']) {
+            Some(end) if variable[end..].starts_with('}') => end + 1,
+            _ => 1,
+        };
+        masked.push_str(before);
+        masked.extend(variable[..length].chars().map(|plain| {
+            MASKS
+                .iter()
+                .find(|mask| mask.0 == plain)
+                .map_or(plain, |mask| mask.1)
+        }));
+        rest = &variable[length..];
+    }
+    masked.push_str(rest);
+    let mut root = read(&masked)?;
+    unmask(&mut root);
+    Ok(root)
+}
+
+fn unmask(node: &mut Node) {
+    let restore = |text: &mut String| {
+        let original = |it| {
+            MASKS
+                .iter()
+                .find(|mask| mask.1 == it)
+                .map_or(it, |mask| mask.0)
+        };
+        *text = text.chars().map(original).collect();
+    };
+    match &mut node.content {
+        Content::Scalar { text, .. } => restore(text),
+        Content::List(elements) => elements.iter_mut().for_each(unmask),
+        Content::Map(entries) => {
+            for entry in entries {
+                restore(&mut entry.key);
+                unmask(&mut entry.value);
+            }
+        }
+    }
+}
+
 /// Serialises a node as a YAML document.
 pub(crate) fn write(node: &Node) -> String {
     let mut text = String::new();

@@ -13,6 +13,15 @@ fn read(name: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
+/// Compares with a golden file, or rewrites it if `GOLDEN_UPDATE` is set.
+fn compare(name: &str, actual: &str) {
+    if std::env::var_os("GOLDEN_UPDATE").is_some() {
+        let path = format!("{}/tests/pairs/{name}", env!("CARGO_MANIFEST_DIR"));
+        fs::write(path, actual).unwrap();
+    }
+    assert_eq!(actual, read(name), "{name}");
+}
+
 #[test]
 fn conversions_match_golden_files() {
     for (format, file) in [
@@ -31,8 +40,8 @@ fn conversions_match_golden_files() {
     ] {
         let found = convert(format, &read(file), &[], ALL);
         let text = found.accepted(true).unwrap_or_default();
-        assert_eq!(found.report(true), read(&format!("{file}.txt")), "{file}");
-        assert_eq!(text, read(&format!("{file}.alloy")), "{file}");
+        compare(&format!("{file}.txt"), &found.report(true));
+        compare(&format!("{file}.alloy"), text);
     }
 }
 
@@ -96,7 +105,12 @@ scrape_configs:
 #[test]
 fn unreadable_input_is_critical() {
     for (format, text, line, reason) in [
-        (Format::Promtail, "clients:\n  - url: [\n", 3, "invalid YAML"),
+        (
+            Format::Promtail,
+            "clients:\n  - url: [\n",
+            3,
+            "invalid YAML",
+        ),
         (
             Format::Prometheus,
             "global: 1\nglobal: 2\n",

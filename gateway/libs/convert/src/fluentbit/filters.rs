@@ -1,6 +1,8 @@
 //! Converts Fluent Bit filters to stages.
 
-use super::{Pipeline, is_line, is_on, known, path};
+use std::collections::BTreeSet;
+
+use super::{Pipeline, is_line, is_on, known, path, records};
 use crate::{
     body::{Body, quote},
     events::{self, labels, name},
@@ -34,6 +36,19 @@ pub(super) fn has(pipeline: &Pipeline<'_>, plugin: &str, tag: &str) -> bool {
     filters.any(|filter| filter.plugin == plugin && filter.takes(tag))
 }
 
+const COPIES: [&str; 4] = ["rename", "hard_rename", "copy", "hard_copy"];
+
+/// Collects the fields that a filter uses.
+pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
+    let keys = ["regex", "exclude"].into_iter().chain(COPIES);
+    let rules = keys.flat_map(|key| elements(settings, key));
+    read.extend(
+        rules
+            .map(|rule| path(pair(rule).0))
+            .filter(|path| !is_line(path)),
+    );
+}
+
 /// Warns about filters that match no input.
 pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
     for filter in &pipeline.filters {
@@ -52,15 +67,26 @@ pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
 pub(super) fn stages(
     pipeline: &Pipeline<'_>,
     converter: &mut Converter,
+    input: &Node,
     tag: &str,
     stages: &mut Body,
 ) {
+    let is_parsed = records::keys(pipeline, input, tag).is_none();
+    // The key that holds the unmodified line, if there is one.
+    let line_key = match input.text_of("name").to_lowercase().as_str() {
+        "tail" if !is_parsed => Some("log"),
+        "systemd" if !has(pipeline, "parser", tag) => Some("MESSAGE"),
+        "syslog" if !has(pipeline, "parser", tag) => Some("message"),
+        _ => None,
+    };
     for filter in pipeline.filters.iter().filter(|filter| filter.takes(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
-            "grep" => grep(converter, settings, stages),
+            "grep" => grep(pipeline, converter, settings, line_key, stages),
             "kubernetes" => kubernetes(pipeline, converter, settings, stages),
-            "modify" | "record_modifier" => modify(pipeline, converter, settings, stages),
+            "modify" | "record_modifier" => {
+                modify(pipeline, converter, settings, is_parsed, stages)
+            }
             "parser" => parser(pipeline, converter, settings, stages),
             "throttle" => throttle(converter, settings, stages),
             "stdout" => {
@@ -84,13 +110,13 @@ pub(super) fn stages(
 }
 
 /// Splits a setting such as `log ^$` into its key and value.
-fn pair(node: &Node) -> (&str, &str) {
+pub(super) fn pair(node: &Node) -> (&str, &str) {
     let text = node.text().unwrap_or_default().trim();
     let (key, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (key, value.trim())
 }
 
-fn elements<'a>(settings: &'a Node, key: &str) -> &'a [Node] {
+pub(super) fn elements<'a>(settings: &'a Node, key: &str) -> &'a [Node] {
     settings.get(key).map(Node::elements).unwrap_or_default()
 }
 
@@ -102,18 +128,63 @@ fn operand(path: &str) -> String {
     }
 }
 
-fn grep(converter: &mut Converter, settings: &Node, stages: &mut Body) {
+fn grep(
+    pipeline: &Pipeline<'_>,
+    converter: &mut Converter,
+    settings: &Node,
+    line_key: Option<&str>,
+    stages: &mut Body,
+) {
     const FIELDS: &[Field] = &[
         elsewhere("regex"),
         elsewhere("exclude"),
         elsewhere("logical_op"),
     ];
     known(converter, FIELDS, settings);
+    let (keeps, drops) = (elements(settings, "regex"), elements(settings, "exclude"));
+    let is_legacy =
+        !["and", "or"].contains(&settings.text_of("logical_op").to_lowercase().as_str());
+    if is_legacy && !keeps.is_empty() && keeps.len() + drops.len() > 1 {
+        let message = "this filter is not converted exactly: without `logical_op`, the outcome depends on the order of its rules; use one `grep` filter per rule";
+        converter.report.error(settings.line, message);
+    }
+    for rule in keeps.iter().chain(drops) {
+        let (field, pattern) = pair(rule);
+        let field = path(field);
+        let problem = if syntax::pattern::translate(pattern).is_err()
+            || converter.variables.are_in(pattern)
+        {
+            "its pattern is not a constant RE2 regular expression"
+        } else if is_line(&field) && line_key != Some(field.as_str())
+            || records::is_unavailable(pipeline, &field)
+        {
+            "its key is not available in the result"
+        } else {
+            continue;
+        };
+        let message =
+            format!("this rule is not converted: {problem}; rewrite it as a `stage.drop`");
+        converter.report.error(rule.line, message);
+    }
     let tests = |key| {
         let tests = elements(settings, key).iter().map(pair);
         tests
             .map(|(field, pattern)| {
-                format!("(regexMatch {} {})", quote(pattern), operand(&path(field)))
+                let field = path(field);
+                let between_slashes = pattern
+                    .strip_prefix('/')
+                    .and_then(|it| it.strip_suffix('/'));
+                let test = format!(
+                    "(regexMatch {} {})",
+                    quote(between_slashes.unwrap_or(pattern)),
+                    operand(&field)
+                );
+                // A missing key matches nothing.
+                if is_line(&field) {
+                    test
+                } else {
+                    format!("(and .{} {test})", name(&field))
+                }
             })
             .collect::<Vec<_>>()
     };
@@ -151,12 +222,13 @@ fn kubernetes(
         .iter()
         .filter(|entry| own.contains(&entry.key.as_str()))
     {
-        if is_on(settings, &entry.key) && entry.key != "merge_log" {
+        if (is_on(settings, &entry.key) && entry.key != "merge_log") || entry.key == "merge_parser"
+        {
             let message = format!(
                 "`{}` is not converted: per-pod annotations and merge parsers are not supported",
                 entry.key
             );
-            converter.report.warn(entry.line, message);
+            converter.report.error(entry.line, message);
         }
     }
     if is_on(settings, "merge_log") {
@@ -173,7 +245,9 @@ fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
     if paths.is_empty() {
         return;
     }
-    let found = paths.iter().map(|path| (name(path), quote(path)));
+    let found = paths
+        .iter()
+        .map(|path| (name(path), quote(&events::json_path(path))));
     let mut stage = Body::default();
     stage.set("expressions", sorted_object(found.collect()));
     stages.block("stage.json", stage);
@@ -181,7 +255,13 @@ fn json(pipeline: &Pipeline<'_>, stages: &mut Body) {
     labels(&names, stages);
 }
 
-fn modify(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, stages: &mut Body) {
+fn modify(
+    pipeline: &Pipeline<'_>,
+    converter: &mut Converter,
+    settings: &Node,
+    is_parsed: bool,
+    stages: &mut Body,
+) {
     const FIELDS: &[Field] = &[
         elsewhere("record"),
         elsewhere("add"),
@@ -203,27 +283,47 @@ fn modify(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
     ];
     const IN_LINE: &str = "the line keeps all its fields; remove them with `stage.replace`";
     known(converter, FIELDS, settings);
-    for key in ["record", "add", "set"] {
-        for (field, value) in elements(settings, key).iter().map(pair) {
-            let text = converter.variables.expression(value);
-            match pipeline.read.contains(field) {
-                true => events::values("stage.static_labels", vec![(name(field), text)], stages),
-                false => events::set(&name(field), text, false, stages),
+    let operations = ["record", "add", "set", "remove", "remove_key"];
+    let mut touched = BTreeSet::new();
+    for operation in operations.into_iter().chain(COPIES) {
+        for rule in elements(settings, operation) {
+            let (key, value) = pair(rule);
+            let (field, is_copy) = (path(key), COPIES.contains(&operation));
+            let target = if is_copy { path(value) } else { field.clone() };
+            let is_used = pipeline.read.contains(&target);
+            let mut problem = (is_parsed || !is_used)
+                .then_some("the result sends the line as it was read, without this change");
+            if is_line(&field) || is_line(&target) {
+                problem = Some("it changes the key that holds the log line");
+            } else if is_copy {
+                let template = quote(&events::copy(&name(&field), &operand(&field)));
+                events::set(&name(&target), template, is_used, stages);
+                if operation.ends_with("rename") {
+                    events::drop_labels(&[name(&field)], stages);
+                }
+            } else if operation.starts_with("remove") {
+                if is_used {
+                    events::drop_labels(&[name(&field)], stages);
+                }
+                if is_parsed {
+                    events::remove(&field, stages);
+                } else {
+                    problem = None;
+                }
+            } else {
+                let text = converter.variables.expression(value);
+                events::set(&name(&field), text, is_used, stages);
             }
-        }
-    }
-    for key in ["remove", "remove_key"] {
-        for field in elements(settings, key) {
-            let path = path(field.text().unwrap_or_default());
-            events::remove(converter, field.line, &path, stages);
-        }
-    }
-    for key in ["rename", "hard_rename", "copy", "hard_copy"] {
-        for (from, to) in elements(settings, key).iter().map(pair) {
-            let template = quote(&events::copy(&name(from), &operand(from)));
-            // The line keeps its place, whatever it is called.
-            if !is_line(to) && !is_line(from) {
-                events::set(&name(to), template, pipeline.read.contains(to), stages);
+            let fields = BTreeSet::from([field, target]);
+            if !touched.is_disjoint(&fields) {
+                problem = Some(
+                    "another rule of this filter uses the same key, and their order is not preserved",
+                );
+            }
+            touched.extend(fields);
+            if let Some(problem) = problem {
+                let message = format!("`{operation}` is not converted exactly: {problem}");
+                converter.report.error(rule.line, message);
             }
         }
     }
@@ -294,7 +394,7 @@ pub(super) fn parse(
             let paths = pipeline
                 .read
                 .iter()
-                .map(|path| (events::name(path), quote(path)));
+                .map(|path| (events::name(path), quote(&events::display(path))));
             let paths: Vec<_> = paths.collect();
             if !paths.is_empty() {
                 let names: Vec<_> = paths.iter().map(|(name, _)| name.clone()).collect();
@@ -341,7 +441,7 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
     if !is_read {
         let message = "`time_format` is not converted, so lines keep the time at which they were read; \
              add a `stage.timestamp`";
-        return converter.report.warn(format.line, message);
+        return converter.report.error(format.line, message);
     }
     let path = sorted_object(vec![(source, quote(key))]);
     match form {
@@ -382,6 +482,8 @@ fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
             stage.set("burst", format!("{}", rate.ceil()));
             stage.set("drop", "true");
             stages.block("stage.limit", stage);
+            let message = "`throttle` is not converted exactly: `stage.limit` uses a token bucket rather than a sliding window; check its `rate` and `burst`";
+            converter.report.error(settings.line, message);
         }
         _ => {
             let message = "`rate` must be a number and `interval` a duration";

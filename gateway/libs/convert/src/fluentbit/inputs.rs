@@ -1,14 +1,13 @@
 //! Converts Fluent Bit inputs, each followed by the stages of its filters.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Part, Pipeline, filters, is_on, known};
 use crate::{
     body::{Block, Body, list, quote},
     events::{self, name},
     pipes::{self, Form},
-    report::Level,
-    table::{Converter, Field, elsewhere, ignored, refused, sorted_object, text},
+    table::{Converter, Field, elsewhere, ignored, moved, refused, sorted_object, text},
     yaml::Node,
 };
 
@@ -44,6 +43,7 @@ const INSTEAD: &[(&str, &str)] = &[
         "http",
         "have clients send OTLP, or push to a `loki.source.api`",
     ),
+    ("kafka", "add a `loki.source.kafka`"),
     ("mem", "add a `prometheus.exporter.unix` and scrape it"),
     ("netif", "add a `prometheus.exporter.unix` and scrape it"),
     ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
@@ -95,7 +95,13 @@ fn lines(
     mut body: Body,
     mut stages: Body,
 ) {
-    filters::stages(pipeline, converter, &source.tag, &mut stages);
+    filters::stages(
+        pipeline,
+        converter,
+        source.settings,
+        &source.tag,
+        &mut stages,
+    );
     let line = source.settings.line;
     let mut last = Body::default();
     pipeline.forward(converter, line, &source.tag, Form::Lines, &mut last);
@@ -154,7 +160,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
             "docker_mode_flush",
             "partial lines are held until they are complete",
         ),
-        ignored(
+        refused(
             "docker_mode_parser",
             "add a `stage.multiline` to the result",
         ),
@@ -162,14 +168,14 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
             "multiline_flush",
             "set `max_wait_time` of `stage.multiline`",
         ),
-        ignored("key", "log lines have no named fields"),
+        elsewhere("key"),
         ignored("offset_key", "log lines have no named fields"),
         ignored("refresh_interval", "set `sync_period` in `file_match`"),
         ignored("watcher_interval", TEXT),
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
-        ignored("skip_long_lines", "lines longer than 2 MiB are split"),
-        ignored("skip_empty_lines", "drop empty lines with a `stage.drop`"),
+        moved("skip_long_lines", "lines longer than 2 MiB are split"),
+        refused("skip_empty_lines", "drop empty lines with a `stage.drop`"),
         ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
         ignored("event_batch_size", TEXT),
@@ -177,12 +183,13 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
         ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
     known(converter, FIELDS, source.settings);
+    converter.require(source.settings, "key", "log", "use the default key");
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = Body::default();
     if in_cluster {
         pods(pipeline, converter, source, &mut body);
     } else {
-        body.set("targets", targets(pipeline, converter, source));
+        body.set("targets", targets(converter, source));
     }
     if !is_on(source.settings, "read_from_head") && !in_cluster {
         body.set("tail_from_end", "true");
@@ -213,7 +220,17 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
+        let message = "this input has no parser, but the result decodes the CRI format; set `multiline.parser` to `cri` or `docker`";
+        converter.report.error(source.settings.line, message);
         stages.block("stage.cri", Body::default());
+    }
+    let path_key = super::path(source.settings.text_of("path_key"));
+    if pipeline.read.contains(&path_key) {
+        let mut stage = Body::default();
+        stage.set("source", quote(&name(&path_key)));
+        stage.set("template", quote("{{ .filename }}"));
+        stages.block("stage.template", stage);
+        events::labels(&[name(&path_key)], &mut stages);
     }
     lines(
         pipeline,
@@ -225,7 +242,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     );
 }
 
-fn targets(pipeline: &Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) -> String {
+fn targets(converter: &mut Converter, source: &Source<'_>) -> String {
     let exclude = source.settings.text_of("exclude_path").split(',');
     let whole = |path: &str| match path.trim() {
         "" => None,
@@ -246,13 +263,33 @@ fn targets(pipeline: &Pipeline<'_>, converter: &mut Converter, source: &Source<'
             let exclude = converter.variables.expression(&exclude);
             target.push(("__path_exclude__".to_owned(), exclude));
         }
-        if pipeline.read.contains("hostname") {
-            target.push(("hostname".to_owned(), "constants.hostname".to_owned()));
-        }
+
         targets.push(sorted_object(target));
     }
     list(&targets)
 }
+
+/// The pod metadata fields and the discovery labels that they come from.
+pub(super) const POD_FIELDS: &[(&str, &str)] = &[
+    (
+        "kubernetes.annotations.",
+        "__meta_kubernetes_pod_annotation_",
+    ),
+    (
+        "kubernetes.container_image",
+        "__meta_kubernetes_pod_container_image",
+    ),
+    (
+        "kubernetes.container_name",
+        "__meta_kubernetes_pod_container_name",
+    ),
+    ("kubernetes.host", "__meta_kubernetes_pod_node_name"),
+    ("kubernetes.labels.", "__meta_kubernetes_pod_label_"),
+    ("kubernetes.namespace_name", "__meta_kubernetes_namespace"),
+    ("kubernetes.pod_id", "__meta_kubernetes_pod_uid"),
+    ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
+    ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
+];
 
 /// With the `kubernetes` filter, discovers the log files and metadata through the Kubernetes API.
 fn pods(
@@ -261,28 +298,8 @@ fn pods(
     source: &Source<'_>,
     body: &mut Body,
 ) {
-    const META: &[(&str, &str)] = &[
-        (
-            "kubernetes.annotations.",
-            "__meta_kubernetes_pod_annotation_",
-        ),
-        (
-            "kubernetes.container_image",
-            "__meta_kubernetes_pod_container_image",
-        ),
-        (
-            "kubernetes.container_name",
-            "__meta_kubernetes_pod_container_name",
-        ),
-        ("kubernetes.host", "__meta_kubernetes_pod_node_name"),
-        ("kubernetes.labels.", "__meta_kubernetes_pod_label_"),
-        ("kubernetes.namespace_name", "__meta_kubernetes_namespace"),
-        ("kubernetes.pod_id", "__meta_kubernetes_pod_uid"),
-        ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
-        ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
-    ];
     let one = |path: &&String| *path != super::outputs::ALL_LABELS;
-    let mut rules = events::rules(pipeline.read.iter().filter(one), META);
+    let mut rules = events::rules(pipeline.read.iter().filter(one), POD_FIELDS);
     if pipeline.read.contains(super::outputs::ALL_LABELS) {
         let mut rule = Body::default();
         rule.set("action", quote("labelmap"));
@@ -292,6 +309,12 @@ fn pods(
     let message = "the result reads all pods on this node; set the `NODE_NAME` environment variable to \
          the node's name";
     converter.report.warn(source.settings.line, message);
+    if source.settings.text_of("path") != "/var/log/containers/*.log"
+        || source.settings.get("exclude_path").is_some()
+    {
+        let message = "`path` and `exclude_path` are not converted with the `kubernetes` filter: select the pods with rules in `discovery.relabel`";
+        converter.report.error(source.settings.line, message);
+    }
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
         &mut pipeline.pipes,
@@ -349,11 +372,8 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
     const FIELDS: &[Field] = &[
         text("path"),
         elsewhere("systemd_filter"),
-        ignored(
-            "systemd_filter_type",
-            "fields that differ must all fit, and of one field any value",
-        ),
-        ignored(
+        elsewhere("systemd_filter_type"),
+        moved(
             "read_from_tail",
             "the last 7 hours of the journal are read; see `max_age`",
         ),
@@ -372,6 +392,22 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         .iter()
         .filter_map(Node::text)
         .collect();
+    let field_of = |filter: &str| filter.split('=').next().map(ToOwned::to_owned);
+    let fields: BTreeSet<_> = filters.iter().copied().map(field_of).collect();
+    let is_and = source
+        .settings
+        .text_of("systemd_filter_type")
+        .eq_ignore_ascii_case("and");
+    if fields.len()
+        != if is_and {
+            filters.len()
+        } else {
+            filters.len().min(1)
+        }
+    {
+        let message = "`systemd_filter` is not converted: the result combines values of one field with OR, and different fields with AND";
+        converter.report.error(source.settings.line, message);
+    }
     if !filters.is_empty() {
         body.set(
             "matches",
@@ -430,7 +466,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
             "the largest buffer that the system allows is used",
         ),
         ignored("raw_message_key", "log lines have no named fields"),
-        ignored(
+        refused(
             "source_address_key",
             "copy `__syslog_connection_ip_address` to a label with a relabel rule",
         ),
@@ -446,6 +482,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
     known(converter, FIELDS, source.settings);
     let mut listener = Body::default();
     listener.set("address", address(converter, source.settings, "5140"));
+    listener.set("use_incoming_timestamp", "true");
     match source.settings.text_of("mode").to_lowercase().as_str() {
         "udp" => listener.set("protocol", quote("udp")),
         "tcp" => {}
@@ -531,7 +568,13 @@ fn telemetry(
     for &signal in signals {
         let mut stages = Body::default();
         if signal == "logs" {
-            filters::stages(pipeline, converter, &source.tag, &mut stages);
+            filters::stages(
+                pipeline,
+                converter,
+                source.settings,
+                &source.tag,
+                &mut stages,
+            );
         }
         let line = source.settings.line;
         let form = if stages.is_empty() {
@@ -567,7 +610,7 @@ const SERVER: &[Field] = &[
     refused("tls", "set the server's `tls` block in the result"),
     ignored("tag_from_uri", "Corten does not route by tag"),
     ignored("tag_key", "Corten does not route by tag"),
-    ignored("tag_prefix", "Corten does not route by tag"),
+    elsewhere("tag_prefix"),
     ignored("raw_traces", "traces are forwarded unchanged"),
     ignored(
         "profiles_support",
@@ -626,7 +669,13 @@ fn series(
 ) {
     let mut body = Body::default();
     body.set("targets", targets);
-    let interval = source.settings.text_of("scrape_interval");
+    let plugin = source.settings.text_of("name").to_lowercase();
+    let interval = match (source.settings.text_of("scrape_interval"), plugin.as_str()) {
+        ("", "node_exporter_metrics") => "5",
+        ("", "fluentbit_metrics") => "2",
+        ("", _) => "10",
+        (interval, _) => interval,
+    };
     let interval = match interval.parse::<u64>() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
         Err(_) => crate::scalar::duration(interval)
@@ -659,6 +708,8 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         host.trim_end_matches(':'),
         settings.text_of("metrics_path")
     );
+    let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
+    converter.report.warn(settings.line, message);
     if let Some(target) = pipes::target(converter, settings.line, &url) {
         series(pipeline, converter, source, list(&[target]));
     }
@@ -671,7 +722,7 @@ fn machine(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
 fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
-    converter.report.warn(source.settings.line, message);
+    converter.report.error(source.settings.line, message);
     exporter(pipeline, converter, source, "prometheus.exporter.self");
 }
 
@@ -686,8 +737,11 @@ fn exporter(
         elsewhere("path.procfs"),
         elsewhere("path.sysfs"),
         elsewhere("path.rootfs"),
-        elsewhere("path.textfile"),
-        ignored(
+        refused(
+            "path.textfile",
+            "set `directory` in the `textfile` block of the result",
+        ),
+        refused(
             "metrics",
             "select collectors with `set_collectors` in the result",
         ),
@@ -704,12 +758,6 @@ fn exporter(
         .pipes
         .sources
         .push(Block::new(component, &source.key, body));
-    let message = "it is scraped once a minute unless `scrape_interval` says otherwise";
-    if source.settings.get("scrape_interval").is_none() {
-        converter
-            .report
-            .add(Level::Info, source.settings.line, message);
-    }
     let targets = format!("{component}.{}.targets", source.key);
     series(pipeline, converter, source, targets);
 }

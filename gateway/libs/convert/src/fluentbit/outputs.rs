@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Part, Pipeline, is_on, known, path};
+use super::{Part, Pipeline, is_line, is_on, known, path, records};
 use crate::{
     body::{Block, Body, quote},
     events::{self, label_name, name},
@@ -26,6 +26,7 @@ const INSTEAD: &[(&str, &str)] = &[
         "http",
         "send OTLP with the `opentelemetry` output, if the server supports it",
     ),
+    ("kafka", "add an `otelcol.exporter.kafka`"),
     (
         "opensearch",
         "send OTLP to Data Prepper with the `opentelemetry` output",
@@ -158,6 +159,29 @@ const STDOUT: &[Field] = &[
     ignored("json_date_key", AS_READ),
     ignored("json_date_format", AS_READ),
 ];
+
+/// Whether the log records that an output receives have only the `log` key, apart from `removed`.
+/// Inputs for which `skip` returns `true` are not checked.
+fn has_only_lines(
+    pipeline: &Pipeline<'_>,
+    output: &Part<'_>,
+    removed: &[String],
+    skip: impl Fn(&Part<'_>) -> bool,
+) -> bool {
+    let inputs = pipeline.inputs.iter();
+    let mut inputs = inputs.filter(|input| {
+        records::LOG_INPUTS.contains(&input.plugin.as_str())
+            && output.takes(&input.tag())
+            && !skip(input)
+    });
+    inputs.all(|input| {
+        records::keys(pipeline, input.settings, &input.tag()).is_some_and(|keys| {
+            keys.iter()
+                .filter(|key| !removed.contains(&path(key)))
+                .eq(["log"])
+        })
+    })
+}
 
 /// Whether an output receives only Fluent Bit's internal metrics.
 fn shows_itself(pipeline: &Pipeline<'_>, output: &Part<'_>) -> bool {
@@ -305,11 +329,13 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
     if let Some(tenant) = output.settings.get("tenant_id") {
         endpoint.set("tenant_id", converter.text(tenant));
     }
-    if output.settings.text_of("drop_single_key").is_empty() {
-        let message = "a line is what was read, and no longer JSON with all fields of the record";
-        converter.report.warn(output.settings.line, message);
-    }
-    write(pipeline, converter, output, endpoint);
+    let is_raw = output
+        .settings
+        .text_of("drop_single_key")
+        .eq_ignore_ascii_case("raw")
+        || (is_on(output.settings, "drop_single_key")
+            && output.settings.text_of("line_format") == "key_value");
+    write(pipeline, converter, output, is_raw, endpoint);
 }
 
 /// Converts Grafana's `grafana-loki` plugin, which has different key names.
@@ -326,7 +352,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
         ),
         elsewhere("removekeys"),
         ignored("lineformat", "a line is what was read"),
-        ignored("dropsinglekey", "a line is what was read"),
+        elsewhere("dropsinglekey"),
         ignored("batchwait", super::ON_DISK),
         ignored("batchsize", super::ON_DISK),
         ignored("timeout", super::ON_DISK),
@@ -346,14 +372,18 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
     const ENDPOINT: &[Field] = &[text("url"), text("tenantid").named("tenant_id")];
     known(converter, FIELDS, output.settings);
     let endpoint = converter.part(ENDPOINT, output.settings);
-    write(pipeline, converter, output, endpoint);
+    let is_raw =
+        output.settings.get("dropsinglekey").is_none() || is_on(output.settings, "dropsinglekey");
+    write(pipeline, converter, output, is_raw, endpoint);
 }
 
-/// Adds a `loki.write`, preceded by stages that set the output's labels.
+/// Adds a `loki.write`, preceded by stages that set the output's labels. `is_raw` is whether
+/// the output sends a record with a single key as just its value.
 fn write(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
     output: &Part<'_>,
+    is_raw: bool,
     endpoint: Body,
 ) {
     let mut stages = Body::default();
@@ -363,25 +393,46 @@ fn write(
         stages.block("stage.tenant", stage);
     }
     let (mut found, mut fixed) = (Vec::new(), Vec::new());
+    // Fluent Bit removes the keys that become labels from the record.
+    let mut removed = Vec::new();
     for (label, value) in labels(output.settings) {
         match value {
-            Ok(path) => found.push((label, quote(&name(&path)))),
+            Ok(path) => {
+                if is_line(&path) || records::is_unavailable(pipeline, &path) {
+                    let message = format!(
+                        "the label `{label}` is not converted: its field is not available in the result"
+                    );
+                    converter.report.error(output.settings.line, message);
+                }
+                found.push((label, quote(&name(&path))));
+                removed.push(path);
+            }
             Err(text) => fixed.push((label, converter.variables.expression(&text))),
         }
     }
     let all = ["auto_kubernetes_labels", "autokuberneteslabels"];
     if all.iter().any(|key| is_on(output.settings, key)) {
-        // The pod labels are not known in advance, so `stage.label_keep` cannot be used.
-        events::values("stage.labels", found, &mut stages);
-        events::values("stage.static_labels", fixed, &mut stages);
+        events::with_pod_labels(
+            found,
+            fixed,
+            pipeline.read.iter().filter(|it| *it != ALL_LABELS),
+            &mut stages,
+        );
     } else {
         events::only(found, fixed, &mut stages);
     }
-    for key in ["remove_keys", "removekeys"] {
-        let keys = output.settings.text_of(key).split(',').map(path);
-        for key in keys.filter(|key| !key.is_empty()) {
-            events::remove(converter, output.settings.line, &key, &mut stages);
-        }
+    let keys = ["remove_keys", "removekeys"]
+        .into_iter()
+        .flat_map(|key| output.settings.text_of(key).split(','));
+    let keys: Vec<String> = keys.map(path).filter(|key| !key.is_empty()).collect();
+    removed.extend(keys.iter().cloned());
+    let has_only_lines = has_only_lines(pipeline, output, &removed, |_| false);
+    if !has_only_lines {
+        keys.iter().for_each(|key| events::remove(key, &mut stages));
+    }
+    if !(has_only_lines && is_raw) {
+        let message = "the line format is not converted: the result sends each line as it was read, not the encoded record; the two agree only with `drop_single_key raw` and records that have just the `log` key";
+        converter.report.error(output.settings.line, message);
     }
     let receiver = format!("[loki.write.{}.receiver]", output.key);
     stages.set("forward_to", receiver);
@@ -429,12 +480,18 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         ignored("profiles_uri", "send profiles with `pyroscope.write`"),
         ignored("batch_size", "requests are sized automatically"),
         ignored("http2", "HTTP/2 is used if the backend supports it"),
-        ignored("logs_body_key", "the log line becomes the body"),
+        refused("logs_body_key", "the log line becomes the body"),
         ignored("logs_body_key_attributes", "labels become attributes"),
         refused("add_label", "use an `otelcol.processor.attributes`"),
     ];
     known(converter, PATHS, output.settings);
     let settings = output.settings;
+    if !has_only_lines(pipeline, output, &[], |input| {
+        input.plugin == "opentelemetry"
+    }) {
+        let message = "this output is not converted exactly: its records have other keys than `log`, which the result maps to OTLP differently";
+        converter.report.error(settings.line, message);
+    }
     let grpc = is_on(settings, "grpc");
     let mut client = Body::default();
     let endpoint = url(converter, settings, "80", "");

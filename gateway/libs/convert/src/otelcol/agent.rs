@@ -87,6 +87,7 @@ fn targets(converter: &mut Converter, source: &Source<'_>, processor: &mut Body)
             job,
             &label,
             Vec::new(),
+            Body::default(),
             &mut parts,
         ));
     }

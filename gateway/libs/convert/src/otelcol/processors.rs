@@ -9,7 +9,7 @@ use crate::{
     body::{Body, quote},
     table::{
         Converter, Field, also, any, block, blocks, boolean, custom, duration, mebibytes, number,
-        refused, same, text, texts,
+        ottl, refused, same, text, texts,
     },
     yaml::{Content, Node},
 };
@@ -320,7 +320,7 @@ const SPAN: &[Field] = &[
     block("status", &[text("code"), text("description")]),
 ];
 
-const CONDITIONS: &[Field] = &[text("context"), texts("conditions")];
+const CONDITIONS: &[Field] = &[text("context"), ottl("conditions")];
 
 const OLD_FILTER: &str = "rewrite it as OTTL conditions, such as `metric: ['name == \"up\"']`";
 
@@ -367,8 +367,8 @@ const TRANSFORM: &[Field] = &[
 fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut Body) {
     const GROUP: &[Field] = &[
         text("context"),
-        texts("statements"),
-        texts("conditions"),
+        ottl("statements"),
+        ottl("conditions"),
         text("error_mode"),
     ];
     let groups = processor.get(key).map(Node::elements).unwrap_or_default();
@@ -380,9 +380,8 @@ fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut
         body.block(key, group);
     }
     if !alone.is_empty() {
-        let statements: Vec<_> = alone.into_iter().map(|text| converter.text(text)).collect();
         let mut group = Body::default();
-        group.set("statements", crate::body::list(&statements));
+        group.set("statements", converter.ottl(alone));
         body.block(key, group);
     }
 }

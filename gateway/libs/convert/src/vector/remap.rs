@@ -1,29 +1,41 @@
-//! Programs as stages, as far as these can do it. What a line had in it is taken out of the line where a program
-//! parses it, for the fields that somebody reads.
+//! Converts VRL programs to stages.
+//!
+//! Stages can extract fields from a line and set labels, but cannot re-encode an event. A statement
+//! is therefore exact only if the sinks send just the message.
 
 use std::collections::BTreeSet;
 
-use super::vrl::{self, Expr, Statement};
+use super::{
+    Vector,
+    condition::{operand, value_name},
+    vrl::{self, Expr, Statement},
+};
 use crate::{
     body::{Body, quote},
-    events::{self, labels, name},
+    events::{self, name},
     report::Level,
+    scalar::Variables,
     table::{Converter, sorted_object},
     times,
     yaml::Node,
 };
 
-/// Fields that come from where a line was read, and are in no line.
-const ORIGIN: [&str; 5] = ["file", "host", "hostname", "container_name", "stream"];
+/// Fields that sources set. A parsed line overrides them only if it has the same key.
+const SOURCE_FIELDS: [&str; 5] = ["file", "host", "hostname", "container_name", "stream"];
 
-/// Parsers, and what a pattern or a mapping is for.
-const JSON: [&str; 1] = ["parse_json"];
-const PAIRS: [&str; 2] = ["parse_logfmt", "parse_key_value"];
+/// The reason why a statement is not exact. An approximation may have been added anyway.
+type Inexact = &'static str;
 
-/// The statements of a program by their lines in the file.
+const UNSUPPORTED: Inexact = "it has no equivalent stage";
+const NOT_ENCODED: Inexact = "a sink encodes the whole event, but the result sends the line as it was \
+                              read, without this change";
+const ROLLED_BACK: Inexact =
+    "Vector undoes it if a parser in this program fails, but the result applies it to every line";
+
+/// Parses a program into statements with their line numbers in the file.
 pub(super) fn statements(program: &Node) -> Vec<(usize, Statement)> {
     let text = program.text().unwrap_or_default();
-    // Several lines begin behind the mark that opens them.
+    // A multi-line string starts on the line after its opening marker.
     let first = program.line + usize::from(text.contains('\n'));
     let statements = vrl::program(text).into_iter();
     statements
@@ -32,35 +44,53 @@ pub(super) fn statements(program: &Node) -> Vec<(usize, Statement)> {
 }
 
 struct Remap<'a> {
-    /// Fields that are read, here or by others.
+    /// The fields that are used anywhere in the file.
     read: &'a BTreeSet<String>,
-    /// Variables that have a pattern, or what a parser found.
-    parsed: Vec<(String, Expr)>,
+    /// The fields that this program uses.
+    read_here: BTreeSet<String>,
+    /// Whether a sink encodes all fields rather than only the message.
+    encodes_fields: bool,
+    /// Whether the program calls a parser with `!`, which aborts it on failure.
+    may_abort: bool,
+    variables: Variables,
+    /// The VRL variables that hold a pattern or a parser's result.
+    bindings: Vec<(String, Expr)>,
     stages: &'a mut Body,
 }
 
-/// Adds the stages of a program, and names what is in none.
+/// Adds the stages for a program, and reports an error for each statement that is not exact.
 pub(super) fn stages(
-    read: &BTreeSet<String>,
+    vector: &Vector<'_>,
     converter: &mut Converter,
     label: &str,
     program: &Node,
     stages: &mut Body,
 ) {
+    let statements = statements(program);
     let mut remap = Remap {
-        read,
-        parsed: Vec::new(),
+        read: &vector.read,
+        read_here: BTreeSet::new(),
+        encodes_fields: vector.sinks.iter().any(super::sinks::encodes_fields),
+        may_abort: false,
+        variables: converter.variables,
+        bindings: Vec::new(),
         stages,
     };
-    for (line, statement) in statements(program) {
-        if let Statement::Do(Expr::Call(call, _)) = &statement
-            && matches!(call.as_str(), "log" | "assert" | "assert_eq")
-        {
-            let message = format!("`{call}` is left out: stages say nothing");
+    for (_, statement) in &statements {
+        if let Statement::Set(_, value) | Statement::Merge(_, value) = statement {
+            remap.may_abort |= value.may_abort();
+            value.paths(&mut |path| {
+                remap.read_here.insert(path.to_owned());
+            });
+        }
+    }
+    for (line, statement) in statements {
+        if matches!(&statement, Statement::Do(Expr::Call(call, _)) if call == "log") {
+            let message = "`log` is ignored: stages do not write log messages";
             converter.report.add(Level::Info, line, message);
-        } else if remap.statement(converter, line, &statement).is_none() {
+        } else if let Err(reason) = remap.statement(&statement) {
             let message = format!(
-                "this statement is not converted: write it as a stage of `loki.process.{label}`"
+                "this statement is not converted: {reason}; rewrite it in `loki.process.{label}`"
             );
             converter.report.error(line, message);
         }
@@ -70,286 +100,249 @@ pub(super) fn stages(
 // === impl Remap ===
 
 impl Remap<'_> {
-    fn statement(
-        &mut self,
-        converter: &mut Converter,
-        line: usize,
-        statement: &Statement,
-    ) -> Option<()> {
+    fn statement(&mut self, statement: &Statement) -> Result<(), Inexact> {
         match statement {
             Statement::Set(Expr::Variable(variable), value) => {
                 if !matches!(value.bare(), Expr::Pattern(_)) {
                     self.parse(variable, value.bare())?;
                 }
-                self.parsed.push((variable.clone(), value.bare().clone()));
-                Some(())
+                self.bindings.push((variable.clone(), value.bare().clone()));
+                return Ok(());
             }
-            Statement::Merge(Expr::Field(all), value) if all.is_empty() => self.merge(value),
-            Statement::Set(Expr::Field(all), value) if all.is_empty() => match value.bare() {
-                Expr::Call(call, arguments) if call == "merge" => self.merge(arguments.get(1)?),
-                value => self.merge(value),
-            },
-            Statement::Set(Expr::Field(target), value) => self.set(converter, target, value.bare()),
-            Statement::Do(Expr::Call(call, fields)) if call == "del" => {
-                self.delete(converter, line, fields)
+            Statement::Merge(Expr::Field(root), value) if root.is_empty() => self.merge(value)?,
+            Statement::Set(Expr::Field(root), value) if root.is_empty() => {
+                self.replace_event(value)?;
             }
-            _ => None,
+            Statement::Set(Expr::Field(target), value) => self.set(target, value.bare())?,
+            Statement::Do(Expr::Call(call, arguments)) if call == "del" => {
+                let [Expr::Field(path)] = arguments.as_slice() else {
+                    return Err(UNSUPPORTED);
+                };
+                self.delete(path)?;
+            }
+            _ => return Err(UNSUPPORTED),
         }
+        if self.encodes_fields {
+            return Err(NOT_ENCODED);
+        }
+        Ok(())
     }
 
-    /// What a parser or a variable has becomes fields of the event.
-    fn merge(&mut self, value: &Expr) -> Option<()> {
-        let value = self.held(value.bare()).clone();
+    /// Converts `. = value`, which is exact only as a merge into the existing event.
+    fn replace_event(&mut self, value: &Expr) -> Result<(), Inexact> {
+        if let Expr::Call(call, arguments) = value.bare()
+            && let ("merge", [Expr::Field(root), from]) = (call.as_str(), arguments.as_slice())
+            && root.is_empty()
+        {
+            return self.merge(from);
+        }
+        self.merge(value)?;
+        Err(
+            "it discards the message and the source's fields, which the result keeps; `. |=` is exact",
+        )
+    }
+
+    /// Merges a parser's result into the event.
+    fn merge(&mut self, value: &Expr) -> Result<(), Inexact> {
+        let value = self.resolve(value.bare()).clone();
         self.parse("", &value)
     }
 
-    /// What a variable has, or the value itself.
-    fn held<'b>(&'b self, value: &'b Expr) -> &'b Expr {
+    /// Resolves a variable to the last value assigned to it.
+    fn resolve<'b>(&'b self, value: &'b Expr) -> &'b Expr {
         let Expr::Variable(variable) = value else {
             return value;
         };
-        let known = self.parsed.iter().find(|(name, _)| name == variable);
-        known.map_or(value, |(_, value)| value)
+        let binding = self.bindings.iter().rfind(|(name, _)| name == variable);
+        binding.map_or(value, |(_, value)| value)
     }
 
-    /// A stage that takes what is read out of the line, for fields whose paths begin so.
-    fn parse(&mut self, prefix: &str, parser: &Expr) -> Option<()> {
+    /// Adds the stages that extract the used fields below `prefix` from the line.
+    fn parse(&mut self, prefix: &str, parser: &Expr) -> Result<(), Inexact> {
         let Expr::Call(call, arguments) = parser else {
-            return None;
+            return Err(UNSUPPORTED);
         };
-        if !matches!(arguments.first()?.bare(), Expr::Field(path) if path == "message") {
-            return None;
+        let Some((input, options)) = arguments.split_first() else {
+            return Err(UNSUPPORTED);
+        };
+        if !matches!(input.bare(), Expr::Field(path) if path == "message") {
+            return Err(UNSUPPORTED);
         }
-        let inner = |path: &String| match prefix {
-            "" => {
-                let origin = path.starts_with("kubernetes.")
-                    || path.starts_with('_')
-                    || ORIGIN.contains(&path.as_str());
-                (!origin).then(|| path.clone())
-            }
-            prefix => Some(path.strip_prefix(prefix)?.strip_prefix('.')?.to_owned()),
+        let pattern = match (call.as_str(), options) {
+            ("parse_json" | "parse_logfmt" | "parse_key_value", []) => None,
+            ("parse_regex", [pattern]) => match self.resolve(pattern) {
+                Expr::Pattern(pattern) if !self.variables.affect(pattern) => {
+                    Some(pattern.replace("(?<", "(?P<"))
+                }
+                _ => return Err(UNSUPPORTED),
+            },
+            _ => return Err(UNSUPPORTED),
         };
-        let wanted = self
-            .read
-            .iter()
-            .filter_map(|path| Some((name(path), inner(path)?)));
-        let wanted: Vec<_> = wanted.collect();
-        let names: Vec<_> = wanted.iter().map(|(name, _)| name.clone()).collect();
-        let mut stage = Body::default();
-        let component = if JSON.contains(&call.as_str()) {
-            let paths = wanted.into_iter().map(|(name, path)| (name, quote(&path)));
-            stage.set("expressions", sorted_object(paths.collect()));
-            "stage.json"
-        } else if PAIRS.contains(&call.as_str()) {
-            let paths = wanted.into_iter().map(|(name, path)| (name, quote(&path)));
-            stage.set("mapping", sorted_object(paths.collect()));
-            "stage.logfmt"
-        } else if let ("parse_regex", Some(Expr::Pattern(pattern))) =
-            (call.as_str(), arguments.get(1).map(|held| self.held(held)))
-        {
-            let group = |mark: &str| match prefix {
-                "" => mark.to_owned(),
-                prefix => format!("{mark}{}_", name(prefix)),
+        // Each label with the name of its extracted value, and each value with its key in the line.
+        let (mut labels, mut keys) = (Vec::new(), Vec::new());
+        for path in self.read {
+            let key = match prefix {
+                "" if path.starts_with("kubernetes.") => None,
+                "" => Some(path.as_str()),
+                prefix => path
+                    .strip_prefix(prefix)
+                    .and_then(|it| it.strip_prefix('.')),
             };
-            let pattern = pattern.replace("(?P<", &group("(?P<"));
-            stage.set("expression", quote(&pattern));
-            "stage.regex"
-        } else {
-            return None;
-        };
-        if !names.is_empty() {
-            self.stages.block(component, stage);
-            labels(&names, self.stages);
+            let Some(key) = key else { continue };
+            if pattern.as_ref().is_some_and(|it| !has_group(it, key)) {
+                continue;
+            }
+            // A missing key must not erase the value that the source set.
+            let is_source_field = SOURCE_FIELDS.contains(&path.as_str()) || path.starts_with('_');
+            let value = match (&pattern, prefix) {
+                (Some(_), "") => key.to_owned(),
+                (Some(_), prefix) => format!("{}_{key}", name(prefix)),
+                (None, "") if is_source_field => format!("parsed_{}", name(path)),
+                (None, _) => name(path),
+            };
+            let source = if value == name(path) { "" } else { &value };
+            labels.push((name(path), quote(source)));
+            keys.push((value, key));
         }
-        Some(())
+        // A parsed `message` key replaces the event's message.
+        let sets_message = prefix.is_empty()
+            && !self.encodes_fields
+            && pattern.as_ref().is_none_or(|it| has_group(it, "message"));
+        if sets_message {
+            keys.push(("message".to_owned(), "message"));
+        }
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let mut stage = Body::default();
+        let object = |format: fn(&str) -> String| {
+            let keys = keys.iter();
+            sorted_object(
+                keys.map(|(value, key)| (value.clone(), quote(&format(key))))
+                    .collect(),
+            )
+        };
+        let block = match pattern {
+            Some(pattern) => {
+                let group = match prefix {
+                    "" => "(?P<".to_owned(),
+                    prefix => format!("(?P<{}_", name(prefix)),
+                };
+                stage.set("expression", quote(&pattern.replace("(?P<", &group)));
+                "stage.regex"
+            }
+            None if call == "parse_json" => {
+                stage.set("expressions", object(events::json_path));
+                "stage.json"
+            }
+            None => {
+                stage.set("mapping", object(events::display));
+                "stage.logfmt"
+            }
+        };
+        self.stages.block(block, stage);
+        events::values("stage.labels", labels, self.stages);
+        if sets_message {
+            self.output("message");
+        }
+        Ok(())
     }
 
-    fn set(&mut self, converter: &mut Converter, target: &str, value: &Expr) -> Option<()> {
-        if let ("timestamp", Expr::Call(call, arguments)) = (target, value)
-            && call == "parse_timestamp"
+    /// Replaces the line with an extracted value, if that exists.
+    fn output(&mut self, source: &str) {
+        let mut stage = Body::default();
+        stage.set("source", quote(source));
+        self.stages.block("stage.output", stage);
+    }
+
+    fn set(&mut self, target: &str, value: &Expr) -> Result<(), Inexact> {
+        match (target, value) {
+            ("timestamp", value) => self.set_timestamp(value),
+            ("message", Expr::Field(path) | Expr::Variable(path)) if path != "message" => {
+                self.output(&name(path));
+                Err("if the field is missing, the result keeps the original line")
+            }
+            ("message", _) => Err(UNSUPPORTED),
+            (_, Expr::Call(call, _)) if call.starts_with("parse_") => self.parse(target, value),
+            _ => self.set_field(target, value),
+        }
+    }
+
+    fn set_timestamp(&mut self, value: &Expr) -> Result<(), Inexact> {
+        let Expr::Call(call, arguments) = value else {
+            return Err(UNSUPPORTED);
+        };
+        let ("parse_timestamp", [input, Expr::Literal(format)]) =
+            (call.as_str(), arguments.as_slice())
+        else {
+            return Err(UNSUPPORTED);
+        };
+        let (Expr::Field(path) | Expr::Variable(path)) = input.bare() else {
+            return Err(UNSUPPORTED);
+        };
+        if path == "message" || !times::stage(&name(path), format, self.stages) {
+            return Err(UNSUPPORTED);
+        }
+        if !["%z", "%:z", "%+", "%s"]
+            .iter()
+            .any(|it| format.contains(it))
         {
-            let (Expr::Field(path) | Expr::Variable(path)) = arguments.first()?.bare() else {
-                return None;
-            };
-            let Expr::Literal(format) = arguments.get(1)? else {
-                return None;
-            };
-            return times::stage(&value_name(path), format, self.stages).then_some(());
+            return Err("the format has no UTC offset, so `stage.timestamp` needs a `location`");
         }
-        if let Expr::Call(..) = value
-            && self.parse(target, value).is_some()
-        {
-            return Some(());
-        }
-        if target == "message" {
-            let (Expr::Field(path) | Expr::Variable(path)) = value else {
-                return None;
-            };
-            let mut stage = Body::default();
-            stage.set("source", quote(&name(path)));
-            self.stages.block("stage.output", stage);
-            return Some(());
-        }
-        let target_name = name(target);
-        let is_label = self.read.contains(target);
-        let text = match value {
-            Expr::Literal(text) => converter.variables.expression(text),
+        Ok(())
+    }
+
+    fn set_field(&mut self, target: &str, value: &Expr) -> Result<(), Inexact> {
+        let (label, is_used) = (name(target), self.read.contains(target));
+        let template = match value {
+            Expr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
+            Expr::Literal(text) => self.variables.expression(text),
             other => {
                 let mut from = None;
                 other.paths(&mut |path| from = Some(value_name(path)));
-                quote(&events::copy(&from?, &operand(other)?))
+                let (from, operand) = from.zip(operand(other)).ok_or(UNSUPPORTED)?;
+                quote(&events::copy(&from, &operand))
             }
         };
-        match value {
-            Expr::Literal(_) if is_label => {
-                events::values(
-                    "stage.static_labels",
-                    vec![(target_name, text)],
-                    self.stages,
-                );
-            }
-            // Where nobody asks for it by its name, it belongs to the line all the same.
-            _ => events::set(&target_name, text, is_label, self.stages),
+        if self.read.iter().any(|path| is_below(path, target)) {
+            return Err("nested fields of an assigned value are not available");
         }
-        Some(())
+        let is_literal = matches!(value, Expr::Literal(_));
+        if is_used && is_literal && !self.read_here.contains(target) {
+            events::values("stage.static_labels", vec![(label, template)], self.stages);
+        } else if is_used || self.encodes_fields {
+            events::set(&label, template, is_used, self.stages);
+        }
+        if is_used && is_literal && self.may_abort {
+            return Err(ROLLED_BACK);
+        }
+        Ok(())
     }
 
-    /// Labels go, and so does what is in the line.
-    fn delete(&mut self, converter: &mut Converter, line: usize, fields: &[Expr]) -> Option<()> {
-        let path = |field: &Expr| match field {
-            Expr::Field(path) => Some(path.clone()),
-            _ => None,
-        };
-        let paths: Vec<_> = fields.iter().map(path).collect::<Option<_>>()?;
-        let labels = paths.iter().filter(|path| self.read.contains(*path));
-        let labels: Vec<_> = labels.map(|path| quote(&name(path))).collect();
-        if !labels.is_empty() {
-            let mut stage = Body::default();
-            stage.set("values", crate::body::list(&labels));
-            self.stages.block("stage.label_drop", stage);
+    fn delete(&mut self, path: &str) -> Result<(), Inexact> {
+        if matches!(path, "" | "message" | "timestamp") {
+            return Err(UNSUPPORTED);
         }
-        for path in &paths {
-            events::remove(converter, line, path, self.stages);
+        let used = self.read.iter();
+        let used = used.filter(|other| *other == path || is_below(other, path));
+        let labels: Vec<String> = used.map(|path| name(path)).collect();
+        events::drop_labels(&labels, self.stages);
+        if self.encodes_fields {
+            events::remove(path, self.stages);
         }
-        Some(())
+        if !labels.is_empty() && self.may_abort {
+            return Err(ROLLED_BACK);
+        }
+        Ok(())
     }
 }
 
-/// A condition in the language of templates; none if that cannot say it.
-pub(super) fn test(condition: &Expr) -> Option<String> {
-    let two = |function: &str, left: &Expr, right: &Expr| {
-        Some(format!("({function} {} {})", test(left)?, test(right)?))
-    };
-    match condition.bare() {
-        Expr::Literal(word) if matches!(word.as_str(), "true" | "false") => Some(word.clone()),
-        Expr::Not(inner) => Some(format!("(not {})", test(inner)?)),
-        Expr::Binary(left, "&&", right) => two("and", left, right),
-        Expr::Binary(left, "||", right) => two("or", left, right),
-        Expr::Binary(left, sign, right) => {
-            let function = if *sign == "==" { "eq" } else { "ne" };
-            Some(format!(
-                "({function} {} {})",
-                operand(left)?,
-                operand(right)?
-            ))
-        }
-        Expr::Call(call, arguments) => call_test(call, arguments),
-        _ => None,
-    }
+fn has_group(pattern: &str, name: &str) -> bool {
+    pattern.contains(&format!("(?P<{name}>"))
 }
 
-fn call_test(call: &str, arguments: &[Expr]) -> Option<String> {
-    let first = arguments.first()?;
-    if call == "exists" {
-        let Expr::Field(path) = first else {
-            return None;
-        };
-        return Some(format!("(not (empty .{}))", name(path)));
-    }
-    let second = arguments.get(1)?;
-    if let ("includes", Expr::List(values)) = (call, first) {
-        let value = operand(second)?;
-        let tests = values
-            .iter()
-            .map(|other| Some(format!(" (eq {value} {})", operand(other)?)));
-        return Some(format!("(or false{})", tests.collect::<Option<String>>()?));
-    }
-    let function = match (call, second) {
-        ("match", Expr::Pattern(pattern)) => {
-            return Some(format!(
-                "(regexMatch {} {})",
-                quote(pattern),
-                operand(first)?
-            ));
-        }
-        ("contains", _) => "contains",
-        ("starts_with", _) => "hasPrefix",
-        ("ends_with", _) => "hasSuffix",
-        _ => return None,
-    };
-    Some(format!(
-        "({function} {} {})",
-        operand(second)?,
-        operand(first)?
-    ))
-}
-
-/// What a field is called in a template.
-fn value_name(path: &str) -> String {
-    match path {
-        "message" => "Entry".to_owned(),
-        path => name(path),
-    }
-}
-
-/// A value as a text in a template.
-fn operand(value: &Expr) -> Option<String> {
-    match value.bare() {
-        Expr::Literal(text) => Some(quote(text)),
-        Expr::Field(path) if path == "message" => Some(".Entry".to_owned()),
-        Expr::Field(path) | Expr::Variable(path) if !path.is_empty() => {
-            Some(format!("(toString .{})", name(path)))
-        }
-        Expr::Call(call, arguments) => {
-            let function = match call.as_str() {
-                "downcase" => "ToLower",
-                "upcase" => "ToUpper",
-                "strip_whitespace" => "TrimSpace",
-                _ => return None,
-            };
-            Some(format!("({function} {})", operand(arguments.first()?)?))
-        }
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn conditions_are_templates_where_these_can_say_it() {
-        for (condition, expected) in [
-            (
-                ".level == \"error\"",
-                Some("(eq (toString .level) \"error\")"),
-            ),
-            (
-                "!contains(string!(.message), \"GET /\") && exists(.a.b)",
-                Some("(and (not (contains \"GET /\" .Entry)) (not (empty .a_b)))"),
-            ),
-            (
-                "includes([\"a\", \"b\"], downcase(.x)) || match(.file, r'\\.log$')",
-                Some(
-                    "(or (or false (eq (ToLower (toString .x)) \"a\") (eq (ToLower (toString .x)) \"b\")) \
-                     (regexMatch \"\\\\.log$\" (toString .filename)))",
-                ),
-            ),
-            ("to_int!(.status) + 1", None),
-            ("now() == 1", None),
-        ] {
-            let found = vrl::condition(condition).as_ref().and_then(test);
-            assert_eq!(found.as_deref(), expected, "{condition}");
-        }
-    }
+/// Whether `path` is nested inside `parent`.
+fn is_below(path: &str, parent: &str) -> bool {
+    let rest = path.strip_prefix(parent);
+    rest.is_some_and(|rest| rest.starts_with('.'))
 }

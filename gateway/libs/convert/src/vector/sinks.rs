@@ -7,8 +7,8 @@ use crate::{
     pipes::{Form, Taker},
     report::Level,
     table::{
-        Converter, Field, also, custom, duration, elsewhere, ignored, map, refused, sorted_object,
-        text, within,
+        Converter, Field, also, custom, duration, elsewhere, ignored, map, moved, refused,
+        sorted_object, text, within,
     },
     yaml::{Entry, Node},
 };
@@ -24,6 +24,7 @@ const INSTEAD: &[(&str, &str)] = &[
         "http",
         "send OTLP with an `otelcol.exporter.otlphttp`, if the server supports it",
     ),
+    ("kafka", "add an `otelcol.exporter.kafka`"),
     (
         "prometheus_exporter",
         "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
@@ -87,6 +88,11 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
         "prometheus_remote_write" => remote_write(vector, converter, sink),
         "opentelemetry" => otlp(vector, converter, sink),
         "console" => {
+            if encodes_fields(sink) {
+                let message =
+                    "lines are printed as they were read, without the other fields of the event";
+                converter.report.warn(sink.line, message);
+            }
             let key = label(&sink.key);
             for (component, port) in CONSOLES {
                 if vector.pipes.names(&format!("{component}.{key}.{port}")) {
@@ -113,6 +119,38 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
             let message = format!("the sink `{}` is not converted: {instead}", sink.key);
             converter.report.error(sink.line, message);
         }
+    }
+}
+
+/// Returns the templates in a sink's labels, structured metadata and tenant.
+pub(super) fn templates(sink: &Node) -> impl Iterator<Item = &str> {
+    let maps = ["labels", "structured_metadata"]
+        .into_iter()
+        .filter_map(|key| sink.get(key));
+    let values = maps
+        .flat_map(Node::entries)
+        .filter(|entry| !entry.key.contains('*'));
+    values
+        .filter_map(|entry| entry.value.text())
+        .chain([sink.text_of("tenant_id")])
+}
+
+/// Whether a sink encodes all fields of an event rather than only its message.
+pub(super) fn encodes_fields(sink: &Entry) -> bool {
+    let codec = sink.value.get("encoding").map(|it| it.text_of("codec"));
+    matches!(sink.value.text_of("type"), "loki" | "console")
+        && !matches!(codec, None | Some("text" | "raw_message"))
+}
+
+/// Reports a `tenant_id` template that cannot be converted.
+fn check_tenant(converter: &mut Converter, sink: &Node) {
+    if let Some(tenant) = sink.get("tenant_id")
+        && tenant
+            .text()
+            .is_some_and(|it| it.contains("{{") || it.contains('%'))
+    {
+        let message = "this `tenant_id` template is not converted: use a constant, or a single field in a Loki sink";
+        converter.report.error(tenant.line, message);
     }
 }
 
@@ -177,9 +215,15 @@ fn client_tls(converter: &mut Converter, client: &Node) -> Body {
         return Body::default();
     };
     let mut made = converter.convert(TLS, tls);
-    let lax = ["verify_certificate", "verify_hostname"];
-    if lax.iter().any(|key| tls.text_of(key) == "false") {
+    if tls.text_of("verify_certificate") == "false" {
         made.set("insecure_skip_verify", "true");
+    } else {
+        converter.require(
+            tls,
+            "verify_hostname",
+            "true",
+            "set `server_name` to a name in the certificate",
+        );
     }
     made
 }
@@ -217,7 +261,7 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         custom("request", request),
         custom("auth", auth),
         custom("tls", tls),
-        ignored(
+        moved(
             "out_of_order_action",
             "lines are sent with their original timestamps, even if they are out of order",
         ),
@@ -227,7 +271,7 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             "log lines have no named fields",
         ),
         ignored("remove_timestamp", "log lines have no named fields"),
-        ignored("proxy", "set `proxy_url` in the result"),
+        refused("proxy", "set `proxy_url` in the result"),
     ];
     let mut endpoint = Body::default();
     let path = sink.value.get("path").and_then(Node::text);
@@ -247,19 +291,12 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             stages.block("stage.tenant", stage);
         }
         _ => {
+            check_tenant(converter, &sink.value);
             let tenant = sink.value.text_of("tenant_id");
             endpoint.set("tenant_id", converter.variables.expression(tenant));
         }
     }
     endpoint.append(known(converter, ENDPOINT, &sink.value));
-    if sink
-        .value
-        .get("encoding")
-        .is_some_and(|encoding| encoding.text_of("codec") == "json")
-    {
-        let message = "a line is what was read, and no longer JSON with all fields of the event";
-        converter.report.warn(sink.line, message);
-    }
     keep(vector, converter, sink, &mut stages);
     encoding(converter, sink, &mut stages);
     let key = label(&sink.key);
@@ -294,10 +331,21 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
         return;
     };
     converter.part(ENCODING, encoding);
+    if encodes_fields(sink) {
+        let message = "this `codec` is not converted: the result sends each line as it was read, not the encoded event; only `text` and `raw_message` are exact";
+        converter.report.error(encoding.line, message);
+    }
     let fields = encoding.get("except_fields").map(Node::elements);
     for field in fields.unwrap_or_default() {
         let path = field.text().unwrap_or_default().trim_start_matches('.');
-        events::remove(converter, field.line, path, stages);
+        if path == "message" {
+            converter.report.error(
+                field.line,
+                "excluding `message` is not converted: it is the log line",
+            );
+        } else if encodes_fields(sink) {
+            events::remove(path, stages);
+        }
     }
 }
 
@@ -324,7 +372,12 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                 {
                     all = true;
                 }
-                _ if entry.key.contains('*') => {
+                _ if text.contains('%') => {
+                    let message =
+                        "this label is not converted: time formats in templates are not supported";
+                    converter.report.error(entry.line, message);
+                }
+                _ if entry.key.contains('*') || entry.key.contains("{{") => {
                     let message =
                         "this label is not converted: list each label with a constant name";
                     converter.report.error(entry.line, message);
@@ -341,6 +394,12 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                         false => text.clone(),
                     };
                     let text: String = parts.iter().map(part).collect();
+                    // Vector omits the label if one of its fields is missing.
+                    let fields = parts.iter().filter(|(is_field, _)| *is_field);
+                    let present: String = fields
+                        .map(|(_, path)| format!(" .{}", name(path)))
+                        .collect();
+                    let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
                     let mut made = Body::default();
                     made.set("source", quote(&target));
                     made.set("template", converter.variables.expression(&text));
@@ -351,9 +410,7 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
             }
         }
         if all {
-            // The pod labels are not known in advance, so `stage.label_keep` cannot be used.
-            events::values("stage.labels", found, stages);
-            events::values("stage.static_labels", fixed, stages);
+            events::with_pod_labels(found, fixed, &vector.read, stages);
         } else if key == "labels" {
             events::only(found, fixed, stages);
         } else {
@@ -374,6 +431,7 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
                 custom("tls", tls),
                 custom("request", request),
                 custom("tenant_id", |converter, sink, body| {
+                    check_tenant(converter, sink);
                     let tenant = sink.get("tenant_id").cloned().unwrap_or_default();
                     let header = ("X-Scope-OrgID".to_owned(), converter.text(&tenant));
                     body.set("headers", sorted_object(vec![header]));
@@ -381,7 +439,7 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
             ],
         ),
         refused("aws", "set `sigv4` in the `endpoint` block of the result"),
-        ignored(
+        refused(
             "default_namespace",
             "add the prefix with a `prometheus.relabel` rule",
         ),
@@ -399,7 +457,7 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
         .push(block("prometheus.remote_write", &sink.key, write));
 }
 
-fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
+fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
     const PROTOCOL: &[Field] = &[
         elsewhere("type"),
         elsewhere("uri"),
@@ -424,6 +482,11 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
     let nothing = Node::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
+    let is_lines = |kind: &&str| super::sources::form(kind) == Some(Form::Lines);
+    if vector.source_kinds(sink).iter().any(is_lines) {
+        let message = "this sink is not converted exactly: the result builds OTLP records from log lines and their labels, not from the event's fields";
+        converter.report.error(sink.line, message);
+    }
     let uri = protocol.text_of("uri");
     let mut client = Body::default();
     let mut exporter = Body::default();
@@ -437,7 +500,11 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
             let uri = converter.variables.expression(uri);
             exporter.set(&format!("{signal}_endpoint"), uri);
         }
-        None => client.set("endpoint", converter.variables.expression(uri)),
+        None => {
+            let message = "`uri` must end in `/v1/logs`, `/v1/metrics` or `/v1/traces`, because the result appends that path; set the signal's endpoint in the result";
+            converter.report.error(sink.line, message);
+            client.set("endpoint", converter.variables.expression(uri));
+        }
     }
     request(converter, protocol, &mut client);
     let tls = client_tls(converter, protocol);

@@ -66,6 +66,24 @@ pub(super) fn form(kind: &str) -> Option<Form> {
     source.map(|(_, form, _)| *form)
 }
 
+/// Whether a source type has a field in Vector that its conversion does not provide.
+pub(super) fn lacks(kind: &str, path: &str) -> bool {
+    let root = path.split('.').next().unwrap_or_default();
+    let is_mapped = |(field, _): &(&str, &str)| {
+        path == *field || (field.ends_with('.') && path.starts_with(field))
+    };
+    matches!(root, "" | "message" | "source_type" | "timestamp") && root == path
+        || match kind {
+            "docker_logs" => matches!(path, "image" | "container_created_at" | "label"),
+            "file" => path == "offset",
+            "kafka" => matches!(root, "offset" | "message_key" | "headers"),
+            "kubernetes_logs" => root == "kubernetes" && !lines::POD_FIELDS.iter().any(is_mapped),
+            // Severities have other names, and dotted paths are structured data.
+            "syslog" => matches!(path, "severity" | "version") || root != path,
+            _ => false,
+        }
+}
+
 pub(super) fn convert(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     let kind = converter.decided(&source.value, "type");
     match SOURCES.iter().find(|(other, ..)| *other == kind) {
@@ -110,6 +128,12 @@ fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     if !converter.has("otelcol.receiver.fluentforward", source, missing) {
         return;
     }
+    converter.require(
+        &source.value,
+        "mode",
+        "tcp",
+        "Unix sockets are not supported",
+    );
     let body = known(converter, FIELDS, source);
     telemetry(
         vector,

@@ -1,9 +1,9 @@
 //! Converts Vector transforms.
 
-use super::{Vector, block, remap, vrl};
+use super::{Vector, block, condition, remap, vrl};
 use crate::{
     body::{Body, label, list, quote},
-    events::{keep, name},
+    events::{keep, label_name, name},
     pipes::{Form, Taker},
     table::{Converter, Field, elsewhere, ignored, refused},
     yaml::{Entry, Node},
@@ -60,6 +60,9 @@ pub(super) fn takers(transform: &Entry, form: Form) -> Option<Vec<Taker>> {
 
 /// Calls `found` with each field that a transform reads.
 pub(super) fn reads(transform: &Node, found: &mut dyn FnMut(&str)) {
+    if transform.text_of("type") == "throttle" {
+        super::fields(transform.text_of("key_field")).for_each(|path| found(&path));
+    }
     let mut fields = |expression: &vrl::Expr| expression.paths(&mut *found);
     for (_, statement) in vrl::program(transform.text_of("source")) {
         if let vrl::Statement::Set(_, value) | vrl::Statement::Merge(_, value) = statement {
@@ -156,7 +159,7 @@ const REMAP: &[Field] = &[
     elsewhere("source"),
     refused("file", "inline the program in `source` and convert again"),
     refused("files", "inline the programs in `source` and convert again"),
-    ignored(
+    refused(
         "drop_on_error",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
@@ -164,7 +167,7 @@ const REMAP: &[Field] = &[
         "drop_on_abort",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
-    ignored(
+    refused(
         "reroute_dropped",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
@@ -178,7 +181,7 @@ fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
     let mut stages = Body::default();
     if let Some(program) = transform.value.get("source") {
         remap::stages(
-            &vector.read,
+            vector,
             converter,
             &label(&transform.key),
             program,
@@ -192,7 +195,7 @@ fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
 fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
     known(converter, REMAP, transform);
     let tag = |expression: &vrl::Expr| match expression {
-        vrl::Expr::Field(path) => path.strip_prefix("tags.").map(name),
+        vrl::Expr::Field(path) => path.strip_prefix("tags.").map(label_name),
         _ => None,
     };
     let mut relabel = Body::default();
@@ -202,7 +205,9 @@ fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
         match &statement {
             vrl::Statement::Set(target, vrl::Expr::Literal(value)) if tag(target).is_some() => {
                 rule.set("target_label", quote(&tag(target).unwrap_or_default()));
-                rule.set("replacement", converter.variables.expression(value));
+                // In a replacement, `$` starts a capture group reference.
+                let value = converter.variables.expression(value);
+                rule.set("replacement", value.replace('$', "$$"));
             }
             vrl::Statement::Do(vrl::Expr::Call(call, tags))
                 if call == "del" && tags.iter().all(|path| tag(path).is_some()) =>
@@ -235,13 +240,21 @@ fn filter(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     known(converter, FIELDS, transform);
     let mut stages = Body::default();
     if let Some(condition) = transform.value.get("condition") {
-        let found = vrl::condition(text_of_condition(condition));
-        match found.as_ref().and_then(remap::test) {
+        match template_of(converter, condition) {
             Some(test) => keep(&test, &mut stages),
             None => unreadable(converter, condition, &label(&transform.key)),
         }
     }
     lines(vector, transform, "", stages);
+}
+
+/// Converts a condition to a template, if it is VRL and has an exact equivalent.
+fn template_of(converter: &Converter, node: &Node) -> Option<String> {
+    let text = text_of_condition(node);
+    if !matches!(node.text_of("type"), "" | "vrl") || converter.variables.affect(text) {
+        return None;
+    }
+    condition::template(&vrl::condition(text)?)
 }
 
 fn unreadable(converter: &mut Converter, condition: &Node, label: &str) {
@@ -264,8 +277,7 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
     let mut before: Vec<String> = Vec::new();
     for (output, condition) in routes(transform) {
         let mut stages = Body::default();
-        let found = vrl::condition(text_of_condition(condition));
-        match found.as_ref().and_then(remap::test) {
+        match template_of(converter, condition) {
             Some(test) => {
                 let others = before.iter().filter(|_| exclusive);
                 let others: String = others.map(|other| format!(" (not {other})")).collect();
@@ -299,11 +311,11 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
         elsewhere("rate"),
         elsewhere("ratio"),
         refused("exclude", "wrap the `stage.sampling` in a `stage.match`"),
-        ignored(
+        refused(
             "key_field",
             "`stage.sampling` samples each line independently at random",
         ),
-        ignored(
+        refused(
             "group_by",
             "`stage.sampling` samples each line independently at random",
         ),
@@ -320,8 +332,10 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     let mut stages = Body::default();
     match number("ratio").or(rate) {
         Some(rate) => {
+            let message = "lines are sampled at random, so the rate holds only on average";
+            converter.report.warn(transform.line, message);
             let mut stage = Body::default();
-            stage.set("rate", format!("{}", (rate * 1e6).round() / 1e6));
+            stage.set("rate", rate.to_string());
             stages.block("stage.sampling", stage);
         }
         None => {
@@ -347,15 +361,19 @@ fn throttle(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
     match (number("threshold"), window) {
         (Some(threshold), Some(window)) => {
             let mut stage = Body::default();
-            stage.set(
-                "rate",
-                format!("{}", (threshold / window * 1e6).round() / 1e6),
-            );
+            stage.set("rate", (threshold / window).to_string());
             stage.set("burst", format!("{}", threshold.round()));
             stage.set("drop", "true");
             let key = super::template(transform.value.text_of("key_field"));
-            if let [(true, path)] = key.as_slice() {
-                stage.set("by_label_name", quote(&name(path)));
+            match key.as_slice() {
+                [(true, path)] if path != "message" => {
+                    stage.set("by_label_name", quote(&name(path)))
+                }
+                [] | [(false, _)] => {}
+                _ => {
+                    let message = "`key_field` is converted only if it is a single field other than `message`; set `by_label_name` in `stage.limit`";
+                    converter.report.error(transform.line, message);
+                }
             }
             stages.block("stage.limit", stage);
         }

@@ -1,6 +1,11 @@
 //! Parses the subset of the Vector Remap Language (VRL) that stages can express: assignments,
 //! deletions, parsers and conditions. Anything else becomes [`Statement::Other`].
 
+use crate::events::segment;
+
+/// The name of the wrapper around a parser that is called with `!`.
+const ABORT_ON_ERROR: &str = "!";
+
 /// An expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expr {
@@ -112,7 +117,13 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
         let (token, length) = match first {
             '\n' => (Some(Token::End), 1),
             '#' => (None, rest.find('\n').unwrap_or(rest.len())),
-            '"' => quoted(rest, 1),
+            '"' => match quoted(rest, 1) {
+                // String interpolation is not supported.
+                (Some(Token::Text(text)), length) if text.contains("{{") => {
+                    (Some(Token::Sign("%")), length)
+                }
+                other => other,
+            },
             '.' => field(rest),
             'r' | 's' if rest[1..].starts_with('\'') => raw(rest),
             first if first.is_ascii_digit() => {
@@ -232,8 +243,8 @@ fn field(text: &str) -> (Option<Token>, usize) {
         rest = tail;
         if segment.is_empty() && rest.starts_with('"') {
             let (token, length) = quoted(rest, 1);
-            if let Some(Token::Text(segment)) = token {
-                path.push_str(&segment);
+            if let Some(Token::Text(key)) = token {
+                path.push_str(&self::segment(&key));
             }
             rest = &rest[length..];
         }
@@ -296,7 +307,7 @@ impl<'a> Parser<'a> {
 
     fn try_statement(&mut self) -> Option<Statement> {
         let target = self.expression(0)?;
-        // The error of a call that may fail.
+        // Skip the error variable of a fallible call.
         if self.takes(",") {
             self.expression(0)?;
         }
@@ -310,15 +321,6 @@ impl<'a> Parser<'a> {
     }
 
     fn expression(&mut self, depth: usize) -> Option<Expr> {
-        let first = self.any(depth)?;
-        // What counts where the first fails is for lines of another kind.
-        while self.takes("??") {
-            self.any(depth)?;
-        }
-        Some(first)
-    }
-
-    fn any(&mut self, depth: usize) -> Option<Expr> {
         let mut left = self.all(depth)?;
         while self.takes("||") {
             left = Expr::Binary(left.into(), "||", self.all(depth)?.into());
@@ -366,7 +368,11 @@ impl<'a> Parser<'a> {
                 let at = self.at;
                 let fails = self.takes("!");
                 if self.takes("(") {
-                    return Some(Expr::Call(word.clone(), self.list(depth, ")")?));
+                    let call = Expr::Call(word.clone(), self.list(depth, ")")?);
+                    if fails && word.starts_with("parse_") {
+                        return Some(Expr::Call(ABORT_ON_ERROR.to_owned(), vec![call]));
+                    }
+                    return Some(call);
                 }
                 if fails {
                     self.at = at;
@@ -383,6 +389,22 @@ impl<'a> Parser<'a> {
         while !self.takes(end) {
             let mut value = self.expression(depth + 1)?;
             if self.takes(":") {
+                // Arguments are interpreted by position, so a name must match its position.
+                let position = match &value {
+                    Expr::Variable(name) if matches!(name.as_str(), "value" | "to") => 0,
+                    Expr::Variable(name)
+                        if matches!(
+                            name.as_str(),
+                            "format" | "from" | "item" | "pattern" | "substring"
+                        ) =>
+                    {
+                        1
+                    }
+                    _ => return None,
+                };
+                if position != values.len() {
+                    return None;
+                }
                 value = self.expression(depth + 1)?;
             }
             values.push(value);
@@ -399,13 +421,25 @@ impl<'a> Parser<'a> {
 impl Expr {
     /// Strips type assertions and other wrappers that do not change the value.
     pub(super) fn bare(&self) -> &Self {
-        const TYPES: [&str; 6] = ["string", "to_string", "object", "array", "int", "to_int"];
+        const TYPES: [&str; 6] = [
+            "string",
+            "to_string",
+            "object",
+            "array",
+            "int",
+            ABORT_ON_ERROR,
+        ];
         match self {
             Self::Call(name, arguments) if TYPES.contains(&name.as_str()) => {
                 arguments.first().map_or(self, Self::bare)
             }
             other => other,
         }
+    }
+
+    /// Whether the expression calls a parser that aborts the program on failure.
+    pub(super) fn may_abort(&self) -> bool {
+        matches!(self, Self::Call(name, arguments) if name == ABORT_ON_ERROR || arguments.iter().any(Self::may_abort))
     }
 
     /// Calls `found` with the path of each event or variable field in the expression.
@@ -459,7 +493,7 @@ mod tests {
         assert_eq!((name.as_str(), &arguments[0]), ("p", &field("message")));
         assert_eq!(arguments[1], Expr::Pattern("it's (?P<a>\\d+)".to_owned()));
         assert_eq!(statements[4], Statement::Other);
-        assert_eq!(statements[5], Statement::Set(field("c"), field("d")));
+        assert_eq!(statements[5], Statement::Other);
         assert!(matches!(&statements[6], Statement::Set(Expr::Field(path), _) if path == "e f.g"));
         assert!(matches!(
             &statements[7],

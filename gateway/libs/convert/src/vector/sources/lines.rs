@@ -8,7 +8,8 @@ use crate::{
     events::{self, choice, escape},
     pipes::Form,
     table::{
-        Converter, Field, Kind, elsewhere, ignored, number, refused, sorted_object, text, texts,
+        Converter, Field, Kind, elsewhere, ignored, moved, number, refused, sorted_object, text,
+        texts,
     },
     vector::{Vector, block},
     yaml::{Entry, Node},
@@ -47,6 +48,21 @@ fn one_of(node: &Node) -> String {
     texts.map(escape).collect::<Vec<_>>().join("|")
 }
 
+/// Reports the settings that rename a source's fields or change how its lines are assembled.
+fn require_defaults(converter: &mut Converter, source: &Entry) {
+    for (key, value, instead) in [
+        ("file_key", "file", "use the default field name"),
+        ("host_key", "host", "use the default field name"),
+        (
+            "auto_partial_merge",
+            "true",
+            "partial lines are always merged",
+        ),
+    ] {
+        converter.require(&source.value, key, value, instead);
+    }
+}
+
 pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("include"),
@@ -56,10 +72,10 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         elsewhere("ignore_older_secs"),
         elsewhere("multiline"),
         elsewhere("start_at_beginning"),
-        ignored("file_key", "the label is `filename`"),
-        ignored("host_key", "the label is `host`"),
+        elsewhere("file_key"),
+        elsewhere("host_key"),
         ignored("fingerprint", "files are identified by their content"),
-        ignored(
+        moved(
             "ignore_checkpoints",
             "reading always resumes from the position in the WAL",
         ),
@@ -68,7 +84,7 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
             "glob_minimum_cooldown_ms",
             "set `sync_period` in `file_match`",
         ),
-        ignored("max_line_bytes", "lines longer than 2 MiB are split"),
+        moved("max_line_bytes", "lines longer than 2 MiB are split"),
         ignored("max_read_bytes", "files are read in round-robin order"),
         ignored("oldest_first", "files are read in round-robin order"),
         ignored("rotate_wait_secs", "a rotated file is read to its end"),
@@ -77,6 +93,7 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         elsewhere("encoding"),
     ];
     known(converter, FIELDS, source);
+    require_defaults(converter, source);
     let exclude = source
         .value
         .get("exclude")
@@ -147,14 +164,19 @@ fn tail(
         } else {
             "start_pattern"
         };
-        if !begins {
+        if !begins || multiline.text_of("start_pattern") != multiline.text_of("condition_pattern") {
             let message = "`multiline` is converted exactly only with `mode: halt_before` and equal \
                  `start_pattern` and `condition_pattern`; check `firstline` in the result";
-            converter.report.warn(multiline.line, message);
+            converter.report.error(multiline.line, message);
         }
         let mut stage = Body::default();
         let first = multiline.get(key).cloned().unwrap_or_default();
         stage.set("firstline", converter.text(&first));
+        if let Ok(millis) = multiline.text_of("timeout_ms").parse::<u64>() {
+            stage.set("max_wait_time", quote(&format!("{millis}ms")));
+        }
+        // Vector has no limit, and the stage's default is 128.
+        stage.set("max_lines", "1000000");
         stages.block("stage.multiline", stage);
     }
     if stages.is_empty() {
@@ -172,6 +194,32 @@ fn tail(
     lines(vector, "loki.process", source, stages);
 }
 
+/// The pod metadata fields and the discovery labels that they come from.
+pub(super) const POD_FIELDS: &[(&str, &str)] = &[
+    (
+        "kubernetes.container_image",
+        "__meta_kubernetes_pod_container_image",
+    ),
+    (
+        "kubernetes.container_name",
+        "__meta_kubernetes_pod_container_name",
+    ),
+    (
+        "kubernetes.pod_annotations.",
+        "__meta_kubernetes_pod_annotation_",
+    ),
+    ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
+    ("kubernetes.pod_labels.", "__meta_kubernetes_pod_label_"),
+    ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
+    ("kubernetes.pod_namespace", "__meta_kubernetes_namespace"),
+    (
+        "kubernetes.pod_node_name",
+        "__meta_kubernetes_pod_node_name",
+    ),
+    ("kubernetes.pod_uid", "__meta_kubernetes_pod_uid"),
+    ("host", "__meta_kubernetes_pod_node_name"),
+];
+
 pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         elsewhere("extra_label_selector"),
@@ -183,10 +231,10 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
             "extra_namespace_label_selector",
             "select the pods with a relabel rule on `__meta_kubernetes_namespace`",
         ),
-        ignored("auto_partial_merge", "partial lines are always merged"),
-        ignored("pod_annotation_fields", "use the default field names"),
-        ignored("namespace_annotation_fields", "use the default field names"),
-        ignored("node_annotation_fields", "use the default field names"),
+        elsewhere("auto_partial_merge"),
+        refused("pod_annotation_fields", "use the default field names"),
+        refused("namespace_annotation_fields", "use the default field names"),
+        refused("node_annotation_fields", "use the default field names"),
         ignored(
             "glob_minimum_cooldown_ms",
             "pods are watched rather than polled",
@@ -196,10 +244,10 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
             "kube_config_file",
             "set `kubeconfig_file` of `discovery.kubernetes`",
         ),
-        ignored("max_line_bytes", "lines longer than 2 MiB are split"),
+        moved("max_line_bytes", "lines longer than 2 MiB are split"),
         ignored("max_read_bytes", "files are read in round-robin order"),
-        ignored("read_from", "set `tail_from_end` in the result"),
-        ignored(
+        elsewhere("read_from"),
+        refused(
             "ignore_older_secs",
             "set `ignore_older_than` in the `file_match` block of the result",
         ),
@@ -209,31 +257,16 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
             "only the fields that are used become labels",
         ),
     ];
-    const META: &[(&str, &str)] = &[
-        (
-            "kubernetes.container_image",
-            "__meta_kubernetes_pod_container_image",
-        ),
-        (
-            "kubernetes.container_name",
-            "__meta_kubernetes_pod_container_name",
-        ),
-        (
-            "kubernetes.pod_annotations.",
-            "__meta_kubernetes_pod_annotation_",
-        ),
-        ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
-        ("kubernetes.pod_labels.", "__meta_kubernetes_pod_label_"),
-        ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
-        ("kubernetes.pod_namespace", "__meta_kubernetes_namespace"),
-        (
-            "kubernetes.pod_node_name",
-            "__meta_kubernetes_pod_node_name",
-        ),
-        ("kubernetes.pod_uid", "__meta_kubernetes_pod_uid"),
-        ("host", "__meta_kubernetes_pod_node_name"),
-    ];
     known(converter, FIELDS, source);
+    require_defaults(converter, source);
+    converter.require(
+        &source.value,
+        "read_from",
+        "beginning",
+        "set `tail_from_end` in the result",
+    );
+    let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
+    converter.report.warn(source.line, message);
     let mut selector = Body::default();
     let mut node = match source.value.get("self_node_name") {
         Some(node) => converter.text(node),
@@ -251,7 +284,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
         "true",
         "drop",
     )];
-    rules.extend(events::rules(&vector.read, META));
+    rules.extend(events::rules(&vector.read, POD_FIELDS));
     for start in vector.pod_labels().collect::<BTreeSet<_>>() {
         let mut rule = Body::default();
         rule.set("action", quote("labelmap"));
@@ -294,17 +327,14 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
         text("journal_directory").named("path"),
         refused("journal_namespace", "journal namespaces are not supported"),
         ignored("batch_size", "entries are forwarded as they arrive"),
-        ignored(
-            "current_boot_only",
-            "the last 7 hours of the journal are read; see `max_age`",
-        ),
-        ignored(
+        elsewhere("current_boot_only"),
+        refused(
             "since_now",
             "the last 7 hours of the journal are read; see `max_age`",
         ),
         ignored("journalctl_path", "`journalctl` is looked up in `PATH`"),
-        ignored("extra_args", "the arguments of `journalctl` are fixed"),
-        ignored(
+        refused("extra_args", "the arguments of `journalctl` are fixed"),
+        refused(
             "remap_priority",
             "the priority stays numeric; map it with a relabel rule",
         ),
@@ -331,6 +361,13 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
         let values = field.value.elements().iter().filter_map(Node::text);
         matches.extend(values.map(|value| format!("{}={value}", field.key)));
     }
+    let field_of = |one: &String| one.split('=').next().map(ToOwned::to_owned);
+    if matches.iter().map(field_of).collect::<BTreeSet<_>>().len() > 1 {
+        let message = "matches on several fields are not converted: Vector accepts an entry that has any of them, and the result requires all; use one source per field";
+        converter.report.error(source.line, message);
+    }
+    let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
+    converter.report.warn(source.line, message);
     if !matches.is_empty() {
         body.set(
             "matches",
@@ -371,7 +408,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         elsewhere("include_labels"),
         refused("include_images", "select containers by name or label"),
         refused("tls", "set `http_client_config` in the result"),
-        ignored("auto_partial_merge", "partial lines are always merged"),
+        elsewhere("auto_partial_merge"),
         ignored(
             "partial_event_marker_field",
             "partial lines are always merged",
@@ -380,17 +417,17 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
             "retry_backoff_secs",
             "requests are retried until the Docker daemon responds",
         ),
-        ignored("host_key", "the label is `host`"),
+        elsewhere("host_key"),
         elsewhere("multiline"),
     ];
     const NAME: &str = "__meta_docker_container_name";
     const META: &[(&str, &str)] = &[
         ("container_id", "__meta_docker_container_id"),
-        ("container_name", NAME),
         ("label.", "__meta_docker_container_label_"),
         ("stream", "__meta_docker_container_log_stream"),
     ];
     known(converter, FIELDS, source);
+    require_defaults(converter, source);
     let key = label(&source.key);
     let host = match source.value.get("docker_host") {
         Some(host) => converter.text(host),
@@ -439,9 +476,11 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         body.set("labels", "{ host = constants.hostname }");
     }
     let mut rules = events::rules(&vector.read, META);
-    for rule in &mut rules {
+    if vector.read.contains("container_name") {
+        let mut rule = events::rule(NAME, "container_name");
         // Docker's names start with a slash.
         rule.set("regex", quote("/?(.*)"));
+        rules.push(rule);
     }
     relabel(vector, source, rules, &mut body);
     if let Some(multiline) = source.value.entry("multiline") {
@@ -463,7 +502,7 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
             "tls",
             "set `tls_config` in the `listener` block of the result",
         ),
-        ignored("host_key", "the label is `host`"),
+        elsewhere("host_key"),
         ignored("connection_limit", "the connection limit is global"),
         ignored(
             "receive_buffer_bytes",
@@ -480,7 +519,9 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
         ("severity", "__syslog_message_severity"),
         ("source_ip", "__syslog_connection_ip_address"),
     ];
-    let listener = known(converter, FIELDS, source);
+    require_defaults(converter, source);
+    let mut listener = known(converter, FIELDS, source);
+    listener.set("use_incoming_timestamp", "true");
     let mut body = Body::default();
     body.block("listener", listener);
     let rules = events::rules(&vector.read, META);
@@ -519,6 +560,17 @@ pub(super) fn kafka(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         .map(|broker| converter.variables.expression(broker.trim()))
         .collect();
     body.set("brokers", list(&brokers));
+    body.set("use_incoming_timestamp", "true");
+    if let Some(decoding) = source.value.get("decoding") {
+        converter.require(decoding, "codec", "bytes", "parse the messages with stages");
+    }
+    if !matches!(
+        source.value.text_of("auto_offset_reset"),
+        "smallest" | "earliest" | "beginning"
+    ) {
+        let message = "a consumer group without committed offsets starts at the oldest message, not the newest";
+        converter.report.warn(source.line, message);
+    }
     let rules = events::rules(&vector.read, META);
     relabel(vector, source, rules, &mut body);
     lines(vector, "loki.source.kafka", source, body);

@@ -40,16 +40,21 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
         custom("auth", sinks::auth),
         custom("tls", sinks::tls),
         texts_map("query").named("params"),
-        ignored(
-            "instance_tag",
-            "the target's address is in the `instance` label; rename it with a relabel rule",
-        ),
-        ignored(
+        elsewhere("instance_tag"),
+        refused(
             "endpoint_tag",
             "the target's address is in the `instance` label; rename it with a relabel rule",
         ),
     ];
     let body = known(converter, FIELDS, source);
+    converter.require(
+        &source.value,
+        "instance_tag",
+        "instance",
+        "rename the label with a relabel rule",
+    );
+    let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
+    converter.report.warn(source.line, message);
     let mut targets = Vec::new();
     for url in source
         .value
@@ -102,7 +107,7 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
         converter.report.add(Level::Info, source.line, message);
         return;
     }
-    converter.report.warn(source.line, NAMES);
+    converter.report.error(source.line, NAMES);
     vector
         .pipes
         .sources
@@ -136,7 +141,9 @@ pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source
         }
     }
     let message = "`path` is not converted: clients must write to `/api/v1/metrics/write`";
-    converter.report.warn(source.line, message);
+    if source.value.text_of("path") != "/api/v1/metrics/write" {
+        converter.report.error(source.line, message);
+    }
     let mut body = Body::default();
     body.block("http", http);
     let receivers = vector.receivers(&source.key, "", Form::Series);

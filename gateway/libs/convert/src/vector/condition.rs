@@ -1,0 +1,152 @@
+//! Converts VRL conditions and values to Go template expressions. Values are compared as strings.
+
+use super::vrl::Expr;
+use crate::{body::quote, events::name};
+
+/// Fields that every event of their source has.
+const ALWAYS_SET: [&str; 6] = [
+    "message",
+    "file",
+    "container_name",
+    "kubernetes.container_name",
+    "kubernetes.pod_name",
+    "kubernetes.pod_namespace",
+];
+
+/// Converts a condition. Returns `None` if no template is equivalent.
+pub(super) fn template(condition: &Expr) -> Option<String> {
+    convert(condition, true)
+}
+
+/// A VRL function that fails on a missing field makes the whole condition false. A template can
+/// only make that one term false, which is equivalent if `false_decides` the whole condition.
+fn convert(condition: &Expr, false_decides: bool) -> Option<String> {
+    let term = match condition.bare() {
+        Expr::Literal(word) if matches!(word.as_str(), "true" | "false") => word.clone(),
+        Expr::Not(inner) => return Some(format!("(not {})", convert(inner, false)?)),
+        Expr::Binary(left, sign @ ("&&" | "||"), right) => {
+            let is_and = *sign == "&&";
+            let left = convert(left, false_decides && is_and)?;
+            let right = convert(right, false_decides)?;
+            let function = if is_and { "and" } else { "or" };
+            return Some(format!("({function} {left} {right})"));
+        }
+        Expr::Binary(left, sign, right) => {
+            let function = if *sign == "==" { "eq" } else { "ne" };
+            format!("({function} {} {})", operand(left)?, operand(right)?)
+        }
+        Expr::Call(call, arguments) => predicate(call, arguments)?,
+        _ => return None,
+    };
+    let mut guards = String::new();
+    required_fields(condition, &mut guards);
+    if guards.is_empty() {
+        return Some(term);
+    }
+    false_decides.then(|| format!("(and {guards}{term})"))
+}
+
+/// Appends a test for each field whose absence makes a function in the term fail.
+fn required_fields(term: &Expr, guards: &mut String) {
+    match term {
+        Expr::Call(call, parts) if matches!(call.as_str(), "includes" | "to_string") => {
+            parts.iter().for_each(|part| required_fields(part, guards));
+        }
+        Expr::Call(..) => term.paths(&mut |path| {
+            if !ALWAYS_SET.contains(&path) {
+                guards.push_str(&format!(".{} ", name(path)));
+            }
+        }),
+        Expr::Binary(left, _, right) => {
+            required_fields(left, guards);
+            required_fields(right, guards);
+        }
+        _ => {}
+    }
+}
+
+fn predicate(call: &str, arguments: &[Expr]) -> Option<String> {
+    let [first, second] = arguments else {
+        return None;
+    };
+    let (function, argument) = match (call, first, second) {
+        ("includes", Expr::List(values), _) => {
+            let value = operand(second)?;
+            let tests = values
+                .iter()
+                .map(|other| Some(format!(" (eq {value} {})", operand(other)?)));
+            return Some(format!("(or false{})", tests.collect::<Option<String>>()?));
+        }
+        ("match", _, Expr::Pattern(pattern)) => ("regexMatch", quote(pattern)),
+        ("contains", ..) => ("contains", operand(second)?),
+        ("starts_with", ..) => ("hasPrefix", operand(second)?),
+        ("ends_with", ..) => ("hasSuffix", operand(second)?),
+        _ => return None,
+    };
+    Some(format!("({function} {argument} {})", operand(first)?))
+}
+
+/// Returns a field's name in a template.
+pub(super) fn value_name(path: &str) -> String {
+    match path {
+        "message" => "Entry".to_owned(),
+        path => name(path),
+    }
+}
+
+/// Converts a value to a template expression of type string.
+pub(super) fn operand(value: &Expr) -> Option<String> {
+    match value.bare() {
+        // Labels cannot distinguish an empty value from a missing one.
+        Expr::Literal(text) if !text.is_empty() => Some(quote(text)),
+        Expr::Field(path) if path == "message" => Some(".Entry".to_owned()),
+        Expr::Field(path) if !path.is_empty() => Some(format!("(toString .{})", name(path))),
+        Expr::Variable(path) if path.contains('.') => Some(format!("(toString .{})", name(path))),
+        Expr::Call(call, arguments) => {
+            let (function, input) = match (call.as_str(), arguments.as_slice()) {
+                ("downcase", [input]) => ("ToLower", input),
+                ("upcase", [input]) => ("ToUpper", input),
+                ("strip_whitespace", [input]) => ("TrimSpace", input),
+                _ => return None,
+            };
+            Some(format!("({function} {})", operand(input)?))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::vrl, *};
+
+    #[test]
+    fn only_exact_conditions_become_templates() {
+        for (condition, expected) in [
+            (
+                r#".level == "error""#,
+                Some(r#"(eq (toString .level) "error")"#),
+            ),
+            (
+                r#"!contains(string!(.message), "GET /") && .a.b != 1"#,
+                Some(r#"(and (not (contains "GET /" .Entry)) (ne (toString .a_b) "1"))"#),
+            ),
+            (
+                r#"match(.file, r'\.log$') || includes(["a"], downcase!(.x))"#,
+                Some(
+                    r#"(or (regexMatch "\\.log$" (toString .filename)) (and .x (or false (eq (ToLower (toString .x)) "a"))))"#,
+                ),
+            ),
+            (r#"!contains(string!(.x), "a")"#, None),
+            (r#"contains(string!(.x), "a") || .y == 1"#, None),
+            (r#"contains(.message, "a", case_sensitive: false)"#, None),
+            (r#"(.a ?? "b") == "b""#, None),
+            (r#".a == """#, None),
+            ("exists(.a)", None),
+            ("to_int!(.status) == 7", None),
+            ("now() == 1", None),
+        ] {
+            let found = vrl::condition(condition).as_ref().and_then(template);
+            assert_eq!(found.as_deref(), expected, "{condition}");
+        }
+    }
+}

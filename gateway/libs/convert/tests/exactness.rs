@@ -1,0 +1,205 @@
+//! Settings that have no exact equivalent must fail the conversion and name the cause.
+
+use convert::{Format, Level, convert};
+
+/// Asserts that the conversion reports an error containing `cause`, or none if `cause` is empty.
+#[track_caller]
+fn check(format: Format, source: &str, cause: &str) {
+    let conversion = convert(format, source, &[], |_| true);
+    let report = conversion.report(false);
+    if cause.is_empty() {
+        assert!(conversion.accepted(false).is_some(), "{source}\n{report}");
+    } else {
+        let mut diagnostics = conversion.diagnostics.iter();
+        let is_reported =
+            diagnostics.any(|it| it.level == Level::Error && it.message.contains(cause));
+        assert!(is_reported, "expected {cause:?} for\n{source}\n{report}");
+    }
+}
+
+fn vector(transform: &str, sink: &str) -> String {
+    format!(
+        "sources:\n  in: {{type: file, include: [a.log]}}\n\
+         transforms:\n  step: {{inputs: [in], {transform}}}\n\
+         sinks:\n  out: {{type: loki, inputs: [step], endpoint: 'http://loki', {sink}}}\n"
+    )
+}
+
+const TEXT_SINK: &str = "labels: {env: '{{ env }}'}, encoding: {codec: text}";
+
+#[test]
+fn vrl_statements() {
+    for (program, cause) in [
+        (". |= parse_json!(.message)", ""),
+        (r#".env = "prod"; del(.password)"#, ""),
+        (r#".timestamp = parse_timestamp!(.at, format: "%+")"#, ""),
+        (". = parse_json!(.message)", "discards the message"),
+        (r#". |= parse_json!(.message); .env = "prod""#, "undoes it"),
+        (
+            ".message = parse_json(.message) ?? .message",
+            "no equivalent",
+        ),
+        (".message = parse_json!(.message)", "no equivalent"),
+        (r#".message = "masked""#, "no equivalent"),
+        (".message = .safe", "keeps the original line"),
+        ("del(.message)", "no equivalent"),
+        (r#". |= parse_key_value!(.message, ":")"#, "no equivalent"),
+        (". = merge(.a, parse_json!(.message))", "no equivalent"),
+        (r#".env = "{{ a }}""#, "no equivalent"),
+        ("assert!(.a == 1)", "no equivalent"),
+        (
+            r#".timestamp = parse_timestamp!(.at, "%F %T")"#,
+            "UTC offset",
+        ),
+        (".env = .offset", "not available"),
+    ] {
+        let remap = format!("type: remap, source: '{program}'");
+        check(Format::Vector, &vector(&remap, TEXT_SINK), cause);
+    }
+}
+
+#[test]
+fn vector_masking_fails_if_the_sink_encodes_fields() {
+    let sink = "labels: {job: a}, encoding: {codec: json}";
+    for program in [r#".password = "masked""#, "del(.password)"] {
+        let source = vector(&format!("type: remap, source: '{program}'"), sink);
+        check(Format::Vector, &source, "without this change");
+        check(Format::Vector, &source, "`codec`");
+    }
+}
+
+#[test]
+fn vector_transform_and_sink_options() {
+    let pass = "type: filter, condition: 'true'";
+    for (transform, sink, cause) in [
+        (pass, TEXT_SINK, ""),
+        (
+            "type: remap, drop_on_error: true, source: '.a = 1'",
+            TEXT_SINK,
+            "drop_on_error",
+        ),
+        (
+            "type: sample, rate: 2, key_field: a",
+            TEXT_SINK,
+            "key_field",
+        ),
+        (
+            "type: throttle, threshold: 1, window_secs: 1, key_field: '{{ a }}{{ b }}'",
+            TEXT_SINK,
+            "key_field",
+        ),
+        (
+            "type: filter, condition: {type: datadog_search, source: 'true'}",
+            TEXT_SINK,
+            "condition",
+        ),
+        (
+            r#"type: filter, condition: '.a == "${A}"'"#,
+            TEXT_SINK,
+            "condition",
+        ),
+        (pass, "tenant_id: 'team-{{ a }}'", "tenant_id"),
+        (pass, "labels: {day: '%F'}", "time formats"),
+        (pass, "labels: {at: '{{ timestamp }}'}", "not available"),
+        (
+            pass,
+            "labels: {a: '{{ a.b }}', b: '{{ a_b }}'}",
+            "same label",
+        ),
+        (pass, "proxy: {http: 'http://proxy'}", "proxy"),
+        (pass, "tls: {verify_hostname: false}", "verify_hostname"),
+    ] {
+        check(Format::Vector, &vector(transform, sink), cause);
+    }
+}
+
+#[test]
+fn vector_variables_may_be_unquoted_in_flow_collections() {
+    let source = "sources:\n  in: {type: file, include: [${A}, ${B:-/b.log}]}\n";
+    let conversion = convert(Format::Vector, source, &[], |_| true);
+    let text = conversion.accepted(false).unwrap();
+    assert!(text.contains(r#"sys.env("A")"#), "{text}");
+    assert!(
+        text.contains(r#"coalesce(sys.env("B"), "/b.log")"#),
+        "{text}"
+    );
+}
+
+fn fluent_bit(input: &str, filter: &str, output: &str) -> String {
+    let filter = if filter.is_empty() {
+        String::new()
+    } else {
+        format!("[FILTER];Match *;{filter};")
+    };
+    format!("[INPUT];{input};{filter}[OUTPUT];Name loki;{output}").replace(';', "\n")
+}
+
+const TAIL: &str = "Name tail;Path /a.log";
+const RAW: &str = "Match *;Drop_Single_Key raw";
+
+#[test]
+fn fluent_bit_line_format() {
+    for (input, filter, output, cause) in [
+        (TAIL, "", RAW, ""),
+        (TAIL, "", "Match *", "line format"),
+        (TAIL, "", "Match *;Drop_Single_Key on", "line format"),
+        (&format!("{TAIL};Path_Key file"), "", RAW, "line format"),
+        (
+            &format!("{TAIL};Path_Key file"),
+            "",
+            &format!("{RAW};Label_Keys $file"),
+            "",
+        ),
+        (&format!("{TAIL};Parser json"), "", RAW, "line format"),
+        (
+            TAIL,
+            "Name modify;Set env prod",
+            &format!("{RAW};Label_Keys $env"),
+            "",
+        ),
+        (TAIL, "", &format!("{RAW};Labels tag=$TAG"), "not available"),
+    ] {
+        check(Format::Fluentbit, &fluent_bit(input, filter, output), cause);
+    }
+}
+
+#[test]
+fn fluent_bit_filters() {
+    for (filter, cause) in [
+        ("Name grep;Exclude log health", ""),
+        ("Name grep;Regex log a;Regex log b", "order of its rules"),
+        ("Name grep;Regex log (?!a)", "RE2"),
+        ("Name grep;Regex message a", "not available"),
+        ("Name modify;Set log masked", "holds the log line"),
+        ("Name modify;Rename log message", "holds the log line"),
+        ("Name modify;Set password masked", "without this change"),
+        ("Name throttle;Rate 5", "token bucket"),
+    ] {
+        check(Format::Fluentbit, &fluent_bit(TAIL, filter, RAW), cause);
+    }
+}
+
+#[test]
+fn fluent_bit_routes_by_run_time_tags() {
+    for (input, pattern, cause) in [
+        ("Name forward", "app.*", "run time"),
+        (&format!("{TAIL};Tag app.*"), "app.var.log.a*", "run time"),
+        (&format!("{TAIL};Tag app.*"), "app.*", ""),
+        (&format!("{TAIL};Tag app.*"), "other.*", ""),
+    ] {
+        let source = fluent_bit(input, "", &format!("Match {pattern};Drop_Single_Key raw"));
+        check(Format::Fluentbit, &source, cause);
+    }
+}
+
+#[test]
+fn prometheus_rules_that_remove_job() {
+    for (rule, cause) in [
+        ("{action: labeldrop, regex: 'j.b'}", "`job` label"),
+        ("{action: labelkeep, regex: '__.*'}", "`job` label"),
+        ("{action: labeldrop, regex: pod}", ""),
+    ] {
+        let source = format!("scrape_configs: [{{job_name: a, relabel_configs: [{rule}]}}]");
+        check(Format::Prometheus, &source, cause);
+    }
+}

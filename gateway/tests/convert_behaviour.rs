@@ -1,0 +1,125 @@
+//! Runs data through converted configurations and compares it with the source program's documented
+//! behaviour.
+
+use std::{fs, process::Command};
+
+/// Converts `source` on load and runs `corten test` with the given test body.
+#[track_caller]
+fn check(format: &str, source: &str, test: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("source"), source).unwrap();
+    let path = directory.path().join("a.test");
+    fs::write(&path, format!("test \"a\" {{\nconfig = \"source\"\n{test}\n}}\n")).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_corten"))
+        .args(["test", "--config.format", format])
+        .arg(path)
+        .output()
+        .unwrap();
+    let report = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&report));
+}
+
+#[test]
+fn prometheus_relabel_rules_see_job_and_scrape_labels() {
+    let source = r#"
+scrape_configs:
+- job_name: shop$1
+  params: {module: [small]}
+  static_configs:
+  - targets: ["a:1"]
+  - targets: ["b:1"]
+    labels: {job: own, __scheme__: https}
+  relabel_configs:
+  - {source_labels: [job, __scheme__, __metrics_path__, __scrape_interval__], target_label: seen}
+  - {action: labelmap, regex: "__param_(.+)"}
+  - {action: labeldrop, regex: "__(scheme|metrics_path|scrape_interval)__|__param_.*"}
+"#;
+    let test = r#"outputs = {"discovery.relabel.shop_1" = [
+        {__address__ = "a:1", job = "shop$1", module = "small", seen = "shop$1;http;/metrics;1m"},
+        {__address__ = "b:1", job = "own", module = "small", seen = "own;https;/metrics;1m"},
+    ]}"#;
+    check("prometheus", source, test);
+}
+
+#[test]
+fn vector_merge_filter_and_label_templates() {
+    let source = r#"
+sources:
+  in: {type: file, include: [a.log]}
+transforms:
+  parse: {type: remap, inputs: [in], source: '. |= parse_json!(.message); del(.token)'}
+  loud: {type: filter, inputs: [parse], condition: '."log.level" != "debug"'}
+sinks:
+  out:
+    type: loki
+    inputs: [loud]
+    endpoint: http://127.0.0.1:1
+    encoding: {codec: text}
+    labels: {job: a, app: "shop-{{ app.name }}"}
+"#;
+    let test = r#"
+    inputs = {"loki.source.file.in" = [
+        `{"message":"sold","app":{"name":"web"},"log.level":"info"}`,
+        `{"message":"hidden","log.level":"debug"}`,
+        `{"token":"t"}`,
+        "not JSON",
+    ]}
+    outputs = {"loki.write.out" = [
+        `{app="shop-web", job="a"} sold`,
+        `{job="a"} {"token":"t"}`,
+        `{job="a"} not JSON`,
+    ]}"#;
+    check("vector", source, test);
+}
+
+#[test]
+fn vector_assignments_are_visible_to_later_statements() {
+    let source = r#"
+sources:
+  in: {type: file, include: [a.log]}
+transforms:
+  set: {type: remap, inputs: [in], source: '.env = "prod"; .tier = upcase(.env); .unused = 1'}
+sinks:
+  out:
+    type: loki
+    inputs: [set]
+    endpoint: http://127.0.0.1:1
+    encoding: {codec: text}
+    labels: {tier: "{{ tier }}"}
+"#;
+    let test = r#"
+    inputs = {"loki.source.file.in" = ["line"]}
+    outputs = {"loki.write.out" = [`{tier="PROD"} line`]}"#;
+    check("vector", source, test);
+}
+
+#[test]
+fn fluent_bit_grep_and_path_key() {
+    let source = "
+[INPUT]
+    Name     tail
+    Path     /*.log
+    Path_Key source
+[FILTER]
+    Name    grep
+    Match   *
+    Exclude source debug
+[FILTER]
+    Name  grep
+    Match *
+    Regex log /^GET/
+[OUTPUT]
+    Name            loki
+    Match           tail.0
+    Labels          job=a, path=$source
+    Drop_Single_Key raw
+";
+    let test = r#"
+    inputs = {"loki.source.file.tail" = [
+        `{filename="/web.log"} GET /`,
+        `{filename="/web.log"} POST /`,
+        `{filename="/debug.log"} GET /`,
+    ]}
+    outputs = {"loki.write.loki" = [`{job="a", path="/web.log"} GET /`]}"#;
+    check("fluentbit", source, test);
+}
