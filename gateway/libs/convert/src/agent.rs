@@ -11,7 +11,7 @@ use crate::{
     otelcol, prometheus, promtail,
     report::Level,
     scalar::Variables,
-    table::{Converter, Field, also, block, elsewhere, group, ignored, moved, refused, text},
+    table::{Converter, Field, also, block, elsewhere, group, ignored, moved, text, unsupported},
     yaml::{Content, Node},
 };
 
@@ -27,9 +27,9 @@ const FILE: &[Field] = &[
             ),
             elsewhere("configs"),
             moved("wal_directory", "use the `--storage.path` flag"),
-            ignored("wal_cleanup_age", ONE_LOG),
-            ignored("wal_cleanup_period", ONE_LOG),
-            refused(
+            ignored("wal_cleanup_age", SINGLE_WAL),
+            ignored("wal_cleanup_period", SINGLE_WAL),
+            unsupported(
                 "scraping_service",
                 "enable `clustering` in each `prometheus.scrape` and set the `--cluster.*` \
                  flags",
@@ -48,23 +48,23 @@ const FILE: &[Field] = &[
         ],
     ),
     group("traces", &[elsewhere("configs")]),
-    refused("agent_management", "use the `remotecfg` block"),
+    unsupported("agent_management", "use the `remotecfg` block"),
 ];
 
-const ONE_LOG: &str = "Corten has a single WAL, which is truncated automatically";
+const SINGLE_WAL: &str = "Corten has a single WAL, which is truncated automatically";
 
 const SERVER: &[Field] = &[
     elsewhere("log_level"),
     elsewhere("log_format"),
     elsewhere("http_tls_config"),
-    refused("grpc_tls_config", "the admin server has no gRPC listener"),
+    unsupported("grpc_tls_config", "the admin server has no gRPC listener"),
 ];
 
 const METRICS: &[Field] = &[
     elsewhere("name"),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
-    refused(
+    unsupported(
         "host_filter",
         "select this host's targets with a rule in `relabel_configs`",
     ),
@@ -72,9 +72,9 @@ const METRICS: &[Field] = &[
         "host_filter_relabel_configs",
         "`host_filter` is not supported",
     ),
-    ignored("wal_truncate_frequency", ONE_LOG),
-    ignored("min_wal_time", ONE_LOG),
-    ignored("max_wal_time", ONE_LOG),
+    ignored("wal_truncate_frequency", SINGLE_WAL),
+    ignored("min_wal_time", SINGLE_WAL),
+    ignored("max_wal_time", SINGLE_WAL),
     ignored(
         "remote_flush_deadline",
         "data that is unsent at shutdown stays in the WAL",
@@ -221,7 +221,7 @@ fn server(converter: &mut Converter, root: &Node, body: &mut Body) {
             text("client_ca_file"),
             text("client_auth_type"),
             text("min_version"),
-            refused(
+            unsupported(
                 "prefer_server_cipher_suites",
                 "the client's cipher suite preference is used",
             ),

@@ -144,17 +144,17 @@ impl Block {
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '"' => quoted.push_str("\\\""),
             '\\' => quoted.push_str("\\\\"),
             '\n' => quoted.push_str("\\n"),
             '\r' => quoted.push_str("\\r"),
             '\t' => quoted.push_str("\\t"),
-            letter if letter.is_control() => {
-                quoted.push_str(&format!("\\u{:04x}", u32::from(letter)));
+            character if character.is_control() => {
+                quoted.push_str(&format!("\\u{:04x}", u32::from(character)));
             }
-            letter => quoted.push(letter),
+            character => quoted.push(character),
         }
     }
     quoted.push('"');
@@ -190,8 +190,8 @@ pub(crate) fn concat(lists: &[String]) -> String {
 /// Converts a name to a block label by replacing invalid characters with `_`.
 pub(crate) fn label(name: &str) -> String {
     // Identifiers may contain digits but cannot start with one.
-    let fits = |letter: char| syntax::is_identifier(&format!("_{letter}"));
-    let plain = |letter| if fits(letter) { letter } else { '_' };
+    let fits = |character: char| syntax::is_identifier(&format!("_{character}"));
+    let plain = |character| if fits(character) { character } else { '_' };
     let label: String = name.chars().map(plain).collect();
     match label.as_str() {
         "" => "default".to_owned(),

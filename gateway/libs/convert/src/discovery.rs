@@ -5,7 +5,7 @@ use crate::{
     http_client::CLIENT,
     table::{
         Converter, Field, also, block, blocks, boolean, by_hand, duration, elsewhere, map, number,
-        refused, sorted_object, text, texts,
+        sorted_object, text, texts, unsupported,
     },
     yaml::Node,
 };
@@ -45,7 +45,7 @@ const fn kind(key: &'static str, component: &'static str, fields: &'static [Fiel
     }
 }
 
-const INSTEAD: &str =
+const ALTERNATIVES: &str =
     "provide these targets through `file_sd_configs` or `http_sd_configs` and convert again";
 
 const MISSING: &str = "there is no equivalent component; provide these targets through `file_sd_configs` or \
@@ -67,30 +67,38 @@ pub(crate) const KEYS: &[Field] = &[
     elsewhere("marathon_sd_configs"),
     elsewhere("nomad_sd_configs"),
     elsewhere("puppetdb_sd_configs"),
-    by_hand("aws_sd_configs", "discovery.aws", INSTEAD),
-    by_hand("azure_sd_configs", "discovery.azure", INSTEAD),
-    by_hand("consulagent_sd_configs", "discovery.consulagent", INSTEAD),
-    by_hand("digitalocean_sd_configs", "discovery.digitalocean", INSTEAD),
-    by_hand("gce_sd_configs", "discovery.gce", INSTEAD),
-    by_hand("hetzner_sd_configs", "discovery.hetzner", INSTEAD),
-    by_hand("ionos_sd_configs", "discovery.ionos", INSTEAD),
-    by_hand("kuma_sd_configs", "discovery.kuma", INSTEAD),
-    by_hand("linode_sd_configs", "discovery.linode", INSTEAD),
-    by_hand("nerve_sd_configs", "discovery.nerve", INSTEAD),
-    by_hand("openstack_sd_configs", "discovery.openstack", INSTEAD),
-    by_hand("ovhcloud_sd_configs", "discovery.ovhcloud", INSTEAD),
-    by_hand("scaleway_sd_configs", "discovery.scaleway", INSTEAD),
-    by_hand("serverset_sd_configs", "discovery.serverset", INSTEAD),
-    by_hand("triton_sd_configs", "discovery.triton", INSTEAD),
-    by_hand("uyuni_sd_configs", "discovery.uyuni", INSTEAD),
-    refused("ecs_sd_configs", MISSING),
-    refused("elasticache_sd_configs", MISSING),
-    refused("msk_sd_configs", MISSING),
-    refused("oci_sd_configs", MISSING),
-    refused("outscale_sd_configs", MISSING),
-    refused("rds_sd_configs", MISSING),
-    refused("stackit_sd_configs", MISSING),
-    refused("vultr_sd_configs", MISSING),
+    by_hand("aws_sd_configs", "discovery.aws", ALTERNATIVES),
+    by_hand("azure_sd_configs", "discovery.azure", ALTERNATIVES),
+    by_hand(
+        "consulagent_sd_configs",
+        "discovery.consulagent",
+        ALTERNATIVES,
+    ),
+    by_hand(
+        "digitalocean_sd_configs",
+        "discovery.digitalocean",
+        ALTERNATIVES,
+    ),
+    by_hand("gce_sd_configs", "discovery.gce", ALTERNATIVES),
+    by_hand("hetzner_sd_configs", "discovery.hetzner", ALTERNATIVES),
+    by_hand("ionos_sd_configs", "discovery.ionos", ALTERNATIVES),
+    by_hand("kuma_sd_configs", "discovery.kuma", ALTERNATIVES),
+    by_hand("linode_sd_configs", "discovery.linode", ALTERNATIVES),
+    by_hand("nerve_sd_configs", "discovery.nerve", ALTERNATIVES),
+    by_hand("openstack_sd_configs", "discovery.openstack", ALTERNATIVES),
+    by_hand("ovhcloud_sd_configs", "discovery.ovhcloud", ALTERNATIVES),
+    by_hand("scaleway_sd_configs", "discovery.scaleway", ALTERNATIVES),
+    by_hand("serverset_sd_configs", "discovery.serverset", ALTERNATIVES),
+    by_hand("triton_sd_configs", "discovery.triton", ALTERNATIVES),
+    by_hand("uyuni_sd_configs", "discovery.uyuni", ALTERNATIVES),
+    unsupported("ecs_sd_configs", MISSING),
+    unsupported("elasticache_sd_configs", MISSING),
+    unsupported("msk_sd_configs", MISSING),
+    unsupported("oci_sd_configs", MISSING),
+    unsupported("outscale_sd_configs", MISSING),
+    unsupported("rds_sd_configs", MISSING),
+    unsupported("stackit_sd_configs", MISSING),
+    unsupported("vultr_sd_configs", MISSING),
 ];
 
 const CONSUL: &[Field] = &[
@@ -107,15 +115,15 @@ const CONSUL: &[Field] = &[
     texts("services"),
     texts("tags"),
     map("node_meta"),
-    refused(
+    unsupported(
         "health_filter",
         "drop unhealthy targets with a relabel rule on `__meta_consul_health`",
     ),
-    refused(
+    unsupported(
         "path_prefix",
         "add the prefix in a proxy and point `server` at it",
     ),
-    refused(
+    unsupported(
         "filter",
         "drop unwanted targets with a rule in `relabel_configs`",
     ),
@@ -160,7 +168,7 @@ const AWS: &[Field] = &[
     text("secret_key"),
     text("profile"),
     text("role_arn"),
-    refused(
+    unsupported(
         "external_id",
         "put `role_arn` and `external_id` in a profile in the shared AWS config file and set \
          `profile`",
@@ -238,7 +246,7 @@ pub(crate) fn components(
             continue;
         };
         let sources = entry.value.elements();
-        if sources.is_empty() || !converter.has(kind.component, entry, INSTEAD) {
+        if sources.is_empty() || !converter.has(kind.component, entry, ALTERNATIVES) {
             continue;
         }
         for (at, source) in sources.iter().enumerate() {

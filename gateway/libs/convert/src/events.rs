@@ -4,8 +4,8 @@
 
 use crate::{
     body::{Block, Body, label, list, quote},
-    pipes::Pipes,
     table::sorted_object,
+    wiring::Wiring,
 };
 
 /// Stands for a dot inside a quoted path segment, where it does not separate fields.
@@ -58,14 +58,14 @@ pub(crate) fn label_name(name: &str) -> String {
 
 /// Replaces the characters that are invalid in a label name.
 fn plain(text: &str) -> String {
-    let letter = |letter: char| {
-        if letter.is_ascii_alphanumeric() {
-            letter
+    let character = |character: char| {
+        if character.is_ascii_alphanumeric() {
+            character
         } else {
             '_'
         }
     };
-    text.chars().map(letter).collect()
+    text.chars().map(character).collect()
 }
 
 /// Adds a stage whose `values` are these expressions.
@@ -134,11 +134,11 @@ pub(crate) fn remove(path: &str, stages: &mut Body) {
 /// Escapes a string for use in a regular expression.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::new();
-    for letter in text.chars() {
-        if "\\.+*?()|[]{}^$".contains(letter) {
+    for character in text.chars() {
+        if "\\.+*?()|[]{}^$".contains(character) {
             escaped.push('\\');
         }
-        escaped.push(letter);
+        escaped.push(character);
     }
     escaped
 }
@@ -238,7 +238,7 @@ pub(crate) fn rules<'a>(
 /// Adds components that discover the log files of this node's pods, and returns their targets.
 /// `node` is an expression.
 pub(crate) fn pods(
-    pipes: &mut Pipes,
+    wiring: &mut Wiring,
     key: &str,
     node: &str,
     selector: Body,
@@ -252,7 +252,7 @@ pub(crate) fn pods(
     let mut discovery = Body::default();
     discovery.set("role", quote("pod"));
     discovery.block("selectors", selectors);
-    pipes
+    wiring
         .sources
         .push(Block::new("discovery.kubernetes", &key, discovery));
     let mut path = Body::default();
@@ -270,7 +270,7 @@ pub(crate) fn pods(
     rules
         .into_iter()
         .for_each(|rule| relabel.block("rule", rule));
-    pipes
+    wiring
         .sources
         .push(Block::new("discovery.relabel", &key, relabel));
     format!("discovery.relabel.{key}.output")

@@ -15,11 +15,11 @@ use crate::{
     Exists,
     body::{Body, label, list, quote},
     events,
-    pipes::{Form, Pipes, Taker},
     report::Level,
     scalar::Variables,
-    table::{Converter, Field, also, elsewhere, group, ignored, moved, refused},
-    yaml::{self, Content, Node, Wrong},
+    table::{Converter, Field, also, elsewhere, group, ignored, moved, unsupported},
+    wiring::{Consumer, DataModel, Wiring},
+    yaml::{self, Content, Node, SyntaxError},
 };
 
 const FILE: &[Field] = &[
@@ -33,17 +33,17 @@ const FILE: &[Field] = &[
             elsewhere("outputs"),
         ],
     ),
-    refused("@include", "inline the file and convert again"),
-    refused("includes", "inline the files and convert again"),
-    refused("@set", "substitute the value and convert again"),
-    refused("env", "substitute the values and convert again"),
-    refused("customs", "custom plugins are not supported"),
-    refused("plugins", "external plugins are not supported"),
-    refused("stream_processor", "stream processing is not supported"),
+    unsupported("@include", "inline the file and convert again"),
+    unsupported("includes", "inline the files and convert again"),
+    unsupported("@set", "substitute the value and convert again"),
+    unsupported("env", "substitute the values and convert again"),
+    unsupported("customs", "custom plugins are not supported"),
+    unsupported("plugins", "external plugins are not supported"),
+    unsupported("stream_processor", "stream processing is not supported"),
     group(
         "service",
         &[
-            ignored("flush", ON_DISK),
+            ignored("flush", QUEUED_IN_WAL),
             ignored("grace", "data that is unsent at shutdown stays in the WAL"),
             ignored("daemon", "run Corten under a service manager"),
             ignored("dns.mode", "the system resolver is used"),
@@ -61,8 +61,8 @@ const FILE: &[Field] = &[
             ignored("hc_period", "use `/-/ready` and `/-/healthy`"),
             ignored("hot_reload", "reload with SIGHUP or `/-/reload`"),
             elsewhere("parsers_file"),
-            refused("plugins_file", "external plugins are not supported"),
-            refused("streams_file", "stream processing is not supported"),
+            unsupported("plugins_file", "external plugins are not supported"),
+            unsupported("streams_file", "stream processing is not supported"),
             ignored(
                 "scheduler.base",
                 "see `min_backoff_period` in the write component",
@@ -77,22 +77,22 @@ const FILE: &[Field] = &[
                 "stream processing is not supported",
             ),
             ignored("storage.path", "use the `--storage.path` flag"),
-            ignored("storage.sync", ON_DISK),
-            ignored("storage.checksum", ON_DISK),
-            ignored("storage.metrics", ON_DISK),
-            ignored("storage.max_chunks_up", ON_DISK),
-            ignored("storage.backlog.mem_limit", ON_DISK),
-            ignored("storage.delete_irrecoverable_chunks", ON_DISK),
-            ignored("storage.inherit", ON_DISK),
-            ignored("storage.type", ON_DISK),
+            ignored("storage.sync", QUEUED_IN_WAL),
+            ignored("storage.checksum", QUEUED_IN_WAL),
+            ignored("storage.metrics", QUEUED_IN_WAL),
+            ignored("storage.max_chunks_up", QUEUED_IN_WAL),
+            ignored("storage.backlog.mem_limit", QUEUED_IN_WAL),
+            ignored("storage.delete_irrecoverable_chunks", QUEUED_IN_WAL),
+            ignored("storage.inherit", QUEUED_IN_WAL),
+            ignored("storage.type", QUEUED_IN_WAL),
         ],
     ),
 ];
 
-const ON_DISK: &str = "accepted data is queued in the WAL until it is delivered";
+const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is delivered";
 
 /// An input, filter or output, with its label in the result.
-struct Part<'a> {
+struct Plugin<'a> {
     settings: &'a Node,
     plugin: String,
     key: String,
@@ -101,17 +101,17 @@ struct Part<'a> {
 }
 
 struct Pipeline<'a> {
-    inputs: Vec<Part<'a>>,
-    filters: Vec<Part<'a>>,
-    outputs: Vec<Part<'a>>,
+    inputs: Vec<Plugin<'a>>,
+    filters: Vec<Plugin<'a>>,
+    outputs: Vec<Plugin<'a>>,
     parsers: &'a [Node],
     /// The paths of the fields that filters and outputs use.
     read: BTreeSet<String>,
-    pipes: Pipes,
+    wiring: Wiring,
 }
 
 /// Prefixes of the buffering and threading settings, which do not affect the data.
-const INNER: [&str; 8] = [
+const TUNING_PREFIXES: [&str; 8] = [
     "buffer",
     "db",
     "emitter_",
@@ -128,8 +128,8 @@ const COMMON: &[Field] = &[
     elsewhere("alias"),
     elsewhere("tag"),
     elsewhere("match"),
-    refused("match_regex", "rewrite it as a `match` with wildcards"),
-    refused("processors", "rewrite them as filters and convert again"),
+    unsupported("match_regex", "rewrite it as a `match` with wildcards"),
+    unsupported("processors", "rewrite them as filters and convert again"),
     ignored(
         "log_level",
         "the level is set globally in the `logging` block",
@@ -142,12 +142,14 @@ const COMMON: &[Field] = &[
 ];
 
 /// Converts a plugin's settings with a field table.
-fn known(converter: &mut Converter, fields: &'static [Field], settings: &Node) -> Body {
+fn convert_settings(converter: &mut Converter, fields: &'static [Field], settings: &Node) -> Body {
     let mut rest = settings.clone();
     for entry in settings.entries() {
-        let inner = INNER.iter().any(|start| entry.key.starts_with(start));
+        let inner = TUNING_PREFIXES
+            .iter()
+            .any(|start| entry.key.starts_with(start));
         if inner && fields.iter().all(|field| field.key() != entry.key) {
-            let message = format!("`{}` is ignored: {ON_DISK}", entry.key);
+            let message = format!("`{}` is ignored: {QUEUED_IN_WAL}", entry.key);
             converter.report.add(Level::Info, entry.line, message);
             rest.remove(&entry.key);
         }
@@ -178,28 +180,28 @@ fn is_on(settings: &Node, key: &str) -> bool {
 }
 
 /// Parses a file in the classic or YAML format.
-pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
+pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut root = match classic::is(text) {
         true => classic::read(text)?,
         false => yaml::read(text)?,
     };
-    small(&mut root, 0);
+    lowercase_keys(&mut root, 0);
     Ok(root)
 }
 
 /// Lowercases the keys down to the plugin settings, which are case-insensitive.
-fn small(node: &mut Node, depth: usize) {
+fn lowercase_keys(node: &mut Node, depth: usize) {
     match &mut node.content {
         Content::Map(entries) if depth < 3 => {
             for entry in entries {
                 entry.key = entry.key.to_lowercase();
-                small(&mut entry.value, depth + 1);
+                lowercase_keys(&mut entry.value, depth + 1);
             }
         }
         Content::List(elements) => elements
             .iter_mut()
-            .for_each(|element| small(element, depth)),
+            .for_each(|element| lowercase_keys(element, depth)),
         _ => {}
     }
 }
@@ -225,7 +227,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         outputs: parts(&outputs),
         parsers: &parsers,
         read: BTreeSet::new(),
-        pipes: Pipes::default(),
+        wiring: Wiring::default(),
     };
     for output in &pipeline.outputs {
         outputs::reads(output.settings, &mut pipeline.read);
@@ -239,14 +241,14 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
     inputs::convert(&mut pipeline, &mut converter);
     filters::unused(&pipeline, &mut converter);
     outputs::convert(&mut pipeline, &mut converter);
-    pipeline.pipes.append_to(&mut converter, &mut body);
+    pipeline.wiring.append_to(&mut converter, &mut body);
     (converter, body)
 }
 
 /// Reports the routes that depend on tags that are only known at run time.
 fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
     for part in pipeline.filters.iter().chain(&pipeline.outputs) {
-        converter.decided(part.settings, "match");
+        converter.constant(part.settings, "match");
         if let Some(entry) = part.settings.entry("match_regex") {
             let message = "`match_regex` is not converted: rewrite it as a `match` with wildcards";
             converter.report.error(entry.line, message);
@@ -254,7 +256,7 @@ fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
         }
         for input in &pipeline.inputs {
             let tag = input.tag();
-            if part.takes(&tag) && !part.patterns().any(|pattern| fits(pattern, &tag)) {
+            if part.matches(&tag) && !part.patterns().any(|pattern| matches_tag(pattern, &tag)) {
                 let message = format!(
                     "`match` is not converted: the tags of the input `{}` are only known at run time, so the result passes all its records to `{}`; select them by label instead",
                     input.key, part.key
@@ -264,13 +266,13 @@ fn check_routing(pipeline: &Pipeline<'_>, converter: &mut Converter) {
         }
     }
     for input in &pipeline.inputs {
-        converter.decided(input.settings, "tag");
+        converter.constant(input.settings, "tag");
     }
 }
 
 /// Labels each plugin instance with its alias or plugin name, plus a number if that is not unique.
-fn parts(settings: &[Node]) -> Vec<Part<'_>> {
-    let mut parts: Vec<Part<'_>> = Vec::new();
+fn parts(settings: &[Node]) -> Vec<Plugin<'_>> {
+    let mut parts: Vec<Plugin<'_>> = Vec::new();
     for settings in settings {
         let plugin = settings.text_of("name").to_lowercase();
         let name = match settings.text_of("alias") {
@@ -283,7 +285,7 @@ fn parts(settings: &[Node]) -> Vec<Part<'_>> {
             false => name,
         };
         let index = parts.len();
-        parts.push(Part {
+        parts.push(Plugin {
             settings,
             plugin,
             key,
@@ -297,7 +299,7 @@ fn logging(root: &Node, converter: &mut Converter, body: &mut Body) {
     let Some(service) = root.get("service") else {
         return;
     };
-    let level = match converter.decided(service, "log_level") {
+    let level = match converter.constant(service, "log_level") {
         "error" => "error",
         "warn" | "warning" => "warn",
         "debug" | "trace" => "debug",
@@ -309,7 +311,7 @@ fn logging(root: &Node, converter: &mut Converter, body: &mut Body) {
 }
 
 /// Whether a wildcard pattern matches a tag.
-fn fits(pattern: &str, tag: &str) -> bool {
+fn matches_tag(pattern: &str, tag: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = tag.strip_prefix(first) else {
@@ -331,7 +333,7 @@ fn fits(pattern: &str, tag: &str) -> bool {
 }
 
 /// Whether a pattern can match some of the tags that a tag with a `*` expands to at run time.
-fn may_fit(pattern: &str, tag: &str) -> bool {
+fn may_match_tag(pattern: &str, tag: &str) -> bool {
     let Some((tag_start, _)) = tag.split_once('*') else {
         return false;
     };
@@ -343,7 +345,7 @@ fn may_fit(pattern: &str, tag: &str) -> bool {
 
 // === impl Part ===
 
-impl Part<'_> {
+impl Plugin<'_> {
     /// Returns the tag of an input's records. A `*` stands for a part that is set at run time.
     fn tag(&self) -> String {
         match self.settings.text_of("tag") {
@@ -356,12 +358,12 @@ impl Part<'_> {
     }
 
     /// Whether a filter or output may match a tag. Without `match`, it matches nothing.
-    fn takes(&self, tag: &str) -> bool {
+    fn matches(&self, tag: &str) -> bool {
         // `match_regex` is reported as an error, and matches every tag in the meantime.
         self.settings.get("match_regex").is_some()
             || self
                 .patterns()
-                .any(|one| fits(one, tag) || may_fit(one, tag))
+                .any(|one| matches_tag(one, tag) || may_match_tag(one, tag))
     }
 
     fn patterns(&self) -> impl Iterator<Item = &str> {
@@ -380,18 +382,18 @@ impl Pipeline<'_> {
         converter: &mut Converter,
         line: usize,
         tag: &str,
-        form: Form,
+        form: DataModel,
     ) -> Vec<String> {
-        let taking = self.outputs.iter().filter(|output| output.takes(tag));
-        let takers: Vec<Taker> = taking
-            .filter_map(|output| outputs::taker(output, form))
+        let taking = self.outputs.iter().filter(|output| output.matches(tag));
+        let consumers: Vec<Consumer> = taking
+            .filter_map(|output| outputs::consumer(output, form))
             .collect();
-        if takers.is_empty() {
+        if consumers.is_empty() {
             let message = "no converted output matches this input, so its data is discarded; connect it \
                  in the result";
             converter.report.add(Level::Warning, line, message);
         }
-        self.pipes.reach(form, &takers)
+        self.wiring.reach(form, &consumers)
     }
 
     fn forward(
@@ -399,7 +401,7 @@ impl Pipeline<'_> {
         converter: &mut Converter,
         line: usize,
         tag: &str,
-        form: Form,
+        form: DataModel,
         body: &mut Body,
     ) {
         let receivers = self.receivers(converter, line, tag, form);
@@ -422,7 +424,7 @@ mod tests {
             ("tail.0", "tail.0", true),
             ("tail", "tail.0", false),
         ] {
-            assert_eq!(fits(pattern, tag), expected, "{pattern} {tag}");
+            assert_eq!(matches_tag(pattern, tag), expected, "{pattern} {tag}");
         }
     }
 }

@@ -3,8 +3,8 @@
 use crate::{
     body::{Body, list, quote},
     table::{
-        Converter, Field, also, block, boolean, custom, elsewhere, map, refused, sorted_object,
-        text, texts, texts_map,
+        Converter, Field, also, block, boolean, custom, elsewhere, map, sorted_object, text, texts,
+        texts_map, unsupported,
     },
     yaml::Node,
 };
@@ -20,7 +20,7 @@ pub(crate) const TLS: &[Field] = &[
     text("server_name"),
     boolean("insecure_skip_verify"),
     text("min_version"),
-    refused(
+    unsupported(
         "max_version",
         "the highest version that both sides support is used",
     ),
@@ -35,7 +35,7 @@ const PROXY: &[Field] = &[
 
 const BASIC_AUTH: &[Field] = &[
     text("username"),
-    refused(
+    unsupported(
         "username_file",
         "read the file with a `local.file` and set `username = local.file.NAME.content`",
     ),
@@ -102,7 +102,7 @@ fn headers(converter: &mut Converter, client: &Node, body: &mut Body) {
     const HEADER: &[Field] = &[
         elsewhere("values"),
         elsewhere("secrets"),
-        refused(
+        unsupported(
             "files",
             "read the file with a `local.file` and add `local.file.NAME.content` to the values",
         ),

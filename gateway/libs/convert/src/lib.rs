@@ -22,16 +22,16 @@ mod events;
 mod fluentbit;
 mod http_client;
 mod otelcol;
-mod pipes;
 mod prometheus;
 mod promtail;
 mod relabel;
 mod report;
 mod scalar;
 mod table;
-mod times;
+mod timestamp;
 mod toml;
 mod vector;
+mod wiring;
 mod yaml;
 
 pub use report::{Diagnostic, Level};
@@ -134,7 +134,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
         _ => yaml::read(&text),
     };
     let is_map = |root: &Node| matches!(root.content, Content::Map(_));
-    if !root.as_ref().is_ok_and(is_map) && is_own(&text) {
+    if !root.as_ref().is_ok_and(is_map) && is_alloy_syntax(&text) {
         let reason = "this file is already in Alloy syntax and needs no conversion";
         return fail(None, reason.to_owned());
     }
@@ -154,7 +154,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
 }
 
 /// Whether the text is already in Alloy syntax.
-fn is_own(text: &str) -> bool {
+fn is_alloy_syntax(text: &str) -> bool {
     let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
     !file.body.statements.is_empty() && !diagnostics.has_errors()
 }

@@ -20,7 +20,7 @@ use crate::{
     body::{Block, Body, label, label_in, list, quote},
     report::Level,
     scalar::Variables,
-    table::{Converter, Field, elsewhere, group, ignored, moved, refused},
+    table::{Converter, Field, elsewhere, group, ignored, moved, unsupported},
     yaml::{Content, Node},
 };
 
@@ -67,14 +67,14 @@ const FILE: &[Field] = &[
                         &[
                             elsewhere("level"),
                             elsewhere("encoding"),
-                            ignored("development", NO_SUCH),
-                            ignored("disable_caller", NO_SUCH),
-                            ignored("disable_stacktrace", NO_SUCH),
-                            ignored("sampling", NO_SUCH),
+                            ignored("development", NO_EQUIVALENT),
+                            ignored("disable_caller", NO_EQUIVALENT),
+                            ignored("disable_stacktrace", NO_EQUIVALENT),
+                            ignored("sampling", NO_EQUIVALENT),
                             ignored("output_paths", "logs are written to standard error"),
                             ignored("error_output_paths", "logs are written to standard error"),
-                            refused("initial_fields", "add the fields in the log collector"),
-                            refused("processors", OWN_LOGS),
+                            unsupported("initial_fields", "add the fields in the log collector"),
+                            unsupported("processors", OWN_LOGS),
                         ],
                     ),
                     ignored(
@@ -96,7 +96,7 @@ const FILE: &[Field] = &[
     ),
 ];
 
-const NO_SUCH: &str = "the `logging` block has no equivalent setting";
+const NO_EQUIVALENT: &str = "the `logging` block has no equivalent setting";
 const OWN_LOGS: &str = "add a receiver to `write_to` in the `logging` block";
 
 /// The pipeline for one signal in a group.
@@ -251,7 +251,7 @@ fn known(components: &'static [Component], id: &str) -> Option<&'static Componen
 }
 
 /// Alternatives for common types that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "docker_stats",
         "use `prometheus.exporter.cadvisor`, which has different metric names",
@@ -292,14 +292,14 @@ const INSTEAD: &[(&str, &str)] = &[
     ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
 ];
 
-fn instead(id: &str) -> &'static str {
+fn alternative(id: &str) -> &'static str {
     // Newer type names separate words with underscores.
     let word = |kind: &str| kind.replace('_', "");
     let kind = word(parts(id).0);
-    let found = INSTEAD.iter().find(|(other, _)| word(other) == kind);
+    let found = ALTERNATIVES.iter().find(|(other, _)| word(other) == kind);
     found.map_or(
         "keep this part in a Collector that exchanges OTLP with Corten",
-        |(_, instead)| instead,
+        |(_, alternative)| alternative,
     )
 }
 
@@ -347,7 +347,7 @@ impl Pipelines<'_> {
             );
         }
         for id in exporters().into_iter().filter(|id| self.is_connector(id)) {
-            if self.home(id) == group {
+            if self.connector_group(id) == group {
                 let next = |signal: &str| self.after_source(id, signal);
                 self.component(
                     converter,
@@ -372,7 +372,7 @@ impl Pipelines<'_> {
                 let pipeline = here().find(|pipeline| pipeline.signal == signal);
                 let at =
                     |pipeline: &Pipeline| pipeline.processors.iter().position(|other| other == id);
-                let next = pipeline.and_then(|found| Some(self.behind(found, at(found)? + 1)));
+                let next = pipeline.and_then(|found| Some(self.next_inputs(found, at(found)? + 1)));
                 next.unwrap_or_default()
             };
             let known = ("processors", processors::ALL);
@@ -399,12 +399,12 @@ impl Pipelines<'_> {
         let Some(component) = self::known(known, id) else {
             let message = format!(
                 "`{id}` is not converted: there is no equivalent component; {}",
-                instead(id)
+                alternative(id)
             );
             converter.report.error(entry.line, message);
             return;
         };
-        if !converter.has(component.component, entry, instead(id)) {
+        if !converter.has(component.component, entry, alternative(id)) {
             return;
         }
         let mut made = converter.convert(component.fields, &entry.value);
@@ -441,7 +441,7 @@ impl Pipelines<'_> {
     }
 
     /// Returns a connector's group, which is the first group that exports to it.
-    fn home(&self, id: &str) -> &str {
+    fn connector_group(&self, id: &str) -> &str {
         let sends = |pipeline: &&Pipeline| pipeline.exporters.iter().any(|other| other == id);
         let pipeline = self.all.iter().find(sends);
         pipeline
@@ -457,7 +457,7 @@ impl Pipelines<'_> {
         self.all
             .iter()
             .filter(from)
-            .flat_map(|pipeline| self.behind(pipeline, 0))
+            .flat_map(|pipeline| self.next_inputs(pipeline, 0))
             .collect()
     }
 
@@ -467,7 +467,7 @@ impl Pipelines<'_> {
 
     /// Returns the input of the processor at index `at`, or of the exporters after the last
     /// processor. Unsupported processors are skipped.
-    fn behind(&self, pipeline: &Pipeline, at: usize) -> Vec<String> {
+    fn next_inputs(&self, pipeline: &Pipeline, at: usize) -> Vec<String> {
         let input = |component: &Component, group: &str, id: &str| {
             format!("{}.{}.input", component.component, self.label(group, id))
         };
@@ -480,7 +480,11 @@ impl Pipelines<'_> {
             .exporters
             .iter()
             .filter_map(|id| match self.is_connector(id) {
-                true => Some(input(self.find(connectors::ALL, id)?, self.home(id), id)),
+                true => Some(input(
+                    self.find(connectors::ALL, id)?,
+                    self.connector_group(id),
+                    id,
+                )),
                 false => Some(input(self.find(exporters::ALL, id)?, &pipeline.group, id)),
             });
         exporters.collect()
@@ -530,7 +534,10 @@ fn unknown_schemes(converter: &mut Converter, node: &Node) {
                 .skip(1)
                 .filter_map(|rest| rest.split_once(':'));
             let is_scheme = |scheme: &str| {
-                !scheme.is_empty() && scheme.bytes().all(|letter| letter.is_ascii_alphabetic())
+                !scheme.is_empty()
+                    && scheme
+                        .bytes()
+                        .all(|character| character.is_ascii_alphabetic())
             };
             for (scheme, _) in schemes.filter(|(scheme, _)| is_scheme(scheme) && *scheme != "env") {
                 let message = format!(

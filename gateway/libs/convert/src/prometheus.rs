@@ -15,7 +15,7 @@ use crate::{
     scalar::{self, Variables},
     table::{
         Converter, Field, Kind, also, block, boolean, bytes, custom, duration, elsewhere, group,
-        ignored, map, moved, number, refused, text, texts, texts_map,
+        ignored, map, moved, number, text, texts, texts_map, unsupported,
     },
     yaml::{Entry, Node},
 };
@@ -26,21 +26,21 @@ const FILE: &[Field] = &[
     group("global", GLOBALS),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
-    refused(
+    unsupported(
         "scrape_config_files",
         "inline the jobs from these files in `scrape_configs`",
     ),
-    refused("rule_files", RULES),
-    refused("alerting", RULES),
-    refused(
+    unsupported("rule_files", RULES),
+    unsupported("alerting", RULES),
+    unsupported(
         "remote_read",
         "Corten does not serve queries; query the backend directly",
     ),
-    refused(
+    unsupported(
         "storage",
         "Corten forwards series instead of storing them; its WAL is set with `--storage.path`",
     ),
-    refused(
+    unsupported(
         "otlp",
         "add an `otelcol.receiver.otlp` and an `otelcol.exporter.prometheus`",
     ),
@@ -181,7 +181,7 @@ const ENDPOINT: &[Field] = &[
                     text("token_file_path"),
                 ],
             ),
-            refused(
+            unsupported(
                 "certificate",
                 "certificate authentication with Microsoft Entra is not supported; use a \
                  client secret",

@@ -14,7 +14,7 @@ use crate::{
     scalar::Variables,
     table::{
         Converter, Field, Kind, also, boolean, by_hand, duration, elsewhere, group, ignored, moved,
-        number, refused, text,
+        number, text, unsupported,
     },
     yaml::Node,
 };
@@ -22,7 +22,7 @@ use crate::{
 /// Promtail's default positions file.
 const POSITIONS: &str = "/var/log/positions.yaml";
 
-const ON_DISK: &str = "log lines are queued in the WAL until Loki accepts them";
+const QUEUED_IN_WAL: &str = "log lines are queued in the WAL until Loki accepts them";
 
 /// The top-level keys. Most are converted by the functions below.
 const FILE: &[Field] = &[
@@ -59,7 +59,7 @@ const FILE: &[Field] = &[
         "target_config",
         &[
             elsewhere("sync_period"),
-            refused(
+            unsupported(
                 "stdin",
                 "write the lines to a file, or push them to a `loki.source.api`",
             ),
@@ -70,7 +70,7 @@ const FILE: &[Field] = &[
         "use the `tracing` block; see docs/reference/tracing.md",
     ),
     ignored("options", "these deprecated settings have no equivalent"),
-    ignored("wal", ON_DISK),
+    ignored("wal", QUEUED_IN_WAL),
 ];
 
 /// The `server` keys that have a specific replacement. The others configure the listener, which
@@ -109,7 +109,7 @@ const JOB: &[Field] = &[
         "loki.source.azure_event_hubs",
         sources::MISSING,
     ),
-    refused("windows_events", "Corten does not run on Windows"),
+    unsupported("windows_events", "Corten does not run on Windows"),
     also(discovery::KEYS),
 ];
 
@@ -160,8 +160,8 @@ fn server(converter: &mut Converter, root: &Node) {
     for entry in root.get("server").map(Node::entries).unwrap_or_default() {
         let off = entry.value.is_off();
         let known = SERVER.iter().find(|(key, _)| *key == entry.key && !off);
-        if let Some((key, instead)) = known {
-            let message = format!("`{key}` is ignored: {instead}");
+        if let Some((key, alternative)) = known {
+            let message = format!("`{key}` is ignored: {alternative}");
             converter.report.warn(entry.line, message);
         }
     }

@@ -118,8 +118,8 @@ impl Variables {
 /// Splits at the brace that closes a variable. A default may contain nested braces.
 fn up_to_brace(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
-    for (at, letter) in text.char_indices() {
-        match letter {
+    for (at, character) in text.char_indices() {
+        match character {
             '{' => depth += 1,
             '}' if depth == 0 => return Some((&text[..at], &text[at + 1..])),
             '}' => depth -= 1,
@@ -131,7 +131,7 @@ fn up_to_brace(text: &str) -> Option<(&str, &str)> {
 
 /// Parses a variable name and returns the remaining input.
 fn name(text: &str) -> Option<(String, &str)> {
-    let end = text.find(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
+    let end = text.find(|character: char| !(character.is_ascii_alphanumeric() || character == '_'));
     let (name, after) = text.split_at(end.unwrap_or(text.len()));
     // `${1}` is a capture group reference.
     let fits = name.starts_with(|first: char| !first.is_ascii_digit());
@@ -160,9 +160,9 @@ pub(crate) fn duration(text: &str) -> Option<String> {
     }
     let mut hours = String::new();
     let mut rest = text;
-    while let Some(at) = rest.find(|letter: char| letter.is_ascii_alphabetic()) {
+    while let Some(at) = rest.find(|character: char| character.is_ascii_alphabetic()) {
         let (number, tail) = rest.split_at(at);
-        let end = tail.find(|letter: char| !letter.is_alphabetic());
+        let end = tail.find(|character: char| !character.is_alphabetic());
         let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
         let days = match unit {
             "d" => 1,

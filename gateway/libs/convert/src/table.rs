@@ -67,7 +67,7 @@ pub(crate) enum Kind {
     /// A key that other code converts.
     Elsewhere,
     /// An unsupported key, with an alternative. Reported as an error.
-    Refused(&'static str),
+    Unsupported(&'static str),
     /// A key that needs a manually configured component, with an alternative if that is
     /// unavailable.
     ByHand(&'static str, &'static str),
@@ -144,16 +144,16 @@ pub(crate) const fn custom(
     field(key, Kind::Custom(convert))
 }
 
-pub(crate) const fn refused(key: &'static str, instead: &'static str) -> Field {
-    field(key, Kind::Refused(instead))
+pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> Field {
+    field(key, Kind::Unsupported(alternative))
 }
 
 pub(crate) const fn by_hand(
     key: &'static str,
     component: &'static str,
-    instead: &'static str,
+    alternative: &'static str,
 ) -> Field {
-    field(key, Kind::ByHand(component, instead))
+    field(key, Kind::ByHand(component, alternative))
 }
 
 pub(crate) const fn moved(key: &'static str, to: &'static str) -> Field {
@@ -218,12 +218,13 @@ impl Converter {
     }
 
     /// Whether a component is available. If not, reports an error with an alternative.
-    pub(crate) fn has(&mut self, component: &str, entry: &Entry, instead: &str) -> bool {
+    pub(crate) fn has(&mut self, component: &str, entry: &Entry, alternative: &str) -> bool {
         let there = (self.exists)(component);
         if !there {
             let key = &entry.key;
-            let message =
-                format!("`{key}` is not converted: this version has no `{component}`; {instead}");
+            let message = format!(
+                "`{key}` is not converted: this version has no `{component}`; {alternative}"
+            );
             self.report.error(entry.line, message);
         }
         there
@@ -231,7 +232,7 @@ impl Converter {
 
     /// Returns a value that determines the structure of the result. It is an error if it is a
     /// variable, whose value is not known during conversion.
-    pub(crate) fn decided<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
+    pub(crate) fn constant<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
         let text = map.text_of(key);
         if let Some(value) = map.get(key).filter(|_| self.variables.are_in(text)) {
             let message = format!(
@@ -244,9 +245,9 @@ impl Converter {
     }
 
     /// Reports an error if `key` is set to anything but `value`, the only one that is supported.
-    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, instead: &str) {
+    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, alternative: &str) {
         if let Some(other) = map.get(key).filter(|it| it.text() != Some(value)) {
-            let message = format!("`{key}` is converted only if it is `{value}`: {instead}");
+            let message = format!("`{key}` is converted only if it is `{value}`: {alternative}");
             self.report.error(other.line, message);
         }
     }
@@ -340,17 +341,17 @@ impl Converter {
                 body.block(field.name, inner);
             }
             Kind::Elsewhere | Kind::Also(_) | Kind::Within(_) => {}
-            Kind::Refused(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
+            Kind::Unsupported(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
                 if value.is_off() => {}
-            Kind::ByHand(component, instead) => {
-                if self.has(component, entry, instead) {
+            Kind::ByHand(component, alternative) => {
+                if self.has(component, entry, alternative) {
                     let key = &entry.key;
                     let message = format!("`{key}` is not converted: add a `{component}` manually");
                     self.report.error(entry.line, message);
                 }
             }
-            Kind::Refused(instead) => {
-                let message = format!("`{}` is not converted: {instead}", entry.key);
+            Kind::Unsupported(alternative) => {
+                let message = format!("`{}` is not converted: {alternative}", entry.key);
                 self.report.error(entry.line, message);
             }
             Kind::Ignored(why) => {

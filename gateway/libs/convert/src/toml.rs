@@ -5,10 +5,10 @@ use ::toml::{
     de::{DeTable, DeValue},
 };
 
-use crate::yaml::{Content, Entry, Node, Wrong};
+use crate::yaml::{Content, Entry, Node, SyntaxError};
 
 /// Parses a document.
-pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
+pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = Lines(text);
     match DeTable::parse(text) {
@@ -29,7 +29,8 @@ pub(crate) fn is(text: &str) -> bool {
     let Some(first) = first else {
         return false;
     };
-    let key = |letter: char| letter.is_ascii_alphanumeric() || "_-.\"' \t".contains(letter);
+    let key =
+        |character: char| character.is_ascii_alphanumeric() || "_-.\"' \t".contains(character);
     match first.split_once('=') {
         Some((name, _)) if !name.is_empty() => name.chars().all(key),
         _ => first.starts_with('[') && first.contains(']'),

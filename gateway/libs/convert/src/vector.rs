@@ -17,10 +17,10 @@ use crate::{
     Exists,
     body::{Block, Body, label},
     events,
-    pipes::{Form, Pipes, Taker},
     report::Level,
     scalar::Variables,
-    table::{Converter, Field, elsewhere, ignored, refused},
+    table::{Converter, Field, elsewhere, ignored, unsupported},
+    wiring::{Consumer, DataModel, Wiring},
     yaml::{Entry, Node},
 };
 
@@ -30,26 +30,26 @@ const FILE: &[Field] = &[
     elsewhere("sinks"),
     ignored("data_dir", "use the `--storage.path` flag"),
     ignored("api", "see `--server.http.listen-addr`"),
-    ignored("acknowledgements", ON_DISK),
+    ignored("acknowledgements", QUEUED_IN_WAL),
     ignored(
         "healthchecks",
         "an unreachable backend does not prevent startup",
     ),
-    refused("log_schema", "use the default field names"),
+    unsupported("log_schema", "use the default field names"),
     ignored("schema", "log lines have no named fields"),
     ignored("timezone", "set `location` in a `stage.timestamp`"),
     ignored("expire_metrics", "internal metrics do not expire"),
     ignored("expire_metrics_secs", "internal metrics do not expire"),
-    refused(
+    unsupported(
         "enrichment_tables",
         "use `loki.enrich` or `prometheus.enrich`",
     ),
-    refused("secret", "read secrets with `remote.vault` or `local.file`"),
-    refused("tests", "rewrite them for `corten test`"),
-    refused("include", "convert those files separately"),
+    unsupported("secret", "read secrets with `remote.vault` or `local.file`"),
+    unsupported("tests", "rewrite them for `corten test`"),
+    unsupported("include", "convert those files separately"),
 ];
 
-const ON_DISK: &str = "accepted data is queued in the WAL until it is delivered";
+const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is delivered";
 
 /// One output of a source or transform.
 #[derive(Clone, Copy)]
@@ -64,7 +64,7 @@ struct Vector<'a> {
     sinks: &'a [Entry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
-    pipes: Pipes,
+    wiring: Wiring,
 }
 
 /// Converts a configuration.
@@ -77,10 +77,10 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         transforms: part("transforms"),
         sinks: part("sinks"),
         read: BTreeSet::new(),
-        pipes: Pipes::default(),
+        wiring: Wiring::default(),
     };
     vector.check(&mut converter);
-    vector.look();
+    vector.collect_used_fields();
     vector.check_fields(&mut converter);
     for source in vector.sources {
         sources::convert(&mut vector, &mut converter, source);
@@ -92,7 +92,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         sinks::convert(&mut vector, &mut converter, sink);
     }
     let mut body = Body::default();
-    vector.pipes.append_to(&mut converter, &mut body);
+    vector.wiring.append_to(&mut converter, &mut body);
     (converter, body)
 }
 
@@ -151,7 +151,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Collects the fields that are used.
-    fn look(&mut self) {
+    fn collect_used_fields(&mut self) {
         let mut read = BTreeSet::new();
         for sink in self.sinks {
             read.extend(sinks::templates(&sink.value).flat_map(fields));
@@ -223,7 +223,7 @@ impl<'a> Vector<'a> {
 
     /// Returns the data model that a transform receives, by following its first input back to a
     /// source.
-    fn input_form(&self, mut entry: &'a Entry) -> Form {
+    fn input_form(&self, mut entry: &'a Entry) -> DataModel {
         // The loop is bounded because the file may contain cycles.
         for _ in 0..=self.transforms.len() {
             let inputs = entry.value.get("inputs").map(Node::elements);
@@ -236,13 +236,13 @@ impl<'a> Vector<'a> {
                 sources::form(origin.entry.value.text_of("type")),
                 origin.output,
             ) {
-                (Some(Form::Signal(_)), "metrics") => return Form::Signal("metrics"),
-                (Some(Form::Signal(_)), "traces") => return Form::Signal("traces"),
+                (Some(DataModel::Signal(_)), "metrics") => return DataModel::Signal("metrics"),
+                (Some(DataModel::Signal(_)), "traces") => return DataModel::Signal("traces"),
                 (Some(form), _) => return form,
                 (None, _) => entry = origin.entry,
             }
         }
-        Form::Lines
+        DataModel::Lines
     }
 
     /// Returns the type of a component's upstream sources, if they all have the same one.
@@ -285,7 +285,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Whether a sink receives only Vector's internal metrics.
-    fn shows_itself(&self, sink: &'a Entry) -> bool {
+    fn exposes_own_metrics(&self, sink: &'a Entry) -> bool {
         let inputs = sink.value.get("inputs").map(Node::elements);
         let inputs = inputs.unwrap_or_default().iter().filter_map(Node::text);
         let mut origins = inputs.flat_map(|input| self.origins(input));
@@ -293,7 +293,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Returns the consumers of an output. Unconverted transforms are skipped.
-    fn takers(&self, name: &str, output: &str, form: Form) -> Vec<Taker> {
+    fn consumers(&self, name: &str, output: &str, form: DataModel) -> Vec<Consumer> {
         let mut found = Vec::new();
         let mut passed = vec![(name, output)];
         let mut next = 0;
@@ -301,14 +301,14 @@ impl<'a> Vector<'a> {
             next += 1;
             let takes = |&entry: &&'a Entry| self.takes(entry, name, output);
             for transform in self.transforms.iter().filter(takes) {
-                match transforms::takers(transform, form) {
-                    Some(takers) => found.extend(takers),
+                match transforms::consumers(transform, form) {
+                    Some(consumers) => found.extend(consumers),
                     None if passed.iter().any(|(name, _)| *name == transform.key) => {}
                     None => passed.push((&transform.key, "")),
                 }
             }
             let sinks = self.sinks.iter().filter(takes);
-            found.extend(sinks.filter_map(|sink| sinks::taker(sink, form)));
+            found.extend(sinks.filter_map(|sink| sinks::consumer(sink, form)));
         }
         found
     }
@@ -326,9 +326,9 @@ impl<'a> Vector<'a> {
     }
 
     /// Returns the receiver expressions for an output.
-    fn receivers(&mut self, name: &str, output: &str, form: Form) -> Vec<String> {
-        let takers = self.takers(name, output, form);
-        self.pipes.reach(form, &takers)
+    fn receivers(&mut self, name: &str, output: &str, form: DataModel) -> Vec<String> {
+        let consumers = self.consumers(name, output, form);
+        self.wiring.reach(form, &consumers)
     }
 }
 

@@ -40,10 +40,10 @@ pub(crate) struct Entry {
 }
 
 /// A syntax error: its line number and message.
-pub(crate) type Wrong = (usize, String);
+pub(crate) type SyntaxError = (usize, String);
 
 /// Parses the first document. Empty input is an empty map.
-pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
+pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let mut composer = Composer {
         parser: Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text)),
         anchors: HashMap::new(),
@@ -74,7 +74,7 @@ const MASKS: [(char, char); 4] = [
 
 /// Like [`read`], for a program that substitutes `${NAME}` before parsing. A variable may then
 /// appear unquoted where its braces are not valid YAML, as in `[${NAME}]`.
-pub(crate) fn read_with_variables(text: &str) -> Result<Node, Wrong> {
+pub(crate) fn read_with_variables(text: &str) -> Result<Node, SyntaxError> {
     let (mut masked, mut rest) = (String::new(), text);
     while let Some(start) = rest.find("${") {
         let (before, variable) = rest.split_at(start);
@@ -161,7 +161,8 @@ fn write_at(node: &Node, depth: usize, out: &mut String) {
 
 /// Writes a scalar unquoted if it was unquoted or cannot be mistaken for another type.
 fn write_scalar(text: &str, plain: bool) -> String {
-    let word = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '/');
+    let word =
+        |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | '-' | '/');
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic())
         && text.chars().all(word)
         && !matches!(
@@ -188,7 +189,7 @@ struct Composer<'a> {
 // === impl Composer ===
 
 impl<'a> Composer<'a> {
-    fn next(&mut self) -> Result<(Event<'a>, usize), Wrong> {
+    fn next(&mut self) -> Result<(Event<'a>, usize), SyntaxError> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => Ok((event, span.start.line())),
             Some(Err(error)) => {
@@ -199,7 +200,11 @@ impl<'a> Composer<'a> {
         }
     }
 
-    fn node(&mut self, (event, line): (Event<'a>, usize), depth: usize) -> Result<Node, Wrong> {
+    fn node(
+        &mut self,
+        (event, line): (Event<'a>, usize),
+        depth: usize,
+    ) -> Result<Node, SyntaxError> {
         if depth > NESTING_MAX {
             let reason = format!("nested too deeply (limit: {NESTING_MAX} levels)");
             return Err((line, reason));
@@ -228,7 +233,7 @@ impl<'a> Composer<'a> {
         Ok(node)
     }
 
-    fn count(&mut self, nodes: usize, line: usize) -> Result<(), Wrong> {
+    fn count(&mut self, nodes: usize, line: usize) -> Result<(), SyntaxError> {
         self.nodes += nodes;
         match self.nodes > NODES_MAX {
             true => Err((line, format!("too many values (limit: {NODES_MAX})"))),
@@ -236,7 +241,7 @@ impl<'a> Composer<'a> {
         }
     }
 
-    fn list(&mut self, depth: usize) -> Result<Content, Wrong> {
+    fn list(&mut self, depth: usize) -> Result<Content, SyntaxError> {
         let mut elements = Vec::new();
         loop {
             let event = self.next()?;
@@ -247,7 +252,7 @@ impl<'a> Composer<'a> {
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Content, Wrong> {
+    fn map(&mut self, depth: usize) -> Result<Content, SyntaxError> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut merged = Vec::new();
         loop {
@@ -282,7 +287,7 @@ impl<'a> Composer<'a> {
 }
 
 /// Merges a map or a list of maps, without overwriting existing keys.
-fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), Wrong> {
+fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), SyntaxError> {
     match from.content {
         Content::Map(others) => {
             for entry in others {

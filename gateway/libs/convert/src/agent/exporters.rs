@@ -3,8 +3,8 @@
 use crate::{
     body::{Block, Body},
     table::{
-        Converter, Field, any, block, blocks, boolean, commas, custom, duration, map, number,
-        refused, text, texts, within,
+        Converter, Field, any, block, blocks, boolean, commas, custom, duration, map, number, text,
+        texts, unsupported, within,
     },
     yaml::{self, Node},
 };
@@ -273,13 +273,13 @@ const UNIX: &[Field] = &[
     ),
     within("textfile", &[text("textfile_directory").named("directory")]),
     within("vmstat", &[text("vmstat_fields").named("fields")]),
-    refused("netdev_device_whitelist", RENAMED),
-    refused("netdev_device_blacklist", RENAMED),
-    refused("systemd_unit_whitelist", RENAMED),
-    refused("systemd_unit_blacklist", RENAMED),
-    refused("filesystem_ignored_mount_points", RENAMED),
-    refused("filesystem_ignored_fs_types", RENAMED),
-    refused("diskstats_ignored_devices", RENAMED),
+    unsupported("netdev_device_whitelist", RENAMED),
+    unsupported("netdev_device_blacklist", RENAMED),
+    unsupported("systemd_unit_whitelist", RENAMED),
+    unsupported("systemd_unit_blacklist", RENAMED),
+    unsupported("filesystem_ignored_mount_points", RENAMED),
+    unsupported("filesystem_ignored_fs_types", RENAMED),
+    unsupported("diskstats_ignored_devices", RENAMED),
 ];
 
 const CONSUL: &[Field] = &[
@@ -628,7 +628,7 @@ const STATSD: &[Field] = &[
     text("listen_tcp").default(":9125"),
     text("listen_unixgram"),
     text("unix_socket_mode").default("755"),
-    refused(
+    unsupported(
         "mapping_config",
         "move it to a file and set `mapping_config_path` in the result",
     ),

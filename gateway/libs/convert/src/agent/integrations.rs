@@ -12,7 +12,7 @@ use crate::{
 /// The receiver for the series of all integrations.
 const RECEIVER: &str = "prometheus.remote_write.integrations.receiver";
 
-const INSTEAD: &str = "run the standalone exporter and scrape it";
+const ALTERNATIVES: &str = "run the standalone exporter and scrape it";
 
 /// Keys under `integrations` that are shared settings rather than integrations.
 const COMMON: [&str; 6] = [
@@ -60,12 +60,13 @@ pub(super) fn convert(converter: &mut Converter, root: &Node, body: &mut Body) {
         }
         let Some((_, component, fields)) = exporters::ALL.iter().find(|(key, ..)| *key == name)
         else {
-            let message =
-                format!("`{name}` is not converted: there is no equivalent component; {INSTEAD}");
+            let message = format!(
+                "`{name}` is not converted: there is no equivalent component; {ALTERNATIVES}"
+            );
             converter.report.error(entry.line, message);
             continue;
         };
-        if !converter.has(component, entry, INSTEAD) {
+        if !converter.has(component, entry, ALTERNATIVES) {
             continue;
         }
         let job_name = format!("integrations/{name}");

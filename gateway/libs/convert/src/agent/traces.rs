@@ -4,7 +4,7 @@ use super::{instances, own_or_global};
 use crate::{
     body::label,
     discovery::numbered,
-    table::{Converter, Field, by_hand, elsewhere, refused},
+    table::{Converter, Field, by_hand, elsewhere, unsupported},
     yaml::{Content, Entry, Node},
 };
 
@@ -26,7 +26,7 @@ const TRACES: &[Field] = &[
         "otelcol.extension.jaeger_remote_sampling",
         "this version has no equivalent component",
     ),
-    refused(
+    unsupported(
         "service_graphs",
         "add an `otelcol.connector.servicegraph`; its metrics are pushed rather than scraped",
     ),
@@ -43,8 +43,8 @@ const WRITE: &[Field] = &[
     elsewhere("basic_auth"),
     elsewhere("sending_queue"),
     elsewhere("retry_on_failure"),
-    refused("format", "only `otlp` is supported"),
-    refused(
+    unsupported("format", "only `otlp` is supported"),
+    unsupported(
         "oauth2",
         "add an `otelcol.auth.oauth2` and set `auth` to its `handler`",
     ),
@@ -59,7 +59,7 @@ const SPANMETRICS: &[Field] = &[
     elsewhere("namespace"),
     elsewhere("const_labels"),
     elsewhere("metrics_instance"),
-    refused(
+    unsupported(
         "handler_endpoint",
         "the metrics cannot be exposed for scraping; set `metrics_instance` to push them",
     ),

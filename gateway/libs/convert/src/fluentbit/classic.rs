@@ -1,6 +1,6 @@
 //! Parses Fluent Bit's classic format into the same tree as its YAML format.
 
-use crate::yaml::{Content, Entry, Node, Wrong};
+use crate::yaml::{Content, Entry, Node, SyntaxError};
 
 /// The classic sections and their paths in the YAML format.
 const SECTIONS: &[(&str, &str, &str)] = &[
@@ -23,7 +23,7 @@ pub(crate) fn is(text: &str) -> bool {
 }
 
 /// Parses a file. Commands such as `@INCLUDE` become top-level keys.
-pub(crate) fn read(text: &str) -> Result<Node, Wrong> {
+pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let mut root = Node::empty(1);
     let mut section: Option<(&(&str, &str, &str), Node)> = None;
     for (at, whole) in text.lines().enumerate() {

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, is_line, is_on, known, path, records};
+use super::{Pipeline, convert_settings, is_line, is_on, path, records};
 use crate::{
     body::{Body, quote},
     events::{self, labels, name},
     report::Level,
-    table::{Converter, Field, elsewhere, ignored, refused, sorted_object},
-    times,
+    table::{Converter, Field, elsewhere, ignored, sorted_object, unsupported},
+    timestamp,
     yaml::Node,
 };
 
 /// Alternatives for common filters that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("log_to_metrics", "use `stage.metrics`"),
     ("lua", "rewrite it as `loki.process` stages"),
     (
@@ -33,7 +33,7 @@ const INSTEAD: &[(&str, &str)] = &[
 /// Whether a filter with this plugin name matches a tag.
 pub(super) fn has(pipeline: &Pipeline<'_>, plugin: &str, tag: &str) -> bool {
     let filters = &mut pipeline.filters.iter();
-    filters.any(|filter| filter.plugin == plugin && filter.takes(tag))
+    filters.any(|filter| filter.plugin == plugin && filter.matches(tag))
 }
 
 const COPIES: [&str; 4] = ["rename", "hard_rename", "copy", "hard_copy"];
@@ -53,7 +53,7 @@ pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
 pub(super) fn unused(pipeline: &Pipeline<'_>, converter: &mut Converter) {
     for filter in &pipeline.filters {
         let inputs = &mut pipeline.inputs.iter();
-        if !inputs.any(|input| filter.takes(&input.tag())) {
+        if !inputs.any(|input| filter.matches(&input.tag())) {
             let message = format!(
                 "the `{}` filter is ignored: it matches no input's tag",
                 filter.plugin
@@ -79,7 +79,7 @@ pub(super) fn stages(
         "syslog" if !has(pipeline, "parser", tag) => Some("message"),
         _ => None,
     };
-    for filter in pipeline.filters.iter().filter(|filter| filter.takes(tag)) {
+    for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
             "grep" => grep(pipeline, converter, settings, line_key, stages),
@@ -94,14 +94,14 @@ pub(super) fn stages(
                 converter.report.add(Level::Info, settings.line, message);
             }
             plugin => {
-                let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead = instead
-                    .map_or("rewrite it as `loki.process` stages", |(_, instead)| {
-                        instead
+                let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
+                let alternative = alternative
+                    .map_or("rewrite it as `loki.process` stages", |(_, alternative)| {
+                        alternative
                     });
                 let message = format!(
                     "the `{plugin}` filter is not converted, and records pass through \
-                     unchanged: {instead}"
+                     unchanged: {alternative}"
                 );
                 converter.report.error(settings.line, message);
             }
@@ -140,7 +140,7 @@ fn grep(
         elsewhere("exclude"),
         elsewhere("logical_op"),
     ];
-    known(converter, FIELDS, settings);
+    convert_settings(converter, FIELDS, settings);
     let (keeps, drops) = (elements(settings, "regex"), elements(settings, "exclude"));
     let is_legacy =
         !["and", "or"].contains(&settings.text_of("logical_op").to_lowercase().as_str());
@@ -270,19 +270,19 @@ fn modify(
         elsewhere("hard_rename"),
         elsewhere("copy"),
         elsewhere("hard_copy"),
-        refused("condition", "wrap the stages in a `stage.match`"),
-        refused("uuid_key", "generated UUIDs are not supported"),
+        unsupported("condition", "wrap the stages in a `stage.match`"),
+        unsupported("uuid_key", "generated UUIDs are not supported"),
         elsewhere("remove"),
         elsewhere("remove_key"),
-        refused("remove_wildcard", IN_LINE),
-        refused("remove_regex", IN_LINE),
-        refused("allowlist_key", IN_LINE),
-        refused("whitelist_key", IN_LINE),
+        unsupported("remove_wildcard", IN_LINE),
+        unsupported("remove_regex", IN_LINE),
+        unsupported("allowlist_key", IN_LINE),
+        unsupported("whitelist_key", IN_LINE),
         ignored("move_to_start", "key order does not affect the result"),
         ignored("move_to_end", "key order does not affect the result"),
     ];
     const IN_LINE: &str = "the line keeps all its fields; remove them with `stage.replace`";
-    known(converter, FIELDS, settings);
+    convert_settings(converter, FIELDS, settings);
     let operations = ["record", "add", "set", "remove", "remove_key"];
     let mut touched = BTreeSet::new();
     for operation in operations.into_iter().chain(COPIES) {
@@ -337,7 +337,7 @@ fn parser(pipeline: &Pipeline<'_>, converter: &mut Converter, settings: &Node, s
         ignored("reserve_data", "the line is not modified"),
         ignored("unescape_key", "the line is not modified"),
     ];
-    known(converter, FIELDS, settings);
+    convert_settings(converter, FIELDS, settings);
     let key = path(settings.text_of("key_name"));
     if !is_line(&key) {
         let message = format!(
@@ -437,7 +437,7 @@ fn time(converter: &mut Converter, parser: &Node, form: &str, stages: &mut Body)
     };
     let (source, mut stage, mut found) = (events::name(key), Body::default(), Body::default());
     let is_read = parser.get("time_offset").is_none()
-        && times::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
+        && timestamp::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
     if !is_read {
         let message = "`time_format` is not converted, so lines keep the time at which they were read; \
              add a `stage.timestamp`";
@@ -468,7 +468,7 @@ fn throttle(converter: &mut Converter, settings: &Node, stages: &mut Body) {
         ignored("window", "set `burst` of `stage.limit`"),
         ignored("print_status", "dropped lines are counted in a metric"),
     ];
-    known(converter, FIELDS, settings);
+    convert_settings(converter, FIELDS, settings);
     let interval = match settings.text_of("interval") {
         "" => Some(1.0),
         text => crate::scalar::duration(text)

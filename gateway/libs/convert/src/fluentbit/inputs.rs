@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Part, Pipeline, filters, is_on, known};
+use super::{Pipeline, Plugin, convert_settings, filters, is_on};
 use crate::{
     body::{Block, Body, list, quote},
     events::{self, name},
-    pipes::{self, Form},
-    table::{Converter, Field, elsewhere, ignored, moved, refused, sorted_object, text},
+    table::{Converter, Field, elsewhere, ignored, moved, sorted_object, text, unsupported},
+    wiring::{self, DataModel},
     yaml::Node,
 };
 
@@ -20,8 +20,8 @@ type Input = (
 const INPUTS: &[Input] = &[
     ("fluentbit_metrics", own),
     ("forward", forward),
-    ("kubernetes_events", events_of_cluster),
-    ("node_exporter_metrics", machine),
+    ("kubernetes_events", kubernetes_events),
+    ("node_exporter_metrics", node_exporter),
     ("opentelemetry", otlp),
     ("prometheus_scrape", scrape),
     ("syslog", syslog),
@@ -30,7 +30,7 @@ const INPUTS: &[Input] = &[
 ];
 
 /// Alternatives for common inputs that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("cpu", "add a `prometheus.exporter.unix` and scrape it"),
     ("disk", "add a `prometheus.exporter.unix` and scrape it"),
     (
@@ -64,12 +64,12 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
         match INPUTS.iter().find(|(other, _)| *other == plugin) {
             Some((_, convert)) => convert(pipeline, converter, source),
             None => {
-                let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead = instead.map_or(
+                let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
+                let alternative = alternative.map_or(
                     "keep it in Fluent Bit and forward its records as OTLP",
-                    |(_, instead)| instead,
+                    |(_, alternative)| alternative,
                 );
-                let message = format!("the `{plugin}` input is not converted: {instead}");
+                let message = format!("the `{plugin}` input is not converted: {alternative}");
                 converter.report.error(source.settings.line, message);
             }
         }
@@ -79,7 +79,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
 // === impl Source ===
 
 impl<'a> Source<'a> {
-    fn new(part: &Part<'a>) -> Self {
+    fn new(part: &Plugin<'a>) -> Self {
         let tag = part.tag();
         let (settings, key) = (part.settings, part.key.clone());
         Self { settings, key, tag }
@@ -104,7 +104,7 @@ fn lines(
     );
     let line = source.settings.line;
     let mut last = Body::default();
-    pipeline.forward(converter, line, &source.tag, Form::Lines, &mut last);
+    pipeline.forward(converter, line, &source.tag, DataModel::Lines, &mut last);
     if stages.is_empty() {
         body.append(last);
     } else {
@@ -112,10 +112,10 @@ fn lines(
         let receiver = format!("loki.process.{}.receiver", source.key);
         body.set("forward_to", list(&[receiver]));
         let process = Block::new("loki.process", &source.key, stages);
-        pipeline.pipes.transforms.push(process);
+        pipeline.wiring.transforms.push(process);
     }
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
 }
@@ -129,7 +129,7 @@ fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, b
             .into_iter()
             .for_each(|rule| relabel.block("rule", rule));
         let relabel = Block::new("loki.relabel", &source.key, relabel);
-        pipeline.pipes.sources.push(relabel);
+        pipeline.wiring.sources.push(relabel);
         body.set(
             "relabel_rules",
             format!("loki.relabel.{}.rules", source.key),
@@ -151,16 +151,16 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
         elsewhere("docker_mode"),
         elsewhere("ignore_older"),
         elsewhere("generic.encoding"),
-        refused(
+        unsupported(
             "tag_regex",
             "derive labels from `filename` with a relabel rule",
         ),
-        refused("exit_on_eof", "files are tailed continuously"),
+        unsupported("exit_on_eof", "files are tailed continuously"),
         ignored(
             "docker_mode_flush",
             "partial lines are held until they are complete",
         ),
-        refused(
+        unsupported(
             "docker_mode_parser",
             "add a `stage.multiline` to the result",
         ),
@@ -175,14 +175,14 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
         moved("skip_long_lines", "lines longer than 2 MiB are split"),
-        refused("skip_empty_lines", "drop empty lines with a `stage.drop`"),
+        unsupported("skip_empty_lines", "drop empty lines with a `stage.drop`"),
         ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
         ignored("event_batch_size", TEXT),
         ignored("file_cache_advise", TEXT),
         ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     converter.require(source.settings, "key", "log", "use the default key");
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = Body::default();
@@ -317,7 +317,7 @@ fn pods(
     }
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
-        &mut pipeline.pipes,
+        &mut pipeline.wiring,
         &source.key,
         node,
         Body::default(),
@@ -385,7 +385,7 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
             "only the fields that are used become labels",
         ),
     ];
-    let mut body = known(converter, FIELDS, source.settings);
+    let mut body = convert_settings(converter, FIELDS, source.settings);
     let filters = source.settings.get("systemd_filter").map(Node::elements);
     let filters: Vec<_> = filters
         .unwrap_or_default()
@@ -420,7 +420,7 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         let is_field = path.starts_with('_')
             || path
                 .chars()
-                .all(|letter| letter.is_ascii_uppercase() || letter == '_')
+                .all(|character| character.is_ascii_uppercase() || character == '_')
             || is_on(source.settings, "lowercase");
         // The journal's trusted fields start with an underscore.
         let own = [
@@ -460,13 +460,13 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         elsewhere("mode"),
         ignored("parser", "the syslog format is detected automatically"),
         ignored("format", "the syslog format is detected automatically"),
-        refused("path", "Unix sockets are not supported"),
+        unsupported("path", "Unix sockets are not supported"),
         ignored(
             "receive_buffer_size",
             "the largest buffer that the system allows is used",
         ),
         ignored("raw_message_key", "log lines have no named fields"),
-        refused(
+        unsupported(
             "source_address_key",
             "copy `__syslog_connection_ip_address` to a label with a relabel rule",
         ),
@@ -479,7 +479,7 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         ("pid", "__syslog_message_proc_id"),
         ("pri", "__syslog_message_severity"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let mut listener = Body::default();
     listener.set("address", address(converter, source.settings, "5140"));
     listener.set("use_incoming_timestamp", "true");
@@ -515,7 +515,7 @@ fn address(converter: &Converter, settings: &Node, port: &str) -> String {
     converter.variables.expression(&address)
 }
 
-fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn kubernetes_events(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     const ACCOUNT: &str = "the pod's service account is used; see the `client` block";
     const FIELDS: &[Field] = &[
         elsewhere("kube_namespace"),
@@ -539,7 +539,7 @@ fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, sou
         ignored("interval_sec", "events are watched rather than polled"),
         ignored("interval_nsec", "events are watched rather than polled"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let mut body = Body::default();
     if let Some(namespace) = source.settings.get("kube_namespace") {
         body.set("namespaces", list(&[converter.text(namespace)]));
@@ -578,9 +578,9 @@ fn telemetry(
         }
         let line = source.settings.line;
         let form = if stages.is_empty() {
-            Form::Signal(signal)
+            DataModel::Signal(signal)
         } else {
-            Form::Lines
+            DataModel::Lines
         };
         let receivers = pipeline.receivers(converter, line, &source.tag, form);
         if stages.is_empty() {
@@ -591,14 +591,16 @@ fn telemetry(
         }
         stages.set("forward_to", list(&receivers));
         let process = Block::new("loki.process", &source.key, stages);
-        pipeline.pipes.transforms.push(process);
-        let taker = pipes::Taker::new(Form::Lines, "loki.process", &source.key);
-        let receivers = pipeline.pipes.reach(Form::Signal(signal), &[taker]);
+        pipeline.wiring.transforms.push(process);
+        let consumer = wiring::Consumer::new(DataModel::Lines, "loki.process", &source.key);
+        let receivers = pipeline
+            .wiring
+            .reach(DataModel::Signal(signal), &[consumer]);
         output.set(signal, list(&receivers));
     }
     body.block("output", output);
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
 }
@@ -607,7 +609,7 @@ const SERVER: &[Field] = &[
     elsewhere("listen"),
     elsewhere("port"),
     elsewhere("host"),
-    refused("tls", "set the server's `tls` block in the result"),
+    unsupported("tls", "set the server's `tls` block in the result"),
     ignored("tag_from_uri", "Corten does not route by tag"),
     ignored("tag_key", "Corten does not route by tag"),
     elsewhere("tag_prefix"),
@@ -621,14 +623,14 @@ const SERVER: &[Field] = &[
         "responses follow the OTLP specification",
     ),
     ignored("http2", "HTTP/2 is always supported"),
-    refused("shared_key", "authenticate clients in a proxy"),
-    refused("security.users", "authenticate clients in a proxy"),
-    refused("self_hostname", "authenticate clients in a proxy"),
-    refused("unix_path", "Unix sockets are not supported"),
+    unsupported("shared_key", "authenticate clients in a proxy"),
+    unsupported("security.users", "authenticate clients in a proxy"),
+    unsupported("self_hostname", "authenticate clients in a proxy"),
+    unsupported("unix_path", "Unix sockets are not supported"),
 ];
 
 fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
-    known(converter, SERVER, source.settings);
+    convert_settings(converter, SERVER, source.settings);
     let mut http = Body::default();
     http.set("endpoint", address(converter, source.settings, "4318"));
     let mut body = Body::default();
@@ -654,7 +656,7 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         converter.report.error(source.settings.line, message);
         return;
     }
-    known(converter, SERVER, source.settings);
+    convert_settings(converter, SERVER, source.settings);
     let mut body = Body::default();
     body.set("endpoint", address(converter, source.settings, "24224"));
     telemetry(pipeline, converter, source, COMPONENT, &["logs"], body);
@@ -682,12 +684,12 @@ fn series(
             .and_then(|interval| syntax::parse_duration(&interval).ok()),
     };
     if let Some(interval) = interval.filter(|interval| !interval.is_zero()) {
-        pipes::interval(interval, None, &mut body);
+        wiring::interval(interval, None, &mut body);
     }
     let line = source.settings.line;
-    pipeline.forward(converter, line, &source.tag, Form::Series, &mut body);
+    pipeline.forward(converter, line, &source.tag, DataModel::Series, &mut body);
     let scrape = Block::new("prometheus.scrape", &source.key, body);
-    pipeline.pipes.sources.push(scrape);
+    pipeline.wiring.sources.push(scrape);
 }
 
 fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
@@ -696,11 +698,11 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         elsewhere("port"),
         elsewhere("metrics_path"),
         elsewhere("scrape_interval"),
-        refused("http_user", "set `basic_auth` in the result"),
-        refused("http_passwd", "set `basic_auth` in the result"),
-        refused("bearer_token", "set `authorization` in the result"),
+        unsupported("http_user", "set `basic_auth` in the result"),
+        unsupported("http_passwd", "set `basic_auth` in the result"),
+        unsupported("bearer_token", "set `authorization` in the result"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let settings = source.settings;
     let host = format!("{}:{}", settings.text_of("host"), settings.text_of("port"));
     let url = format!(
@@ -710,12 +712,12 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
     );
     let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.warn(settings.line, message);
-    if let Some(target) = pipes::target(converter, settings.line, &url) {
+    if let Some(target) = wiring::target(converter, settings.line, &url) {
         series(pipeline, converter, source, list(&[target]));
     }
 }
 
-fn machine(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn node_exporter(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 
@@ -737,11 +739,11 @@ fn exporter(
         elsewhere("path.procfs"),
         elsewhere("path.sysfs"),
         elsewhere("path.rootfs"),
-        refused(
+        unsupported(
             "path.textfile",
             "set `directory` in the `textfile` block of the result",
         ),
-        refused(
+        unsupported(
             "metrics",
             "select collectors with `set_collectors` in the result",
         ),
@@ -752,10 +754,10 @@ fn exporter(
         text("path.sysfs").named("sysfs_path"),
         text("path.rootfs").named("rootfs_path"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let body = converter.part(PATHS, source.settings);
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
     let targets = format!("{component}.{}.targets", source.key);

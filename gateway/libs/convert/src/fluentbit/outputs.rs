@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Part, Pipeline, is_line, is_on, known, path, records};
+use super::{Pipeline, Plugin, convert_settings, is_line, is_on, path, records};
 use crate::{
     body::{Block, Body, quote},
     events::{self, label_name, name},
-    pipes::{Form, Taker},
     report::Level,
-    table::{Converter, Field, also, custom, elsewhere, ignored, refused, sorted_object, text},
+    table::{Converter, Field, also, custom, elsewhere, ignored, sorted_object, text, unsupported},
+    wiring::{Consumer, DataModel},
     yaml::Node,
 };
 
@@ -16,7 +16,7 @@ use crate::{
 pub(super) const ALL_LABELS: &str = "kubernetes.labels.*";
 
 /// Alternatives for common outputs that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "es",
         "send OTLP to Elasticsearch with an `otelcol.exporter.otlphttp`",
@@ -38,19 +38,19 @@ const INSTEAD: &[(&str, &str)] = &[
 ];
 
 /// Returns an output's consumer for this kind of data, or `None` if it has none.
-pub(super) fn taker(output: &Part<'_>, form: Form) -> Option<Taker> {
+pub(super) fn consumer(output: &Plugin<'_>, form: DataModel) -> Option<Consumer> {
     let (form, component) = match (output.plugin.as_str(), form.describe()) {
-        ("loki" | "grafana-loki", "logs") => (Form::Lines, "loki.process"),
-        ("prometheus_remote_write", "metrics") => (Form::Series, "prometheus.remote_write"),
+        ("loki" | "grafana-loki", "logs") => (DataModel::Lines, "loki.process"),
+        ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
         ("opentelemetry", signal) if is_on(output.settings, "grpc") => {
-            (Form::Signal(signal), "otelcol.exporter.otlp")
+            (DataModel::Signal(signal), "otelcol.exporter.otlp")
         }
-        ("opentelemetry", signal) => (Form::Signal(signal), "otelcol.exporter.otlphttp"),
-        ("stdout", "logs") => (Form::Lines, "loki.echo"),
-        ("stdout", "metrics") => (Form::Series, "prometheus.echo"),
+        ("opentelemetry", signal) => (DataModel::Signal(signal), "otelcol.exporter.otlphttp"),
+        ("stdout", "logs") => (DataModel::Lines, "loki.echo"),
+        ("stdout", "metrics") => (DataModel::Series, "prometheus.echo"),
         _ => return None,
     };
-    Some(Taker::new(form, component, &output.key))
+    Some(Consumer::new(form, component, &output.key))
 }
 
 /// Returns an output's labels, each with a field path (`Ok`) or a constant (`Err`).
@@ -114,14 +114,14 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
             "opentelemetry" => otlp(pipeline, converter, output),
             "prometheus_remote_write" => remote_write(pipeline, converter, output),
             "stdout" => {
-                known(converter, STDOUT, output.settings);
+                convert_settings(converter, STDOUT, output.settings);
                 for component in ["loki.echo", "prometheus.echo"] {
                     if pipeline
-                        .pipes
+                        .wiring
                         .names(&format!("{component}.{}.receiver", output.key))
                     {
                         let echo = Block::new(component, &output.key, Body::default());
-                        pipeline.pipes.sink(echo);
+                        pipeline.wiring.sink(echo);
                     }
                 }
             }
@@ -131,7 +131,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
                     .report
                     .add(Level::Info, output.settings.line, message);
             }
-            "prometheus_exporter" if shows_itself(pipeline, output) => {
+            "prometheus_exporter" if exposes_own_metrics(pipeline, output) => {
                 let message = "the `prometheus_exporter` output is ignored: Corten exposes its own \
                      metrics at `/metrics` on `--server.http.listen-addr`";
                 converter
@@ -139,12 +139,12 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
                     .add(Level::Info, output.settings.line, message);
             }
             plugin => {
-                let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead = instead.map_or(
+                let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
+                let alternative = alternative.map_or(
                     "keep it in Fluent Bit and send OTLP to that instance",
-                    |(_, instead)| instead,
+                    |(_, alternative)| alternative,
                 );
-                let message = format!("the `{plugin}` output is not converted: {instead}");
+                let message = format!("the `{plugin}` output is not converted: {alternative}");
                 converter.report.error(output.settings.line, message);
             }
         }
@@ -164,14 +164,14 @@ const STDOUT: &[Field] = &[
 /// Inputs for which `skip` returns `true` are not checked.
 fn has_only_lines(
     pipeline: &Pipeline<'_>,
-    output: &Part<'_>,
+    output: &Plugin<'_>,
     removed: &[String],
-    skip: impl Fn(&Part<'_>) -> bool,
+    skip: impl Fn(&Plugin<'_>) -> bool,
 ) -> bool {
     let inputs = pipeline.inputs.iter();
     let mut inputs = inputs.filter(|input| {
         records::LOG_INPUTS.contains(&input.plugin.as_str())
-            && output.takes(&input.tag())
+            && output.matches(&input.tag())
             && !skip(input)
     });
     inputs.all(|input| {
@@ -184,11 +184,11 @@ fn has_only_lines(
 }
 
 /// Whether an output receives only Fluent Bit's internal metrics.
-fn shows_itself(pipeline: &Pipeline<'_>, output: &Part<'_>) -> bool {
+fn exposes_own_metrics(pipeline: &Pipeline<'_>, output: &Plugin<'_>) -> bool {
     let mut inputs = pipeline
         .inputs
         .iter()
-        .filter(|input| output.takes(&input.tag()));
+        .filter(|input| output.matches(&input.tag()));
     inputs.all(|input| input.plugin == "fluentbit_metrics")
 }
 
@@ -221,11 +221,11 @@ const CLIENT: &[Field] = &[
     elsewhere("tls.key_file"),
     elsewhere("tls.vhost"),
     ignored("tls.debug", "logging is configured globally"),
-    refused(
+    unsupported(
         "tls.ca_path",
         "combine the certificates in one file and set `tls.ca_file`",
     ),
-    refused(
+    unsupported(
         "tls.key_passwd",
         "store the key unencrypted, with restricted file permissions",
     ),
@@ -233,8 +233,8 @@ const CLIENT: &[Field] = &[
     elsewhere("http_passwd"),
     elsewhere("header"),
     elsewhere("bearer_token"),
-    refused("proxy", "set `proxy_url` in the result"),
-    refused("aws_auth", "set `sigv4` in the result"),
+    unsupported("proxy", "set `proxy_url` in the result"),
+    unsupported("aws_auth", "set `sigv4` in the result"),
     ignored("compress", "requests are always compressed"),
     ignored(
         "log_response_payload",
@@ -293,7 +293,7 @@ fn headers(converter: &mut Converter, settings: &Node, body: &mut Body) {
     }
 }
 
-fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_>) {
+fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
     const FIELDS: &[Field] = &[
         also(CLIENT),
         elsewhere("labels"),
@@ -303,12 +303,12 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         elsewhere("tenant_id_key"),
         elsewhere("line_format"),
         elsewhere("drop_single_key"),
-        refused(
+        unsupported(
             "label_map_path",
             "list the fields in `label_keys` and convert again",
         ),
-        refused("structured_metadata", "use `stage.structured_metadata`"),
-        refused(
+        unsupported("structured_metadata", "use `stage.structured_metadata`"),
+        unsupported(
             "structured_metadata_map_keys",
             "use `stage.structured_metadata`",
         ),
@@ -318,7 +318,7 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
             "each tenant has its own queue",
         ),
     ];
-    known(converter, FIELDS, output.settings);
+    convert_settings(converter, FIELDS, output.settings);
     let uri = match output.settings.text_of("uri") {
         "" => "/loki/api/v1/push",
         uri => uri,
@@ -339,38 +339,38 @@ fn loki(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
 }
 
 /// Converts Grafana's `grafana-loki` plugin, which has different key names.
-fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_>) {
+fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
     const FIELDS: &[Field] = &[
         elsewhere("url"),
         elsewhere("tenantid"),
         elsewhere("labels"),
         elsewhere("labelkeys"),
         elsewhere("autokuberneteslabels"),
-        refused(
+        unsupported(
             "labelmappath",
             "list the fields in `LabelKeys` and convert again",
         ),
         elsewhere("removekeys"),
         ignored("lineformat", "a line is what was read"),
         elsewhere("dropsinglekey"),
-        ignored("batchwait", super::ON_DISK),
-        ignored("batchsize", super::ON_DISK),
-        ignored("timeout", super::ON_DISK),
-        ignored("minbackoff", super::ON_DISK),
-        ignored("maxbackoff", super::ON_DISK),
-        ignored("maxretries", super::ON_DISK),
+        ignored("batchwait", super::QUEUED_IN_WAL),
+        ignored("batchsize", super::QUEUED_IN_WAL),
+        ignored("timeout", super::QUEUED_IN_WAL),
+        ignored("minbackoff", super::QUEUED_IN_WAL),
+        ignored("maxbackoff", super::QUEUED_IN_WAL),
+        ignored("maxretries", super::QUEUED_IN_WAL),
         ignored(
             "loglevel",
             "the level is set globally in the `logging` block",
         ),
-        ignored("buffertype", super::ON_DISK),
-        ignored("dqueuedir", super::ON_DISK),
-        ignored("dqueuesegmentsize", super::ON_DISK),
-        ignored("dqueuesync", super::ON_DISK),
-        ignored("dqueuename", super::ON_DISK),
+        ignored("buffertype", super::QUEUED_IN_WAL),
+        ignored("dqueuedir", super::QUEUED_IN_WAL),
+        ignored("dqueuesegmentsize", super::QUEUED_IN_WAL),
+        ignored("dqueuesync", super::QUEUED_IN_WAL),
+        ignored("dqueuename", super::QUEUED_IN_WAL),
     ];
     const ENDPOINT: &[Field] = &[text("url"), text("tenantid").named("tenant_id")];
-    known(converter, FIELDS, output.settings);
+    convert_settings(converter, FIELDS, output.settings);
     let endpoint = converter.part(ENDPOINT, output.settings);
     let is_raw =
         output.settings.get("dropsinglekey").is_none() || is_on(output.settings, "dropsinglekey");
@@ -382,7 +382,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part
 fn write(
     pipeline: &mut Pipeline<'_>,
     converter: &mut Converter,
-    output: &Part<'_>,
+    output: &Plugin<'_>,
     is_raw: bool,
     endpoint: Body,
 ) {
@@ -437,20 +437,20 @@ fn write(
     let receiver = format!("[loki.write.{}.receiver]", output.key);
     stages.set("forward_to", receiver);
     pipeline
-        .pipes
+        .wiring
         .sinks
         .push(Block::new("loki.process", &output.key, stages));
     let mut write = Body::default();
     write.block("endpoint", endpoint);
     pipeline
-        .pipes
+        .wiring
         .sinks
         .push(Block::new("loki.write", &output.key, write));
 }
 
-fn remote_write(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_>) {
+fn remote_write(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
     const FIELDS: &[Field] = &[also(CLIENT), elsewhere("add_label")];
-    known(converter, FIELDS, output.settings);
+    convert_settings(converter, FIELDS, output.settings);
     let mut endpoint = Body::default();
     let uri = output.settings.text_of("uri");
     endpoint.set("url", url(converter, output.settings, "80", uri));
@@ -467,10 +467,10 @@ fn remote_write(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: 
     }
     write.block("endpoint", endpoint);
     let write = Block::new("prometheus.remote_write", &output.key, write);
-    pipeline.pipes.sinks.push(write);
+    pipeline.wiring.sinks.push(write);
 }
 
-fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_>) {
+fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<'_>) {
     const PATHS: &[Field] = &[
         also(CLIENT),
         elsewhere("logs_uri"),
@@ -480,11 +480,11 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         ignored("profiles_uri", "send profiles with `pyroscope.write`"),
         ignored("batch_size", "requests are sized automatically"),
         ignored("http2", "HTTP/2 is used if the backend supports it"),
-        refused("logs_body_key", "the log line becomes the body"),
+        unsupported("logs_body_key", "the log line becomes the body"),
         ignored("logs_body_key_attributes", "labels become attributes"),
-        refused("add_label", "use an `otelcol.processor.attributes`"),
+        unsupported("add_label", "use an `otelcol.processor.attributes`"),
     ];
-    known(converter, PATHS, output.settings);
+    convert_settings(converter, PATHS, output.settings);
     let settings = output.settings;
     if !has_only_lines(pipeline, output, &[], |input| {
         input.plugin == "opentelemetry"
@@ -517,7 +517,7 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         let credentials = converter.part(BASIC, settings);
         client.set("auth", format!("otelcol.auth.basic.{}.handler", output.key));
         let credentials = Block::new("otelcol.auth.basic", &output.key, credentials);
-        pipeline.pipes.sinks.push(credentials);
+        pipeline.wiring.sinks.push(credentials);
     }
     let mut exporter = Body::default();
     for signal in ["logs", "metrics", "traces"] {
@@ -535,7 +535,7 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Part<'_
         false => "otelcol.exporter.otlphttp",
     };
     pipeline
-        .pipes
+        .wiring
         .sinks
         .push(Block::new(component, &output.key, exporter));
 }

@@ -42,7 +42,7 @@ pub(super) fn keys(pipeline: &Pipeline<'_>, input: &Node, tag: &str) -> Option<B
     if multiline.contains("cri") {
         keys.insert("_p");
     }
-    for filter in pipeline.filters.iter().filter(|filter| filter.takes(tag)) {
+    for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
             "grep" | "stdout" | "throttle" => {}

@@ -5,7 +5,7 @@ use crate::{
     body::{Body, quote},
     table::{
         Converter, Field, any, block, blocks, boolean, custom, duration, elsewhere, number,
-        refused, section, text, texts,
+        section, text, texts, unsupported,
     },
     yaml::Node,
 };
@@ -49,7 +49,7 @@ const COUNT: &[Field] = &[
     elsewhere("datapoints"),
     // This one field converts the counts of all signals.
     custom("logs", counts).absent("one metric"),
-    refused("profiles", "profiles pipelines are not supported"),
+    unsupported("profiles", "profiles pipelines are not supported"),
 ];
 
 /// The countable item types and their default metrics.
@@ -91,7 +91,7 @@ const SIGNALTOMETRICS: &[Field] = &[
     blocks("spans", METRIC),
     blocks("datapoints", METRIC),
     blocks("logs", METRIC),
-    refused("profiles", "profiles pipelines are not supported"),
+    unsupported("profiles", "profiles pipelines are not supported"),
 ];
 
 const METRIC: &[Field] = &[
@@ -124,7 +124,7 @@ const SPANMETRICS: &[Field] = &[
     texts("exclude_dimensions"),
     number("dimensions_cache_size"),
     custom("aggregation_temporality", |converter, connector, body| {
-        let temporality = converter.decided(connector, "aggregation_temporality");
+        let temporality = converter.constant(connector, "aggregation_temporality");
         if temporality.ends_with("DELTA") {
             body.set("aggregation_temporality", quote("DELTA"));
         }

@@ -7,8 +7,8 @@ use super::{
 use crate::{
     body::Body,
     table::{
-        Converter, Field, also, block, boolean, custom, duration, map, moved, number, refused,
-        section, text, texts, within, word,
+        Converter, Field, also, block, boolean, custom, duration, map, moved, number, section,
+        text, texts, unsupported, within, word,
     },
     yaml::Node,
 };
@@ -93,7 +93,7 @@ const OTLPHTTP: &[Field] = &[
     text("traces_endpoint"),
     text("metrics_endpoint"),
     text("logs_endpoint"),
-    refused("profiles_endpoint", "send profiles with `pyroscope.write`"),
+    unsupported("profiles_endpoint", "send profiles with `pyroscope.write`"),
 ];
 
 const SYSLOG: &[Field] = &[
@@ -125,12 +125,12 @@ const SPLUNK: &[Field] = &[
             custom("tls", |converter, exporter, body| {
                 const TLS: &[Field] = &[
                     boolean("insecure_skip_verify"),
-                    refused("ca_file", AUTHORITIES),
-                    refused(
+                    unsupported("ca_file", TRUST_STORE),
+                    unsupported(
                         "cert_file",
                         "client certificates are not supported for this exporter",
                     ),
-                    refused(
+                    unsupported(
                         "key_file",
                         "client certificates are not supported for this exporter",
                     ),
@@ -189,7 +189,7 @@ const SPLUNK: &[Field] = &[
     ),
 ];
 
-const AUTHORITIES: &str = "add the CA to the system trust store";
+const TRUST_STORE: &str = "add the CA to the system trust store";
 
 /// Always writes `endpoint`. The Collector allows omitting it if each signal has its own.
 fn endpoint(converter: &mut Converter, exporter: &Node, body: &mut Body) {
@@ -240,7 +240,7 @@ const LOADBALANCING: &[Field] = &[
                 ],
             )
             .named("kubernetes"),
-            refused("aws_cloud_map", "use `dns` or `k8s`"),
+            unsupported("aws_cloud_map", "use `dns` or `k8s`"),
         ],
     ),
     text("routing_key").default("traceID"),

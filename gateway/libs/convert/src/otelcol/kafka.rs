@@ -2,7 +2,7 @@
 
 use super::transport::{CLIENT_TLS, QUEUE, RETRY};
 use crate::table::{
-    Field, also, block, boolean, custom, duration, number, refused, section, text, texts,
+    Field, also, block, boolean, custom, duration, number, section, text, texts, unsupported,
 };
 
 pub(super) const RECEIVER: &[Field] = &[
@@ -30,7 +30,7 @@ pub(super) const RECEIVER: &[Field] = &[
     block("logs", TOPICS),
     block("metrics", TOPICS),
     block("traces", TOPICS),
-    refused("topic", "use `topics` under `logs`, `metrics` or `traces`"),
+    unsupported("topic", "use `topics` under `logs`, `metrics` or `traces`"),
     text("encoding"),
     block(
         "autocommit",

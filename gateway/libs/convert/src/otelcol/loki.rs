@@ -3,11 +3,13 @@
 use super::{Source, prometheus};
 use crate::{
     body::{Block, Body, list},
-    table::{Converter, Field, custom, duration, elsewhere, ignored, map, refused, text, within},
+    table::{
+        Converter, Field, custom, duration, elsewhere, ignored, map, text, unsupported, within,
+    },
     yaml::Node,
 };
 
-const ON_DISK: &str = "data is queued in the WAL and retried until the backend accepts it";
+const QUEUED_IN_WAL: &str = "data is queued in the WAL and retried until the backend accepts it";
 
 pub(super) const EXPORTER: &[Field] = &[
     elsewhere("endpoint"),
@@ -15,12 +17,12 @@ pub(super) const EXPORTER: &[Field] = &[
     elsewhere("timeout"),
     elsewhere("tls"),
     elsewhere("auth"),
-    refused(
+    unsupported(
         "default_labels_enabled",
         "drop the labels with a `loki.relabel` rule",
     ),
-    ignored("retry_on_failure", ON_DISK),
-    ignored("sending_queue", ON_DISK),
+    ignored("retry_on_failure", QUEUED_IN_WAL),
+    ignored("sending_queue", QUEUED_IN_WAL),
 ];
 
 const WRITE: &[Field] = &[within(

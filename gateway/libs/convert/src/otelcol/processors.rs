@@ -9,7 +9,7 @@ use crate::{
     body::{Body, quote},
     table::{
         Converter, Field, also, any, block, blocks, boolean, custom, duration, mebibytes, number,
-        ottl, refused, same, text, texts,
+        ottl, same, text, texts, unsupported,
     },
     yaml::{Content, Node},
 };
@@ -138,7 +138,7 @@ const CUMULATIVETODELTA: &[Field] = &[
     text("initial_value").default("auto"),
     block("include", METRICS),
     block("exclude", METRICS),
-    refused("metrics", "list them in `include` with a `match_type`"),
+    unsupported("metrics", "list them in `include` with a `match_type`"),
 ];
 
 const METRICS: &[Field] = &[
@@ -178,7 +178,7 @@ const REDACTION: &[Field] = &[
         "db_sanitizer",
         &[
             boolean("sanitize_span_name").default("true"),
-            refused(
+            unsupported(
                 "allow_fallback_without_system",
                 "set `db.system.name` on the spans that lack it with `transform` statements",
             ),
@@ -278,7 +278,7 @@ fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
     };
     const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
     let number = converter
-        .decided(severity, "min")
+        .constant(severity, "min")
         .parse::<usize>()
         .ok()
         .filter(|number| (1..=24).contains(number));
@@ -332,19 +332,19 @@ const FILTER: &[Field] = &[
         &[
             texts("metric"),
             texts("datapoint"),
-            refused("include", OLD_FILTER),
-            refused("exclude", OLD_FILTER),
+            unsupported("include", OLD_FILTER),
+            unsupported("exclude", OLD_FILTER),
         ],
     ),
     block(
         "logs",
         &[
             texts("log_record"),
-            refused("include", OLD_FILTER),
-            refused("exclude", OLD_FILTER),
+            unsupported("include", OLD_FILTER),
+            unsupported("exclude", OLD_FILTER),
         ],
     ),
-    refused("spans", OLD_FILTER),
+    unsupported("spans", OLD_FILTER),
     blocks("trace_conditions", CONDITIONS),
     blocks("metric_conditions", CONDITIONS),
     blocks("log_conditions", CONDITIONS),

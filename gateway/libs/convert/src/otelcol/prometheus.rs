@@ -6,8 +6,8 @@ use crate::{
     body::{Block, Body, label_in, list},
     prometheus::{self, Parts},
     table::{
-        Converter, Field, boolean, custom, duration, elsewhere, group, ignored, map, refused, text,
-        within,
+        Converter, Field, boolean, custom, duration, elsewhere, group, ignored, map, text,
+        unsupported, within,
     },
     yaml::Node,
 };
@@ -57,7 +57,7 @@ pub(super) const EXPORTER: &[Field] = &[
             .named("include_target_info")
             .default("true")],
     ),
-    refused(
+    unsupported(
         "namespace",
         "rename the metrics with a `prometheus.relabel` rule",
     ),

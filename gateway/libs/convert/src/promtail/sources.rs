@@ -11,7 +11,7 @@ use crate::{
     http_client::{CLIENT, TLS},
     table::{
         Converter, Field, also, block, boolean, bytes, duration, elsewhere, ignored, map, moved,
-        number, refused, text,
+        number, text, unsupported,
     },
     yaml::Node,
 };
@@ -102,21 +102,21 @@ const GRPC: &[Field] = &[
     block("grpc_tls_config", SERVER_TLS).named("tls"),
 ];
 
-const NO_SUCH: &str = "`loki.source.api` has no equivalent setting";
+const NO_EQUIVALENT: &str = "`loki.source.api` has no equivalent setting";
 const FOR_ALL: &str = "it is set for the whole process in the `logging` block";
 
 const REFUSED: &[Field] = &[
-    refused("http_listen_network", NO_SUCH),
-    refused("grpc_listen_network", NO_SUCH),
-    refused(
+    unsupported("http_listen_network", NO_EQUIVALENT),
+    unsupported("grpc_listen_network", NO_EQUIVALENT),
+    unsupported(
         "tls_cipher_suites",
         "set `cipher_suites` in the `tls` block of the result",
     ),
-    refused(
+    unsupported(
         "tls_min_version",
         "set `min_version` in the `tls` block of the result",
     ),
-    refused(
+    unsupported(
         "http_path_prefix",
         "clients must push to `/loki/api/v1/push`; strip the prefix in a proxy",
     ),
@@ -128,16 +128,16 @@ const REFUSED: &[Field] = &[
         "graceful_shutdown_timeout",
         "in-flight requests always complete on shutdown",
     ),
-    ignored("grpc_server_keepalive_time", NO_SUCH),
-    ignored("grpc_server_keepalive_timeout", NO_SUCH),
-    ignored("grpc_server_min_time_between_pings", NO_SUCH),
-    ignored("grpc_server_ping_without_stream_allowed", NO_SUCH),
+    ignored("grpc_server_keepalive_time", NO_EQUIVALENT),
+    ignored("grpc_server_keepalive_timeout", NO_EQUIVALENT),
+    ignored("grpc_server_min_time_between_pings", NO_EQUIVALENT),
+    ignored("grpc_server_ping_without_stream_allowed", NO_EQUIVALENT),
     moved("log_format", FOR_ALL),
     moved("log_level", FOR_ALL),
-    ignored("log_source_ips_enabled", NO_SUCH),
-    ignored("log_source_ips_header", NO_SUCH),
-    ignored("log_source_ips_regex", NO_SUCH),
-    ignored("log_request_at_info_level_enabled", NO_SUCH),
+    ignored("log_source_ips_enabled", NO_EQUIVALENT),
+    ignored("log_source_ips_header", NO_EQUIVALENT),
+    ignored("log_source_ips_regex", NO_EQUIVALENT),
+    ignored("log_request_at_info_level_enabled", NO_EQUIVALENT),
 ];
 
 pub(super) fn journal(job: &mut Job<'_>, converter: &mut Converter) {

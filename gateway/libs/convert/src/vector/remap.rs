@@ -16,7 +16,7 @@ use crate::{
     report::Level,
     scalar::Variables,
     table::{Converter, sorted_object},
-    times,
+    timestamp,
     yaml::Node,
 };
 
@@ -280,7 +280,7 @@ impl Remap<'_> {
         let (Expr::Field(path) | Expr::Variable(path)) = input.bare() else {
             return Err(UNSUPPORTED);
         };
-        if path == "message" || !times::stage(&name(path), format, self.stages) {
+        if path == "message" || !timestamp::stage(&name(path), format, self.stages) {
             return Err(UNSUPPORTED);
         }
         if !["%z", "%:z", "%+", "%s"]

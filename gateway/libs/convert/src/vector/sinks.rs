@@ -1,20 +1,20 @@
 //! Converts Vector sinks.
 
-use super::{ON_DISK, Vector, block, template};
+use super::{QUEUED_IN_WAL, Vector, block, template};
 use crate::{
     body::{Body, label, list, quote},
     events::{self, label_name, name},
-    pipes::{Form, Taker},
     report::Level,
     table::{
-        Converter, Field, also, custom, duration, elsewhere, ignored, map, moved, refused,
-        sorted_object, text, within,
+        Converter, Field, also, custom, duration, elsewhere, ignored, map, moved, sorted_object,
+        text, unsupported, within,
     },
+    wiring::{Consumer, DataModel},
     yaml::{Entry, Node},
 };
 
 /// Alternatives for common sinks that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "elasticsearch",
         "send OTLP to Elasticsearch with an `otelcol.exporter.otlphttp`",
@@ -44,9 +44,9 @@ pub(super) const POD_LABELS: &str = "kubernetes.pod_labels";
 const COMMON: &[Field] = &[
     elsewhere("type"),
     elsewhere("inputs"),
-    ignored("acknowledgements", ON_DISK),
+    ignored("acknowledgements", QUEUED_IN_WAL),
     ignored("batch", "requests are sized automatically"),
-    ignored("buffer", ON_DISK),
+    ignored("buffer", QUEUED_IN_WAL),
     ignored(
         "healthcheck",
         "an unreachable backend does not prevent startup",
@@ -55,16 +55,16 @@ const COMMON: &[Field] = &[
 ];
 
 /// Returns a sink's consumer for this kind of data, or `None` if it has none.
-pub(super) fn taker(sink: &Entry, form: Form) -> Option<Taker> {
+pub(super) fn consumer(sink: &Entry, form: DataModel) -> Option<Consumer> {
     let key = label(&sink.key);
     let (form, component) = match (sink.value.text_of("type"), form.describe()) {
-        ("loki", "logs") => (Form::Lines, "loki.process"),
-        ("prometheus_remote_write", "metrics") => (Form::Series, "prometheus.remote_write"),
-        ("opentelemetry", signal) => (Form::Signal(signal), "otelcol.exporter.otlphttp"),
+        ("loki", "logs") => (DataModel::Lines, "loki.process"),
+        ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
+        ("opentelemetry", signal) => (DataModel::Signal(signal), "otelcol.exporter.otlphttp"),
         ("console", _) => (form, console(form)),
         _ => return None,
     };
-    Some(Taker::new(form, component, &key))
+    Some(Consumer::new(form, component, &key))
 }
 
 /// The components that print data, and their receiver exports.
@@ -74,16 +74,16 @@ const CONSOLES: [(&str, &str); 3] = [
     ("otelcol.exporter.debug", "input"),
 ];
 
-fn console(form: Form) -> &'static str {
+fn console(form: DataModel) -> &'static str {
     match form {
-        Form::Lines => "loki.echo",
-        Form::Series => "prometheus.echo",
-        Form::Signal(_) => "otelcol.exporter.debug",
+        DataModel::Lines => "loki.echo",
+        DataModel::Series => "prometheus.echo",
+        DataModel::Signal(_) => "otelcol.exporter.debug",
     }
 }
 
 pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
-    match converter.decided(&sink.value, "type") {
+    match converter.constant(&sink.value, "type") {
         "loki" => loki(vector, converter, sink),
         "prometheus_remote_write" => remote_write(vector, converter, sink),
         "opentelemetry" => otlp(vector, converter, sink),
@@ -95,9 +95,9 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
             }
             let key = label(&sink.key);
             for (component, port) in CONSOLES {
-                if vector.pipes.names(&format!("{component}.{key}.{port}")) {
+                if vector.wiring.names(&format!("{component}.{key}.{port}")) {
                     vector
-                        .pipes
+                        .wiring
                         .sink(block(component, &sink.key, Body::default()));
                 }
             }
@@ -106,17 +106,17 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
             let message = format!("`{}` is ignored: it discards all events", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
-        "prometheus_exporter" if vector.shows_itself(sink) => {
+        "prometheus_exporter" if vector.exposes_own_metrics(sink) => {
             let message = format!("`{}` is ignored: {OWN_METRICS}", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
         kind => {
-            let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-            let instead = instead.map_or(
+            let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
+            let alternative = alternative.map_or(
                 "keep it in Vector and send OTLP to that instance",
-                |(_, instead)| instead,
+                |(_, alternative)| alternative,
             );
-            let message = format!("the sink `{}` is not converted: {instead}", sink.key);
+            let message = format!("the sink `{}` is not converted: {alternative}", sink.key);
             converter.report.error(sink.line, message);
         }
     }
@@ -154,7 +154,7 @@ fn check_tenant(converter: &mut Converter, sink: &Node) {
     }
 }
 
-fn known(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Body {
+fn convert_settings(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Body {
     converter.convert(&[also(COMMON), also(fields)], sink)
 }
 
@@ -168,7 +168,7 @@ pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
     let Some(auth) = client.get("auth") else {
         return;
     };
-    match converter.decided(auth, "strategy") {
+    match converter.constant(auth, "strategy") {
         "basic" => {
             let credentials = converter.convert(BASIC, auth);
             body.block("basic_auth", credentials);
@@ -195,7 +195,7 @@ const TLS: &[Field] = &[
     elsewhere("verify_certificate"),
     elsewhere("verify_hostname"),
     elsewhere("enabled"),
-    refused(
+    unsupported(
         "key_pass",
         "store the key unencrypted, with restricted file permissions",
     ),
@@ -271,7 +271,7 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             "log lines have no named fields",
         ),
         ignored("remove_timestamp", "log lines have no named fields"),
-        refused("proxy", "set `proxy_url` in the result"),
+        unsupported("proxy", "set `proxy_url` in the result"),
     ];
     let mut endpoint = Body::default();
     let path = sink.value.get("path").and_then(Node::text);
@@ -296,19 +296,19 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             endpoint.set("tenant_id", converter.variables.expression(tenant));
         }
     }
-    endpoint.append(known(converter, ENDPOINT, &sink.value));
+    endpoint.append(convert_settings(converter, ENDPOINT, &sink.value));
     keep(vector, converter, sink, &mut stages);
     encoding(converter, sink, &mut stages);
     let key = label(&sink.key);
     stages.set("forward_to", list(&[format!("loki.write.{key}.receiver")]));
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("loki.process", &sink.key, stages));
     let mut write = Body::default();
     write.block("endpoint", endpoint);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("loki.write", &sink.key, write));
 }
@@ -318,7 +318,7 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
     const ENCODING: &[Field] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
-        refused(
+        unsupported(
             "only_fields",
             "the line keeps all its fields; remove them with `stage.replace`",
         ),
@@ -438,8 +438,8 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
                 }),
             ],
         ),
-        refused("aws", "set `sigv4` in the `endpoint` block of the result"),
-        refused(
+        unsupported("aws", "set `sigv4` in the `endpoint` block of the result"),
+        unsupported(
             "default_namespace",
             "add the prefix with a `prometheus.relabel` rule",
         ),
@@ -450,9 +450,9 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
             "series go stale when they stop receiving samples",
         ),
     ];
-    let write = known(converter, WRITE, &sink.value);
+    let write = convert_settings(converter, WRITE, &sink.value);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("prometheus.remote_write", &sink.key, write));
 }
@@ -478,11 +478,11 @@ fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         duration("timeout"),
     ];
     const FIELDS: &[Field] = &[elsewhere("protocol")];
-    known(converter, FIELDS, &sink.value);
+    convert_settings(converter, FIELDS, &sink.value);
     let nothing = Node::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
-    let is_lines = |kind: &&str| super::sources::form(kind) == Some(Form::Lines);
+    let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
     if vector.source_kinds(sink).iter().any(is_lines) {
         let message = "this sink is not converted exactly: the result builds OTLP records from log lines and their labels, not from the event's fields";
         converter.report.error(sink.line, message);
@@ -513,7 +513,7 @@ fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
     }
     if let Some(auth) = protocol.get("auth") {
         let key = label(&sink.key);
-        let (component, credentials) = match converter.decided(auth, "strategy") {
+        let (component, credentials) = match converter.constant(auth, "strategy") {
             "basic" => {
                 const BASIC: &[Field] = &[
                     elsewhere("strategy"),
@@ -529,13 +529,13 @@ fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         };
         client.set("auth", format!("{component}.{key}.handler"));
         vector
-            .pipes
+            .wiring
             .sinks
             .push(block(component, &sink.key, credentials));
     }
     exporter.block("client", client);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("otelcol.exporter.otlphttp", &sink.key, exporter));
 }

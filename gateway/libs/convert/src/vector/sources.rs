@@ -8,35 +8,39 @@ use std::time::Duration;
 use super::{Vector, block};
 use crate::{
     body::{Body, list},
-    pipes::Form,
-    table::{Converter, Field, also, elsewhere, ignored, refused, section, text},
+    table::{Converter, Field, also, elsewhere, ignored, section, text, unsupported},
+    wiring::DataModel,
     yaml::Entry,
 };
 
 /// A supported source type, its data model and its conversion function.
 type Source = (
     &'static str,
-    Form,
+    DataModel,
     fn(&mut Vector<'_>, &mut Converter, &Entry),
 );
 
 const SOURCES: &[Source] = &[
-    ("docker_logs", Form::Lines, lines::docker),
-    ("file", Form::Lines, lines::files),
-    ("fluent", Form::Signal("logs"), fluent),
-    ("host_metrics", Form::Series, series::host),
-    ("internal_metrics", Form::Series, series::internal),
-    ("journald", Form::Lines, lines::journal),
-    ("kafka", Form::Lines, lines::kafka),
-    ("kubernetes_logs", Form::Lines, lines::pods),
-    ("opentelemetry", Form::Signal("logs"), otlp),
-    ("prometheus_remote_write", Form::Series, series::written),
-    ("prometheus_scrape", Form::Series, series::scrape),
-    ("syslog", Form::Lines, lines::syslog),
+    ("docker_logs", DataModel::Lines, lines::docker),
+    ("file", DataModel::Lines, lines::files),
+    ("fluent", DataModel::Signal("logs"), fluent),
+    ("host_metrics", DataModel::Series, series::host),
+    ("internal_metrics", DataModel::Series, series::internal),
+    ("journald", DataModel::Lines, lines::journal),
+    ("kafka", DataModel::Lines, lines::kafka),
+    ("kubernetes_logs", DataModel::Lines, lines::pods),
+    ("opentelemetry", DataModel::Signal("logs"), otlp),
+    (
+        "prometheus_remote_write",
+        DataModel::Series,
+        series::written,
+    ),
+    ("prometheus_scrape", DataModel::Series, series::scrape),
+    ("syslog", DataModel::Lines, lines::syslog),
 ];
 
 /// Alternatives for common sources that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("demo_logs", "remove it"),
     ("exec", "write the command's output to a file and tail it"),
     (
@@ -61,7 +65,7 @@ const INSTEAD: &[(&str, &str)] = &[
 ];
 
 /// Returns a source type's data model, or `None` if it is unsupported.
-pub(super) fn form(kind: &str) -> Option<Form> {
+pub(super) fn form(kind: &str) -> Option<DataModel> {
     let source = SOURCES.iter().find(|(other, ..)| *other == kind);
     source.map(|(_, form, _)| *form)
 }
@@ -85,16 +89,19 @@ pub(super) fn lacks(kind: &str, path: &str) -> bool {
 }
 
 pub(super) fn convert(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
-    let kind = converter.decided(&source.value, "type");
+    let kind = converter.constant(&source.value, "type");
     match SOURCES.iter().find(|(other, ..)| *other == kind) {
         Some((.., convert)) => convert(vector, converter, source),
         None => {
-            let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-            let instead = instead.map_or(
+            let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
+            let alternative = alternative.map_or(
                 "keep it in Vector and forward its events as OTLP",
-                |(_, instead)| instead,
+                |(_, alternative)| alternative,
             );
-            let message = format!("the source `{}` is not converted: {instead}", source.key);
+            let message = format!(
+                "the source `{}` is not converted: {alternative}",
+                source.key
+            );
             converter.report.error(source.line, message);
         }
     }
@@ -103,11 +110,11 @@ pub(super) fn convert(vector: &mut Vector<'_>, converter: &mut Converter, source
 /// The settings of every source.
 const COMMON: &[Field] = &[
     elsewhere("type"),
-    ignored("acknowledgements", super::ON_DISK),
+    ignored("acknowledgements", super::QUEUED_IN_WAL),
     ignored("data_dir", "use the `--storage.path` flag"),
 ];
 
-fn known(converter: &mut Converter, fields: &'static [Field], source: &Entry) -> Body {
+fn convert_settings(converter: &mut Converter, fields: &'static [Field], source: &Entry) -> Body {
     converter.convert(&[also(COMMON), also(fields)], &source.value)
 }
 
@@ -120,7 +127,7 @@ fn duration(text: &str) -> Option<Duration> {
 fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const FIELDS: &[Field] = &[
         text("address").named("endpoint"),
-        refused("tls", "terminate TLS in a proxy"),
+        unsupported("tls", "terminate TLS in a proxy"),
         ignored("connection_limit", "the connection limit is global"),
         elsewhere("mode"),
     ];
@@ -134,7 +141,7 @@ fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
         "tcp",
         "Unix sockets are not supported",
     );
-    let body = known(converter, FIELDS, source);
+    let body = convert_settings(converter, FIELDS, source);
     telemetry(
         vector,
         "otelcol.receiver.fluentforward",
@@ -147,7 +154,7 @@ fn fluent(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
 fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
     const SERVER: &[Field] = &[
         text("address").named("endpoint"),
-        refused("tls", "set the server's `tls` block in the result"),
+        unsupported("tls", "set the server's `tls` block in the result"),
         ignored(
             "keepalive",
             "connections stay open until the client closes them",
@@ -159,7 +166,7 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry) {
         section("http", SERVER),
         ignored("use_otlp_decoding", "OTLP is forwarded unchanged"),
     ];
-    let body = known(converter, FIELDS, source);
+    let body = convert_settings(converter, FIELDS, source);
     let signals = &["metrics", "logs", "traces"];
     telemetry(vector, "otelcol.receiver.otlp", source, body, signals);
 }
@@ -174,14 +181,14 @@ fn telemetry(
 ) {
     let mut output = Body::default();
     for &signal in signals {
-        let receivers = vector.receivers(&source.key, signal, Form::Signal(signal));
+        let receivers = vector.receivers(&source.key, signal, DataModel::Signal(signal));
         if !receivers.is_empty() {
             output.set(signal, list(&receivers));
         }
     }
     body.block("output", output);
     vector
-        .pipes
+        .wiring
         .sources
         .push(block(component, &source.key, body));
 }

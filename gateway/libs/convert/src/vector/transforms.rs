@@ -4,8 +4,8 @@ use super::{Vector, block, condition, remap, vrl};
 use crate::{
     body::{Body, label, list, quote},
     events::{keep, label_name, name},
-    pipes::{Form, Taker},
-    table::{Converter, Field, elsewhere, ignored, refused},
+    table::{Converter, Field, elsewhere, ignored, unsupported},
+    wiring::{Consumer, DataModel},
     yaml::{Entry, Node},
 };
 
@@ -23,7 +23,7 @@ const FOR_LINES: [&str; 6] = [
 ];
 
 /// Alternatives for common transforms that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("dedupe", "deduplicate in the backend"),
     ("log_to_metric", "use `stage.metrics` in a `loki.process`"),
     ("lua", "rewrite it as `loki.process` stages"),
@@ -37,23 +37,25 @@ const INSTEAD: &[(&str, &str)] = &[
 const COMMON: &[Field] = &[elsewhere("type"), elsewhere("inputs")];
 
 /// Returns a transform's consumers, or `None` if it is not converted.
-pub(super) fn takers(transform: &Entry, form: Form) -> Option<Vec<Taker>> {
+pub(super) fn consumers(transform: &Entry, form: DataModel) -> Option<Vec<Consumer>> {
     let kind = transform.value.text_of("type");
     let key = label(&transform.key);
     match form.describe() {
         "logs" if kind.ends_with("route") => {
             let names = routes(transform).into_iter();
-            let taker = |(route, _)| {
-                Taker::new(
-                    Form::Lines,
+            let consumer = |(route, _)| {
+                Consumer::new(
+                    DataModel::Lines,
                     LINES,
                     &label(&format!("{}_{route}", transform.key)),
                 )
             };
-            Some(names.map(taker).collect())
+            Some(names.map(consumer).collect())
         }
-        "logs" if FOR_LINES.contains(&kind) => Some(vec![Taker::new(Form::Lines, LINES, &key)]),
-        "metrics" if kind == "remap" => Some(vec![Taker::new(Form::Series, SERIES, &key)]),
+        "logs" if FOR_LINES.contains(&kind) => {
+            Some(vec![Consumer::new(DataModel::Lines, LINES, &key)])
+        }
+        "metrics" if kind == "remap" => Some(vec![Consumer::new(DataModel::Series, SERIES, &key)]),
         _ => None,
     }
 }
@@ -117,13 +119,13 @@ pub(super) fn convert<'a>(
     converter: &mut Converter,
     transform: &'a Entry,
 ) {
-    let kind = converter.decided(&transform.value, "type");
+    let kind = converter.constant(&transform.value, "type");
     let form = vector.input_form(transform);
-    if takers(transform, form).is_none() {
-        let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-        let instead = instead.map_or("rewrite it manually", |(_, instead)| instead);
+    if consumers(transform, form).is_none() {
+        let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
+        let alternative = alternative.map_or("rewrite it manually", |(_, alternative)| alternative);
         let message = format!(
-            "the transform `{}` is not converted, and events pass through unchanged: {instead}",
+            "the transform `{}` is not converted, and events pass through unchanged: {alternative}",
             transform.key
         );
         converter.report.error(transform.line, message);
@@ -139,27 +141,27 @@ pub(super) fn convert<'a>(
     }
 }
 
-fn known(converter: &mut Converter, fields: &'static [Field], transform: &Entry) {
+fn convert_settings(converter: &mut Converter, fields: &'static [Field], transform: &Entry) {
     let fields = [crate::table::also(COMMON), crate::table::also(fields)];
     converter.convert(&fields, &transform.value);
 }
 
 /// Adds a `loki.process` that forwards to the consumers of one output.
 fn lines(vector: &mut Vector<'_>, transform: &Entry, output: &str, mut stages: Body) {
-    let receivers = vector.receivers(&transform.key, output, Form::Lines);
+    let receivers = vector.receivers(&transform.key, output, DataModel::Lines);
     stages.set("forward_to", list(&receivers));
     let name = match output {
         "" => transform.key.clone(),
         output => format!("{}_{output}", transform.key),
     };
-    vector.pipes.transforms.push(block(LINES, &name, stages));
+    vector.wiring.transforms.push(block(LINES, &name, stages));
 }
 
 const REMAP: &[Field] = &[
     elsewhere("source"),
-    refused("file", "inline the program in `source` and convert again"),
-    refused("files", "inline the programs in `source` and convert again"),
-    refused(
+    unsupported("file", "inline the program in `source` and convert again"),
+    unsupported("files", "inline the programs in `source` and convert again"),
+    unsupported(
         "drop_on_error",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
@@ -167,7 +169,7 @@ const REMAP: &[Field] = &[
         "drop_on_abort",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
-    refused(
+    unsupported(
         "reroute_dropped",
         "stages forward the lines that they cannot parse; drop them with a `stage.drop`",
     ),
@@ -177,7 +179,7 @@ const REMAP: &[Field] = &[
 ];
 
 fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
-    known(converter, REMAP, transform);
+    convert_settings(converter, REMAP, transform);
     let mut stages = Body::default();
     if let Some(program) = transform.value.get("source") {
         remap::stages(
@@ -193,7 +195,7 @@ fn remapped(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
 
 /// Converts assignments and deletions of metric tags to relabel rules.
 fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
-    known(converter, REMAP, transform);
+    convert_settings(converter, REMAP, transform);
     let tag = |expression: &vrl::Expr| match expression {
         vrl::Expr::Field(path) => path.strip_prefix("tags.").map(label_name),
         _ => None,
@@ -227,17 +229,17 @@ fn series(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
         }
         relabel.block("rule", rule);
     }
-    let receivers = vector.receivers(&transform.key, "", Form::Series);
+    let receivers = vector.receivers(&transform.key, "", DataModel::Series);
     relabel.set("forward_to", list(&receivers));
     vector
-        .pipes
+        .wiring
         .transforms
         .push(block(SERIES, &transform.key, relabel));
 }
 
 fn filter(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) {
     const FIELDS: &[Field] = &[elsewhere("condition")];
-    known(converter, FIELDS, transform);
+    convert_settings(converter, FIELDS, transform);
     let mut stages = Body::default();
     if let Some(condition) = transform.value.get("condition") {
         match template_of(converter, condition) {
@@ -272,7 +274,7 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
         elsewhere("routes"),
         elsewhere("reroute_unmatched"),
     ];
-    known(converter, FIELDS, transform);
+    convert_settings(converter, FIELDS, transform);
     let exclusive = transform.value.text_of("type") == "exclusive_route";
     let mut before: Vec<String> = Vec::new();
     for (output, condition) in routes(transform) {
@@ -295,7 +297,7 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
         }
         lines(vector, transform, output, stages);
     }
-    let rest = vector.takers(&transform.key, "_unmatched", Form::Lines);
+    let rest = vector.consumers(&transform.key, "_unmatched", DataModel::Lines);
     if !rest.is_empty() {
         let message = format!(
             "the `_unmatched` output of `{}` is not converted: add a `loki.process` that drops \
@@ -310,12 +312,12 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
     const FIELDS: &[Field] = &[
         elsewhere("rate"),
         elsewhere("ratio"),
-        refused("exclude", "wrap the `stage.sampling` in a `stage.match`"),
-        refused(
+        unsupported("exclude", "wrap the `stage.sampling` in a `stage.match`"),
+        unsupported(
             "key_field",
             "`stage.sampling` samples each line independently at random",
         ),
-        refused(
+        unsupported(
             "group_by",
             "`stage.sampling` samples each line independently at random",
         ),
@@ -324,7 +326,7 @@ fn sample(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry)
             "the sample rate is not recorded in the lines",
         ),
     ];
-    known(converter, FIELDS, transform);
+    convert_settings(converter, FIELDS, transform);
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
     let rate = number("rate")
         .filter(|rate| *rate > 0.0)
@@ -351,10 +353,10 @@ fn throttle(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entr
         elsewhere("threshold"),
         elsewhere("window_secs"),
         elsewhere("key_field"),
-        refused("exclude", "wrap the `stage.limit` in a `stage.match`"),
+        unsupported("exclude", "wrap the `stage.limit` in a `stage.match`"),
         ignored("internal_metrics", "dropped lines are counted in a metric"),
     ];
-    known(converter, FIELDS, transform);
+    convert_settings(converter, FIELDS, transform);
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
     let window = number("window_secs").filter(|window| *window > 0.0);
     let mut stages = Body::default();

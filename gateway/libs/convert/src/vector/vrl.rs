@@ -66,7 +66,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
         match token {
             Token::Sign("(" | "[" | "{") => depth += 1,
             Token::Sign(")" | "]" | "}") => depth -= 1,
-            Token::End | Token::Sign(";") if depth <= 0 && !goes_on(&tokens, at) => {
+            Token::End | Token::Sign(";") if depth <= 0 && !continues(&tokens, at) => {
                 if at > begin {
                     let parser = Parser::new(&tokens[begin..at]);
                     statements.push((tokens[begin].1, parser.statement()));
@@ -80,7 +80,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
 }
 
 /// Whether a statement continues after a line break.
-fn goes_on(tokens: &[(Token, usize)], at: usize) -> bool {
+fn continues(tokens: &[(Token, usize)], at: usize) -> bool {
     let operator = |token: Option<&(Token, usize)>| {
         matches!(
             token,
@@ -127,15 +127,16 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
             '.' => field(rest),
             'r' | 's' if rest[1..].starts_with('\'') => raw(rest),
             first if first.is_ascii_digit() => {
-                let end = rest.find(|letter: char| {
-                    !(letter.is_ascii_digit() || letter == '.' || letter == '_')
+                let end = rest.find(|character: char| {
+                    !(character.is_ascii_digit() || character == '.' || character == '_')
                 });
                 let end = end.unwrap_or(rest.len());
                 (Some(Token::Number(rest[..end].replace('_', ""))), end)
             }
             first if first.is_ascii_alphabetic() || first == '_' => {
-                let end =
-                    rest.find(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
+                let end = rest.find(|character: char| {
+                    !(character.is_ascii_alphanumeric() || character == '_')
+                });
                 let end = end.unwrap_or(rest.len());
                 let (path, more) = match rest[end..].starts_with('.') {
                     true => match field(&rest[end..]) {
@@ -166,18 +167,18 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
 /// Lexes a double-quoted string and returns its length.
 fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
     let mut found = String::new();
-    let mut letters = text[begin..].char_indices();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
+    let mut characters = text[begin..].char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
             '"' => return (Some(Token::Text(found)), begin + at + 1),
-            '\\' => match letters.next() {
+            '\\' => match characters.next() {
                 Some((_, 'n')) => found.push('\n'),
                 Some((_, 't')) => found.push('\t'),
                 Some((_, 'r')) => found.push('\r'),
                 Some((_, other)) => found.push(other),
                 None => {}
             },
-            letter => found.push(letter),
+            character => found.push(character),
         }
     }
     (Some(Token::Text(found)), text.len())
@@ -186,22 +187,22 @@ fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
 /// Lexes `r'...'` or `s'...'`, in which only the quote is escaped.
 fn raw(text: &str) -> (Option<Token>, usize) {
     let mut escaped = false;
-    let end = text[2..].find(|letter: char| {
-        let ends = letter == '\'' && !escaped;
-        escaped = letter == '\\' && !escaped;
+    let end = text[2..].find(|character: char| {
+        let ends = character == '\'' && !escaped;
+        escaped = character == '\\' && !escaped;
         ends
     });
     let end = end.map_or(text.len(), |end| end + 2);
     let inner = text[2..end].replace("\\'", "'");
     let token = match text.starts_with('r') {
-        true => Token::Pattern(tight(&inner)),
+        true => Token::Pattern(compact_pattern(&inner)),
         false => Token::Text(inner),
     };
     (Some(token), (end + 1).min(text.len()))
 }
 
 /// Removes the whitespace and comments from a `(?x)` pattern, because Go has no verbose mode.
-fn tight(pattern: &str) -> String {
+fn compact_pattern(pattern: &str) -> String {
     let flags = pattern
         .strip_prefix("(?")
         .and_then(|rest| rest.split_once(')'));
@@ -211,24 +212,24 @@ fn tight(pattern: &str) -> String {
         return pattern.to_owned();
     };
     let flags = flags.replace('x', "");
-    let mut tight = match flags.as_str() {
+    let mut compact_pattern = match flags.as_str() {
         "" => String::new(),
         flags => format!("(?{flags})"),
     };
-    let mut letters = rest.chars();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => match letters.next() {
+    let mut characters = rest.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
                 // These are escaped only because of verbose mode.
-                Some(plain @ (' ' | '#')) => tight.push(plain),
-                other => tight.extend([letter].into_iter().chain(other)),
+                Some(plain @ (' ' | '#')) => compact_pattern.push(plain),
+                other => compact_pattern.extend([character].into_iter().chain(other)),
             },
-            '#' => while letters.next().is_some_and(|letter| letter != '\n') {},
-            letter if letter.is_whitespace() => {}
-            letter => tight.push(letter),
+            '#' => while characters.next().is_some_and(|character| character != '\n') {},
+            character if character.is_whitespace() => {}
+            character => compact_pattern.push(character),
         }
     }
-    tight
+    compact_pattern
 }
 
 /// Lexes a path such as `.a."b.c"`, and returns it without the leading dot.
@@ -236,8 +237,9 @@ fn field(text: &str) -> (Option<Token>, usize) {
     let mut path = String::new();
     let mut rest = &text[1..];
     loop {
-        let end =
-            rest.find(|letter: char| !(letter.is_alphanumeric() || matches!(letter, '_' | '@')));
+        let end = rest.find(|character: char| {
+            !(character.is_alphanumeric() || matches!(character, '_' | '@'))
+        });
         let (segment, tail) = rest.split_at(end.unwrap_or(rest.len()));
         path.push_str(segment);
         rest = tail;
@@ -287,7 +289,7 @@ impl<'a> Parser<'a> {
         None
     }
 
-    fn takes(&mut self, sign: &'static str) -> bool {
+    fn eat(&mut self, sign: &'static str) -> bool {
         let there = self.peek() == Some(&Token::Sign(sign));
         if there {
             self.next();
@@ -308,13 +310,13 @@ impl<'a> Parser<'a> {
     fn try_statement(&mut self) -> Option<Statement> {
         let target = self.expression(0)?;
         // Skip the error variable of a fallible call.
-        if self.takes(",") {
+        if self.eat(",") {
             self.expression(0)?;
         }
-        if self.takes("=") {
+        if self.eat("=") {
             return Some(Statement::Set(target, self.expression(0)?));
         }
-        if self.takes("|=") {
+        if self.eat("|=") {
             return Some(Statement::Merge(target, self.expression(0)?));
         }
         matches!(target, Expr::Call(..)).then_some(Statement::Do(target))
@@ -322,7 +324,7 @@ impl<'a> Parser<'a> {
 
     fn expression(&mut self, depth: usize) -> Option<Expr> {
         let mut left = self.all(depth)?;
-        while self.takes("||") {
+        while self.eat("||") {
             left = Expr::Binary(left.into(), "||", self.all(depth)?.into());
         }
         Some(left)
@@ -330,7 +332,7 @@ impl<'a> Parser<'a> {
 
     fn all(&mut self, depth: usize) -> Option<Expr> {
         let mut left = self.comparison(depth)?;
-        while self.takes("&&") {
+        while self.eat("&&") {
             left = Expr::Binary(left.into(), "&&", self.comparison(depth)?.into());
         }
         Some(left)
@@ -339,7 +341,7 @@ impl<'a> Parser<'a> {
     fn comparison(&mut self, depth: usize) -> Option<Expr> {
         let left = self.value(depth)?;
         for sign in ["==", "!="] {
-            if self.takes(sign) {
+            if self.eat(sign) {
                 return Some(Expr::Binary(left.into(), sign, self.value(depth)?.into()));
             }
         }
@@ -357,7 +359,7 @@ impl<'a> Parser<'a> {
             Token::Sign("!") => Some(Expr::Not(self.value(depth + 1)?.into())),
             Token::Sign("(") => {
                 let inner = self.expression(depth + 1)?;
-                self.takes(")").then_some(inner)
+                self.eat(")").then_some(inner)
             }
             Token::Sign("[") => Some(Expr::List(self.list(depth, "]")?)),
             Token::Word(word) if matches!(word.as_str(), "true" | "false") => {
@@ -366,8 +368,8 @@ impl<'a> Parser<'a> {
             Token::Word(word) if matches!(word.as_str(), "if" | "else" | "abort" | "null") => None,
             Token::Word(word) => {
                 let at = self.at;
-                let fails = self.takes("!");
-                if self.takes("(") {
+                let fails = self.eat("!");
+                if self.eat("(") {
                     let call = Expr::Call(word.clone(), self.list(depth, ")")?);
                     if fails && word.starts_with("parse_") {
                         return Some(Expr::Call(ABORT_ON_ERROR.to_owned(), vec![call]));
@@ -386,9 +388,9 @@ impl<'a> Parser<'a> {
     /// Parses comma-separated values up to the closing bracket.
     fn list(&mut self, depth: usize, end: &'static str) -> Option<Vec<Expr>> {
         let mut values = Vec::new();
-        while !self.takes(end) {
+        while !self.eat(end) {
             let mut value = self.expression(depth + 1)?;
-            if self.takes(":") {
+            if self.eat(":") {
                 // Arguments are interpreted by position, so a name must match its position.
                 let position = match &value {
                     Expr::Variable(name) if matches!(name.as_str(), "value" | "to") => 0,
@@ -408,8 +410,8 @@ impl<'a> Parser<'a> {
                 value = self.expression(depth + 1)?;
             }
             values.push(value);
-            if !self.takes(",") {
-                return self.takes(end).then_some(values);
+            if !self.eat(",") {
+                return self.eat(end).then_some(values);
             }
         }
         Some(values)
@@ -513,7 +515,7 @@ mod tests {
             (r"(?ix) a", r"(?i)a"),
             (r"(?P<x>a b)", r"(?P<x>a b)"),
         ] {
-            assert_eq!(tight(pattern), expected);
+            assert_eq!(compact_pattern(pattern), expected);
         }
     }
 

@@ -3,8 +3,8 @@
 use crate::{
     otelcol::transport::{SERVER_TLS, refer},
     table::{
-        Field, also, any, block, blocks, boolean, bytes, custom, duration, map, number, refused,
-        text, texts,
+        Field, also, any, block, blocks, boolean, bytes, custom, duration, map, number, text,
+        texts, unsupported,
     },
 };
 
@@ -120,9 +120,9 @@ const BEHIND: &str = "rewrite it as statements in a downstream `otelcol.processo
 
 /// Settings that these components do not support.
 const PLAIN: &[Field] = &[
-    refused("attributes", BEHIND),
-    refused("resource", BEHIND),
-    refused("operators", BEHIND),
+    unsupported("attributes", BEHIND),
+    unsupported("resource", BEHIND),
+    unsupported("operators", BEHIND),
 ];
 
 const RETRY: Field = block(

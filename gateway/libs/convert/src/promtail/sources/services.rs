@@ -119,7 +119,7 @@ fn gcplog(job: &mut Job<'_>, converter: &mut Converter) {
     };
     let mut source = Body::default();
     let mut target = converter.convert(GCPLOG, &gcplog.value);
-    if converter.decided(&gcplog.value, "subscription_type") == "push" {
+    if converter.constant(&gcplog.value, "subscription_type") == "push" {
         target.append(converter.part(PUSH, &gcplog.value));
         servers(converter, &gcplog.value, &mut target);
         source.block("push", target);

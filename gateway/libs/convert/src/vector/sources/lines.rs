@@ -2,25 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use super::{duration, known};
+use super::{convert_settings, duration};
 use crate::{
     body::{Body, label, list, quote},
     events::{self, choice, escape},
-    pipes::Form,
     table::{
-        Converter, Field, Kind, elsewhere, ignored, moved, number, refused, sorted_object, text,
-        texts,
+        Converter, Field, Kind, elsewhere, ignored, moved, number, sorted_object, text, texts,
+        unsupported,
     },
     vector::{Vector, block},
+    wiring::DataModel,
     yaml::{Entry, Node},
 };
 
 /// Adds a source component that forwards to the source's consumers.
 fn lines(vector: &mut Vector<'_>, component: &str, source: &Entry, mut body: Body) {
-    let receivers = vector.receivers(&source.key, "", Form::Lines);
+    let receivers = vector.receivers(&source.key, "", DataModel::Lines);
     body.set("forward_to", list(&receivers));
     vector
-        .pipes
+        .wiring
         .sources
         .push(block(component, &source.key, body));
 }
@@ -34,7 +34,7 @@ fn relabel(vector: &mut Vector<'_>, source: &Entry, rules: Vec<Body>, body: &mut
             .into_iter()
             .for_each(|rule| relabel.block("rule", rule));
         vector
-            .pipes
+            .wiring
             .sources
             .push(block("loki.relabel", &source.key, relabel));
         let rules = format!("loki.relabel.{}.rules", label(&source.key));
@@ -50,7 +50,7 @@ fn one_of(node: &Node) -> String {
 
 /// Reports the settings that rename a source's fields or change how its lines are assembled.
 fn require_defaults(converter: &mut Converter, source: &Entry) {
-    for (key, value, instead) in [
+    for (key, value, alternative) in [
         ("file_key", "file", "use the default field name"),
         ("host_key", "host", "use the default field name"),
         (
@@ -59,7 +59,7 @@ fn require_defaults(converter: &mut Converter, source: &Entry) {
             "partial lines are always merged",
         ),
     ] {
-        converter.require(&source.value, key, value, instead);
+        converter.require(&source.value, key, value, alternative);
     }
 }
 
@@ -88,11 +88,11 @@ pub(super) fn files(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         ignored("max_read_bytes", "files are read in round-robin order"),
         ignored("oldest_first", "files are read in round-robin order"),
         ignored("rotate_wait_secs", "a rotated file is read to its end"),
-        refused("remove_after_secs", "delete the files with another tool"),
-        refused("line_delimiter", "lines must end with a line feed"),
+        unsupported("remove_after_secs", "delete the files with another tool"),
+        unsupported("line_delimiter", "lines must end with a line feed"),
         elsewhere("encoding"),
     ];
-    known(converter, FIELDS, source);
+    convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
     let exclude = source
         .value
@@ -188,7 +188,7 @@ fn tail(
         list(&[format!("loki.process.{name}.receiver")]),
     );
     vector
-        .pipes
+        .wiring
         .sources
         .push(block("loki.source.file", &source.key, body));
     lines(vector, "loki.process", source, stages);
@@ -227,14 +227,14 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
         elsewhere("self_node_name"),
         elsewhere("include_paths_glob_patterns"),
         elsewhere("exclude_paths_glob_patterns"),
-        refused(
+        unsupported(
             "extra_namespace_label_selector",
             "select the pods with a relabel rule on `__meta_kubernetes_namespace`",
         ),
         elsewhere("auto_partial_merge"),
-        refused("pod_annotation_fields", "use the default field names"),
-        refused("namespace_annotation_fields", "use the default field names"),
-        refused("node_annotation_fields", "use the default field names"),
+        unsupported("pod_annotation_fields", "use the default field names"),
+        unsupported("namespace_annotation_fields", "use the default field names"),
+        unsupported("node_annotation_fields", "use the default field names"),
         ignored(
             "glob_minimum_cooldown_ms",
             "pods are watched rather than polled",
@@ -247,7 +247,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
         moved("max_line_bytes", "lines longer than 2 MiB are split"),
         ignored("max_read_bytes", "files are read in round-robin order"),
         elsewhere("read_from"),
-        refused(
+        unsupported(
             "ignore_older_secs",
             "set `ignore_older_than` in the `file_match` block of the result",
         ),
@@ -257,7 +257,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
             "only the fields that are used become labels",
         ),
     ];
-    known(converter, FIELDS, source);
+    convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
     converter.require(
         &source.value,
@@ -295,7 +295,7 @@ pub(super) fn pods(vector: &mut Vector<'_>, converter: &mut Converter, source: &
         }
         rules.push(rule);
     }
-    let targets = events::pods(&mut vector.pipes, &source.key, &node, selector, rules);
+    let targets = events::pods(&mut vector.wiring, &source.key, &node, selector, rules);
     for key in ["include_paths_glob_patterns", "exclude_paths_glob_patterns"] {
         if let Some(entry) = source.value.entry(key) {
             let message = format!(
@@ -320,28 +320,28 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
         elsewhere("units"),
         elsewhere("exclude_units"),
         elsewhere("include_matches"),
-        refused(
+        unsupported(
             "exclude_matches",
             "drop the entries with a relabel rule on the field's `__journal_` label",
         ),
         text("journal_directory").named("path"),
-        refused("journal_namespace", "journal namespaces are not supported"),
+        unsupported("journal_namespace", "journal namespaces are not supported"),
         ignored("batch_size", "entries are forwarded as they arrive"),
         elsewhere("current_boot_only"),
-        refused(
+        unsupported(
             "since_now",
             "the last 7 hours of the journal are read; see `max_age`",
         ),
         ignored("journalctl_path", "`journalctl` is looked up in `PATH`"),
-        refused("extra_args", "the arguments of `journalctl` are fixed"),
-        refused(
+        unsupported("extra_args", "the arguments of `journalctl` are fixed"),
+        unsupported(
             "remap_priority",
             "the priority stays numeric; map it with a relabel rule",
         ),
         ignored("emit_cursor", "positions are stored in the WAL"),
     ];
     const UNIT: &str = "__journal__systemd_unit";
-    let mut body = known(converter, FIELDS, source);
+    let mut body = convert_settings(converter, FIELDS, source);
     let whole = |unit: &str| match unit.contains('.') {
         true => unit.to_owned(),
         false => format!("{unit}.service"),
@@ -406,8 +406,8 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         elsewhere("include_containers"),
         elsewhere("exclude_containers"),
         elsewhere("include_labels"),
-        refused("include_images", "select containers by name or label"),
-        refused("tls", "set `http_client_config` in the result"),
+        unsupported("include_images", "select containers by name or label"),
+        unsupported("tls", "set `http_client_config` in the result"),
         elsewhere("auto_partial_merge"),
         ignored(
             "partial_event_marker_field",
@@ -426,7 +426,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         ("label.", "__meta_docker_container_label_"),
         ("stream", "__meta_docker_container_log_stream"),
     ];
-    known(converter, FIELDS, source);
+    convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
     let key = label(&source.key);
     let host = match source.value.get("docker_host") {
@@ -442,7 +442,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
         discovery.block("filter", filter);
     }
     vector
-        .pipes
+        .wiring
         .sources
         .push(block("discovery.docker", &source.key, discovery));
     let mut targets = format!("discovery.docker.{key}.targets");
@@ -464,7 +464,7 @@ pub(super) fn docker(vector: &mut Vector<'_>, converter: &mut Converter, source:
             .into_iter()
             .for_each(|rule| relabel.block("rule", rule));
         vector
-            .pipes
+            .wiring
             .sources
             .push(block("discovery.relabel", &source.key, relabel));
         targets = format!("discovery.relabel.{key}.output");
@@ -497,8 +497,8 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
         number("max_length")
             .named("max_message_length")
             .default("8192"),
-        refused("path", "Unix sockets are not supported"),
-        refused(
+        unsupported("path", "Unix sockets are not supported"),
+        unsupported(
             "tls",
             "set `tls_config` in the `listener` block of the result",
         ),
@@ -520,7 +520,7 @@ pub(super) fn syslog(vector: &mut Vector<'_>, converter: &mut Converter, source:
         ("source_ip", "__syslog_connection_ip_address"),
     ];
     require_defaults(converter, source);
-    let mut listener = known(converter, FIELDS, source);
+    let mut listener = convert_settings(converter, FIELDS, source);
     listener.set("use_incoming_timestamp", "true");
     let mut body = Body::default();
     body.block("listener", listener);
@@ -536,9 +536,9 @@ pub(super) fn kafka(vector: &mut Vector<'_>, converter: &mut Converter, source: 
         texts("topics"),
         elsewhere("auto_offset_reset"),
         elsewhere("decoding"),
-        refused("sasl", "set `authentication` in the result"),
-        refused("tls", "set `authentication` in the result"),
-        refused("librdkafka_options", "Corten does not use librdkafka"),
+        unsupported("sasl", "set `authentication` in the result"),
+        unsupported("tls", "set `authentication` in the result"),
+        unsupported("librdkafka_options", "Corten does not use librdkafka"),
         ignored(
             "commit_interval_ms",
             "offsets are committed once their lines are in the WAL",
@@ -554,7 +554,7 @@ pub(super) fn kafka(vector: &mut Vector<'_>, converter: &mut Converter, source: 
     if !converter.has("loki.source.kafka", source, missing) {
         return;
     }
-    let mut body = known(converter, FIELDS, source);
+    let mut body = convert_settings(converter, FIELDS, source);
     let brokers = source.value.text_of("bootstrap_servers").split(',');
     let brokers: Vec<_> = brokers
         .map(|broker| converter.variables.expression(broker.trim()))

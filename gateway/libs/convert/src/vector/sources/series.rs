@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::{duration, known};
+use super::{convert_settings, duration};
 use crate::{
     body::{Body, label, list, quote},
-    pipes::{self, Form},
     report::Level,
-    table::{Converter, Field, also, boolean, custom, elsewhere, ignored, refused, texts_map},
+    table::{Converter, Field, also, boolean, custom, elsewhere, ignored, texts_map, unsupported},
     vector::{Vector, block, sinks},
+    wiring::{self, DataModel},
     yaml::{Entry, Node},
 };
 
@@ -20,14 +20,14 @@ const INTERVALS: &[Field] = &[
 /// Adds a scrape of these targets.
 fn series(vector: &mut Vector<'_>, source: &Entry, targets: String, mut body: Body) {
     body.set("targets", targets);
-    let receivers = vector.receivers(&source.key, "", Form::Series);
+    let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));
     let time = |key| duration(source.value.text_of(key));
     // This is Vector's default interval.
     let interval = time("scrape_interval_secs").unwrap_or(Duration::from_secs(15));
-    pipes::interval(interval, time("scrape_timeout_secs"), &mut body);
+    wiring::interval(interval, time("scrape_timeout_secs"), &mut body);
     vector
-        .pipes
+        .wiring
         .sources
         .push(block("prometheus.scrape", &source.key, body));
 }
@@ -41,12 +41,12 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
         custom("tls", sinks::tls),
         texts_map("query").named("params"),
         elsewhere("instance_tag"),
-        refused(
+        unsupported(
             "endpoint_tag",
             "the target's address is in the `instance` label; rename it with a relabel rule",
         ),
     ];
-    let body = known(converter, FIELDS, source);
+    let body = convert_settings(converter, FIELDS, source);
     converter.require(
         &source.value,
         "instance_tag",
@@ -62,7 +62,7 @@ pub(super) fn scrape(vector: &mut Vector<'_>, converter: &mut Converter, source:
         .map(Node::elements)
         .unwrap_or_default()
     {
-        targets.extend(pipes::target(
+        targets.extend(wiring::target(
             converter,
             url.line,
             url.text().unwrap_or_default(),
@@ -97,9 +97,12 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
         ignored("network", NAMES),
         ignored("process", NAMES),
     ];
-    known(converter, FIELDS, source);
+    convert_settings(converter, FIELDS, source);
     // This happens if the only consumer is an unconverted sink, such as `prometheus_exporter`.
-    if vector.takers(&source.key, "", Form::Series).is_empty() {
+    if vector
+        .consumers(&source.key, "", DataModel::Series)
+        .is_empty()
+    {
         let message = format!(
             "`{}` is ignored: no converted component consumes it",
             source.key
@@ -109,7 +112,7 @@ fn own(vector: &mut Vector<'_>, converter: &mut Converter, source: &Entry, compo
     }
     converter.report.error(source.line, NAMES);
     vector
-        .pipes
+        .wiring
         .sources
         .push(block(component, &source.key, Body::default()));
     let targets = format!("{component}.{}.targets", label(&source.key));
@@ -120,16 +123,16 @@ pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source
     const FIELDS: &[Field] = &[
         elsewhere("address"),
         elsewhere("path"),
-        refused("auth", "authenticate clients in a proxy"),
-        refused("tls", "set `tls` in the `http` block of the result"),
+        unsupported("auth", "authenticate clients in a proxy"),
+        unsupported("tls", "set `tls` in the `http` block of the result"),
         ignored(
             "keepalive",
             "connections stay open until the client closes them",
         ),
     ];
-    known(converter, FIELDS, source);
+    convert_settings(converter, FIELDS, source);
     let mut http = Body::default();
-    match pipes::address(source.value.text_of("address")) {
+    match wiring::address(source.value.text_of("address")) {
         Some((host, port)) => {
             http.set("listen_address", quote(host));
             http.set("listen_port", port);
@@ -146,10 +149,10 @@ pub(super) fn written(vector: &mut Vector<'_>, converter: &mut Converter, source
     }
     let mut body = Body::default();
     body.block("http", http);
-    let receivers = vector.receivers(&source.key, "", Form::Series);
+    let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));
     vector
-        .pipes
+        .wiring
         .sources
         .push(block("prometheus.receive_http", &source.key, body));
 }

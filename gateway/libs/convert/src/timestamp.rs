@@ -67,7 +67,7 @@ fn layouts(format: &str) -> Option<(String, Vec<String>)> {
     }
     let mut layout = String::new();
     let (mut rest, mut zone) = (format, None);
-    while let Some(letter) = rest.chars().next() {
+    while let Some(character) = rest.chars().next() {
         if let Some((mark, go)) = LAYOUT.iter().find(|(mark, _)| rest.starts_with(mark)) {
             layout.push_str(go);
             rest = &rest[mark.len()..];
@@ -75,12 +75,12 @@ fn layouts(format: &str) -> Option<(String, Vec<String>)> {
             // Only one offset is allowed.
             zone.replace(layout.len()).is_none().then_some(())?;
             rest = after;
-        } else if letter == '%' || letter.is_ascii_digit() {
+        } else if character == '%' || character.is_ascii_digit() {
             // An unsupported directive, or a digit that Go would read as a layout element.
             return None;
         } else {
-            layout.push(letter);
-            rest = &rest[letter.len_utf8()..];
+            layout.push(character);
+            rest = &rest[character.len_utf8()..];
         }
     }
     let Some(at) = zone else {

@@ -12,7 +12,7 @@ use crate::{
 
 /// The data model on a connection between components.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum DataModel {
     /// Loki log entries.
     Lines,
     /// OTLP of this signal.
@@ -23,8 +23,8 @@ pub(crate) enum Form {
 
 /// A component that receives data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Taker {
-    pub(crate) form: Form,
+pub(crate) struct Consumer {
+    pub(crate) form: DataModel,
     /// The expression for its receiver.
     pub(crate) receiver: String,
     /// The label for a bridge component in front of it.
@@ -33,7 +33,7 @@ pub(crate) struct Taker {
 
 /// The generated components, in pipeline order.
 #[derive(Default)]
-pub(crate) struct Pipes {
+pub(crate) struct Wiring {
     pub(crate) sources: Vec<Block>,
     pub(crate) transforms: Vec<Block>,
     between: Vec<Block>,
@@ -44,7 +44,7 @@ pub(crate) struct Pipes {
 
 // === impl Form ===
 
-impl Form {
+impl DataModel {
     fn is_otlp(self) -> bool {
         matches!(self, Self::Signal(_))
     }
@@ -60,9 +60,9 @@ impl Form {
 
 // === impl Taker ===
 
-impl Taker {
+impl Consumer {
     /// Refers to a component's `receiver` or `input` export.
-    pub(crate) fn new(form: Form, component: &str, label: &str) -> Self {
+    pub(crate) fn new(form: DataModel, component: &str, label: &str) -> Self {
         let port = if form.is_otlp() { "input" } else { "receiver" };
         Self {
             form,
@@ -74,15 +74,15 @@ impl Taker {
 
 // === impl Pipes ===
 
-impl Pipes {
+impl Wiring {
     /// Returns the receiver expressions for these consumers, adding bridge components where needed.
-    pub(crate) fn reach(&mut self, form: Form, takers: &[Taker]) -> Vec<String> {
+    pub(crate) fn reach(&mut self, form: DataModel, consumers: &[Consumer]) -> Vec<String> {
         let mut receivers: Vec<String> = Vec::new();
-        for taker in takers {
-            if let Some(receiver) = self.one(form, taker)
+        for consumer in consumers {
+            if let Some(receiver) = self.one(form, consumer)
                 && !receivers.contains(&receiver)
             {
-                self.reached.push(taker.receiver.clone());
+                self.reached.push(consumer.receiver.clone());
                 receivers.push(receiver);
             }
         }
@@ -90,32 +90,32 @@ impl Pipes {
     }
 
     /// Returns `None` if the consumer does not accept this signal.
-    fn one(&mut self, form: Form, taker: &Taker) -> Option<String> {
-        if form.describe() != taker.form.describe() {
+    fn one(&mut self, form: DataModel, consumer: &Consumer) -> Option<String> {
+        if form.describe() != consumer.form.describe() {
             return None;
         }
-        let component = match (form, taker.form) {
-            (Form::Lines, Form::Signal(_)) => "otelcol.receiver.loki",
-            (Form::Series, Form::Signal(_)) => "otelcol.receiver.prometheus",
-            (Form::Signal(_), Form::Lines) => "otelcol.exporter.loki",
-            (Form::Signal(_), Form::Series) => "otelcol.exporter.prometheus",
-            _ => return Some(taker.receiver.clone()),
+        let component = match (form, consumer.form) {
+            (DataModel::Lines, DataModel::Signal(_)) => "otelcol.receiver.loki",
+            (DataModel::Series, DataModel::Signal(_)) => "otelcol.receiver.prometheus",
+            (DataModel::Signal(_), DataModel::Lines) => "otelcol.exporter.loki",
+            (DataModel::Signal(_), DataModel::Series) => "otelcol.exporter.prometheus",
+            _ => return Some(consumer.receiver.clone()),
         };
-        let receiver = list(std::slice::from_ref(&taker.receiver));
+        let receiver = list(std::slice::from_ref(&consumer.receiver));
         let mut body = Body::default();
-        match taker.form {
-            Form::Signal(signal) => {
+        match consumer.form {
+            DataModel::Signal(signal) => {
                 let mut output = Body::default();
                 output.set(signal, receiver);
                 body.block("output", output);
             }
             _ => body.set("forward_to", receiver),
         }
-        let block = Block::new(component, &taker.label, body);
+        let block = Block::new(component, &consumer.label, body);
         if self.between.iter().all(|other| !other.is(&block)) {
             self.between.push(block);
         }
-        Some(Taker::new(form, component, &taker.label).receiver)
+        Some(Consumer::new(form, component, &consumer.label).receiver)
     }
 
     /// Whether any component forwards to this receiver.
