@@ -42,15 +42,13 @@ pub(super) enum Captures {
 }
 
 impl Captures {
-    /// The text of a group, or an empty string if it did not participate.
-    pub(super) fn group<'t>(&self, number: usize, text: &'t str) -> &'t str {
+    /// The text of a group, or `None` if it did not participate.
+    pub(super) fn group<'t>(&self, number: usize, text: &'t str) -> Option<&'t str> {
         match self {
-            Self::Whole if number < 2 => text,
-            Self::Whole => "",
+            Self::Whole => (number < 2).then_some(text),
             Self::Groups(groups) => groups
                 .get(number)
-                .and_then(|(start, end)| text.get(start..end))
-                .unwrap_or_default(),
+                .and_then(|(start, end)| text.get(start..end)),
         }
     }
 }
@@ -102,10 +100,14 @@ impl Pattern {
         Some(Captures::Groups(groups))
     }
 
-    /// The index of a named group.
-    pub(super) fn group_number(&self, name: &str) -> Option<usize> {
-        let regex = self.regex.as_ref()?;
-        regex.capture_names().position(|found| found == Some(name))
+    /// The indexes of the groups with this name. Go allows several.
+    pub(super) fn group_numbers(&self, name: &str) -> Vec<usize> {
+        let names = self.regex.iter().flat_map(|regex| regex.capture_names());
+        let names = names.map(|found| found.map(syntax::pattern::group_name));
+        names
+            .enumerate()
+            .filter_map(|(number, found)| (found == Some(name)).then_some(number))
+            .collect()
     }
 }
 

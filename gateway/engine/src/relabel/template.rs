@@ -12,7 +12,8 @@ pub(super) struct Template {
 #[derive(Clone, Debug, PartialEq)]
 enum Piece {
     Text(String),
-    Group(usize),
+    /// The first of these groups that participated in the match.
+    Group(Vec<usize>),
 }
 
 impl Template {
@@ -35,11 +36,12 @@ impl Template {
             };
             rest = behind;
             // An unknown group expands to nothing.
-            if let Some(number) = number(name).or_else(|| pattern.group_number(name)) {
+            let numbers = number(name).map_or_else(|| pattern.group_numbers(name), |it| vec![it]);
+            if !numbers.is_empty() {
                 if !text.is_empty() {
                     pieces.push(Piece::Text(std::mem::take(&mut text)));
                 }
-                pieces.push(Piece::Group(number));
+                pieces.push(Piece::Group(numbers));
             }
         }
         text.push_str(rest);
@@ -55,7 +57,10 @@ impl Template {
         for piece in &self.pieces {
             out.push_str(match piece {
                 Piece::Text(text) => text,
-                Piece::Group(number) => captures.group(*number, value),
+                Piece::Group(numbers) => numbers
+                    .iter()
+                    .find_map(|number| captures.group(*number, value))
+                    .unwrap_or_default(),
             });
         }
     }
@@ -90,6 +95,15 @@ fn number(name: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn duplicate_group_name_refers_to_the_group_that_matched() {
+        let pattern = Pattern::new("(?P<port>[0-9]+)|.*:(?P<port>[0-9]+)").unwrap();
+        let mut out = String::new();
+        let captures = pattern.captures("host:80").unwrap();
+        Template::new("${port}", &pattern).expand(&captures, "host:80", &mut out);
+        assert_eq!(out, "80");
+    }
 
     #[test]
     fn templates_expand_as_in_go() {

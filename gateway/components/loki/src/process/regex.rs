@@ -49,7 +49,9 @@ impl RegexStage {
     pub(super) fn build(&self) -> Result<Stage, String> {
         let expression = pattern("expression", &self.expression)?;
         let names = expression.capture_names().enumerate();
-        let groups = names.filter_map(|(group, name)| Some((group, name?.to_owned())));
+        let groups = names.filter_map(|(group, name)| {
+            Some((group, syntax::pattern::group_name(name?).to_owned()))
+        });
         Ok(Stage {
             groups: groups.collect(),
             expression,

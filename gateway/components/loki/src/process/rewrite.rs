@@ -171,7 +171,8 @@ impl LineStage for Replace {
         for (name, group) in self.expression.capture_names().zip(first.iter()) {
             let captured = group.map_or("", |group| group.as_str());
             if let (Some(name), Some(new)) = (name, made.get(captured)) {
-                line.extracted.set_text(name, new.clone());
+                line.extracted
+                    .set_text(syntax::pattern::group_name(name), new.clone());
             }
         }
         true

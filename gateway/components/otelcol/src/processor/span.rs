@@ -338,7 +338,8 @@ fn extract<'p>(
     let captures = pattern.captures(name)?;
     let (mut left, mut end) = (String::new(), 0);
     for (group, key) in pattern.capture_names().enumerate() {
-        let (Some(found), Some(key)) = (captures.get(group), key) else {
+        let (Some(found), Some(key)) = (captures.get(group), key.map(syntax::pattern::group_name))
+        else {
             continue;
         };
         take(key, found.as_str());

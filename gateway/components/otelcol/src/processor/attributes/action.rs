@@ -278,7 +278,9 @@ impl Bound<'_> {
 impl Extraction {
     fn new(regex: Regex) -> Result<Self, ArgumentError> {
         let names = regex.capture_names().skip(1);
-        let keys: Option<Vec<String>> = names.map(|name| name.map(str::to_owned)).collect();
+        let keys: Option<Vec<String>> = names
+            .map(|name| Some(syntax::pattern::group_name(name?).to_owned()))
+            .collect();
         match keys {
             Some(keys) if !keys.is_empty() => Ok(Self { regex, keys }),
             _ => {

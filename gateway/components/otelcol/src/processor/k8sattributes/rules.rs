@@ -329,7 +329,7 @@ fn mark(rules: &[Rule], kind: Kind, what: &str, marks: &KeyValues, found: &mut A
                     let name = match &rule.name {
                         Some(template) if groups.len() > 1 => {
                             let mut name = String::new();
-                            groups.expand(template, &mut name);
+                            syntax::pattern::expand(pattern, &groups, template, &mut name);
                             name
                         }
                         _ => own(key),
