@@ -337,7 +337,7 @@ fn exports_become_an_object() {
 #[derive(Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 struct Idle {
-    #[attr(unused = "nobody looks at it")]
+    #[attr(unused = "it is not used")]
     label: Option<String>,
     #[attr(default = "1s", unused = "nothing waits")]
     wait: Duration,
@@ -371,7 +371,7 @@ fn ignored_fields_warn_with_positions() {
     assert_eq!(
         warnings("label = \"x\"\nwait = \"2s\"\nsize = 10\nqueue { }"),
         [
-            "1 label has no effect: nobody looks at it",
+            "1 label has no effect: it is not used",
             "2 wait has no effect: nothing waits",
             "4 queue has no effect: there is one already",
             "3 size is 10, 9 is used",

@@ -321,7 +321,7 @@ fn component(frame: &Frame) -> Details {
     Details {
         id: "prometheus.scrape.shop".into(),
         name: "prometheus.scrape".into(),
-        purpose: "Scrapes targets and hands on what they show.".into(),
+        purpose: "Scrapes targets and forwards their metrics.".into(),
         health: vec![
             change(760, State::Good, "started component"),
             change(900, State::Bad, "cannot resolve consul"),

@@ -351,7 +351,7 @@ fn grafana(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plug
             "list the fields in `LabelKeys` and convert again",
         ),
         elsewhere("removekeys"),
-        ignored("lineformat", "a line is what was read"),
+        ignored("lineformat", "lines are sent as they were read"),
         elsewhere("dropsinglekey"),
         ignored("batchwait", super::QUEUED_IN_WAL),
         ignored("batchsize", super::QUEUED_IN_WAL),

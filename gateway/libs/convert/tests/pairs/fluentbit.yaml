@@ -1,4 +1,4 @@
-# The same language in its newer form.
+# Fluent Bit's YAML format.
 service:
   flush: 1
 

@@ -1,4 +1,4 @@
-# Every part of a Collector that becomes a component, beside those of otelcol.yaml.
+# Every supported Collector component that otelcol.yaml does not cover.
 extensions:
   bearertokenauth:
     token: ${env:TOKEN}

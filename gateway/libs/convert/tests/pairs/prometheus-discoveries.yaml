@@ -1,4 +1,4 @@
-# Every way to find targets that becomes a component, beside those of prometheus.yaml.
+# Every supported service discovery that prometheus.yaml does not cover.
 scrape_configs:
   - job_name: files
     body_size_limit: 10MB

@@ -1,4 +1,4 @@
-# Every input that becomes a component, beside those of promtail.yaml.
+# Every supported source that promtail.yaml does not cover.
 clients:
   - url: http://loki.example:3100/loki/api/v1/push
 

@@ -1,4 +1,4 @@
-# Files, the journal, syslog and containers, for two Lokis.
+# Files, the journal, syslog and containers, sent to two Loki servers.
 server:
   http_listen_port: 9080
   log_level: debug

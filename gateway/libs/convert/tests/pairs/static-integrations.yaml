@@ -1,4 +1,4 @@
-# Every integration that becomes a component, beside those of static.yaml.
+# Every supported integration that static.yaml does not cover.
 metrics:
   global:
     remote_write:
