@@ -278,12 +278,32 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "scrape the kubelet's `/metrics/cadvisor`, which has different metric names",
     ),
     ("metricstransform", "rewrite it as `transform` statements"),
+    (
+        "mongodb",
+        "use `prometheus.exporter.mongodb`, which has different metric names",
+    ),
+    (
+        "mysql",
+        "use `prometheus.exporter.mysql`, which has different metric names",
+    ),
     ("nop", "remove it"),
+    (
+        "postgresql",
+        "use `prometheus.exporter.postgres`, which has different metric names",
+    ),
     (
         "prometheus",
         "metrics cannot be exposed for scraping; push them with `prometheusremotewrite`",
     ),
+    (
+        "redis",
+        "use `prometheus.exporter.redis`, which has different metric names",
+    ),
     ("routing", "use one `filter` processor per route"),
+    (
+        "snmp",
+        "use `prometheus.exporter.snmp`, which has different metric names",
+    ),
     (
         "spanmetrics",
         "the processor was replaced by a connector; move it to `connectors` and add a metrics \
