@@ -3,18 +3,18 @@
 //! It is a listener of its own, on loopback unless told otherwise: who sends data has no business
 //! here.
 
+mod auth;
 mod cluster;
 mod components;
+mod csrf;
 mod dead_letters;
-mod door;
 mod findings;
 mod flow;
-mod guard;
-mod halts;
 mod live;
 mod pages;
+mod pause;
+mod peer_queries;
 mod profiles;
-mod questions;
 mod status;
 mod support;
 mod trial;
@@ -65,7 +65,7 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         prefix,
         has_support,
     } = options;
-    let reloading = match guard::may_reload_by_get(listen) {
+    let reloading = match csrf::may_reload_by_get(listen) {
         true => get(reload).post(reload),
         false => get(refuse_get).post(reload),
     };
@@ -92,10 +92,10 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         .route("/metrics", get(metrics))
         .route("/api/v0/component/{*path}", get(exhibit))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
-            door::check(gate.clone(), request, next)
+            auth::check(gate.clone(), request, next)
         }))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
-            guard::check(listen, request, next)
+            csrf::check(listen, request, next)
         }))
         .with_state(app)
 }
@@ -110,8 +110,8 @@ fn own() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
-        .route("/api/v0/queues/pause", post(halts::pause))
-        .route("/api/v0/queues/resume", post(halts::resume))
+        .route("/api/v0/queues/pause", post(pause::pause))
+        .route("/api/v0/queues/resume", post(pause::resume))
 }
 
 /// What Alloy's pages are made of, for tools that know it.

@@ -6,7 +6,7 @@ use ui::{Cluster, Holder, Member, Owned, Sought};
 
 use super::Visit;
 use crate::{
-    admin::questions::{self, Answers, Holding, Question, trace_id},
+    admin::peer_queries::{self, Answers, Holding, Question, trace_id},
     app::App,
     cluster::{Peer, RingKey, Standing},
     trail::TraceId,
@@ -50,7 +50,7 @@ async fn seek(app: &App, query: &str) -> Sought {
         return sought;
     }
     let question = Question::Tenant(query.to_owned());
-    let Answers { given, silent } = questions::ask::<Holding>(app, &question).await;
+    let Answers { given, silent } = peer_queries::ask::<Holding>(app, &question).await;
     let holders = given.into_iter();
     let holders = holders.filter(|(_, holding)| *holding != Holding::default());
     sought.holders = holders

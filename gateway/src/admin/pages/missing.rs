@@ -10,7 +10,7 @@ use ui::{Asked, Found, Labels, Missing, Relabelled, State, Step};
 
 use super::{Visit, state, trace, value::statements};
 use crate::{
-    admin::{questions::trace_id, redact},
+    admin::{peer_queries::trace_id, redact},
     app::App,
     discovery::Target,
     graph::NodeValues,

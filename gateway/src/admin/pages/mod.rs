@@ -36,7 +36,7 @@ use flate2::{Compression, write::GzEncoder};
 use ui::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{questions, redact};
+use super::{peer_queries, redact};
 use crate::{
     app::{App, REMOTE},
     cluster::Open,
@@ -76,7 +76,7 @@ struct Window {
 pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
     let node = hostname::get().unwrap_or_default();
     let window = Window {
-        _desk: Arc::new(questions::open(&app)),
+        _desk: Arc::new(peer_queries::open(&app)),
         app,
         prefix: prefix.into(),
         node: node.to_string_lossy().into(),

@@ -14,7 +14,7 @@ use super::Visit;
 use crate::{
     admin::{
         dead_letters::Choice,
-        halts::{self, Deed, Refusal},
+        pause::{self, Deed, Refusal},
         redact,
     },
     delivery::{DeadLetters, Kept, Selection},
@@ -50,7 +50,7 @@ impl Wanted {
 pub(super) async fn page(visit: Visit, Query(wanted): Query<Wanted>) -> Response {
     let services = visit.app.services();
     let accounts = services.ledger().accounts();
-    let can_be_paused = halts::destinations(&visit.app).await;
+    let can_be_paused = pause::destinations(&visit.app).await;
     let mut queues: Vec<Queue> = accounts.into_iter().filter_map(queue).collect();
     for queue in &mut queues {
         queue.can_be_paused = can_be_paused.contains(&queue.destination) || queue.paused.is_some();
@@ -172,18 +172,18 @@ pub(super) async fn remove(visit: Visit, Query(choice): Query<Choice>) -> Respon
 
 pub(super) async fn pause(
     visit: Visit,
-    Query(choice): Query<halts::Choice>,
+    Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
-    halts::change(&visit.app, &choice, Deed::Pause).await?;
+    pause::change(&visit.app, &choice, Deed::Pause).await?;
     let prefix = &visit.frame.prefix;
     Ok(Redirect::to(&format!("{prefix}/queues?paused=true")))
 }
 
 pub(super) async fn resume(
     visit: Visit,
-    Query(choice): Query<halts::Choice>,
+    Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
-    halts::change(&visit.app, &choice, Deed::Resume).await?;
+    pause::change(&visit.app, &choice, Deed::Resume).await?;
     let prefix = &visit.frame.prefix;
     Ok(Redirect::to(&format!("{prefix}/queues?paused=false")))
 }

@@ -8,7 +8,7 @@ use super::cluster::owned;
 use crate::{
     admin::{
         findings::{self, What},
-        questions::{self, Answers, Question},
+        peer_queries::{self, Answers, Question},
     },
     app::App,
     trail::TraceId,
@@ -17,7 +17,7 @@ use crate::{
 pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
     let Answers { given, silent } =
-        questions::ask::<Vec<findings::Finding>>(app, &Question::Trace(text)).await;
+        peer_queries::ask::<Vec<findings::Finding>>(app, &Question::Trace(text)).await;
     let me = app.services().tier().member().unwrap_or_default();
     let findings = given.into_iter().flat_map(|(node, findings)| {
         let node = match node == me {
