@@ -1,14 +1,23 @@
-//! The process's memory budget: bytes are reserved before they are read, and given back on drop.
+//! The process's memory budget. Memory is reserved before it is allocated, and released on drop.
 //!
-//! Nothing waits for a collector or measures the heap after the fact: a request that does not fit
-//! is refused before a byte of it is decompressed.
+//! Reservations made for a tenant are also limited to a fair share, which shrinks as the budget fills up
+//! (dynamic thresholds, as in the shared buffer of a network switch). One tenant therefore cannot use up the
+//! budget with concurrent requests, and the shares need no configuration.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
-/// A number of bytes shared by all that is in flight.
+use super::Tenant;
+
+/// A tenant may hold this multiple of the memory that is still free: three quarters of the budget if it is alone.
+const SHARE_OF_FREE: u64 = 3;
+
+/// The number of bytes that all data in flight may use. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     shared: Arc<Shared>,
@@ -18,48 +27,58 @@ pub struct MemoryBudget {
 struct Shared {
     limit: AtomicU64,
     used: AtomicU64,
+    /// Bytes reserved by each tenant. Tenants without a reservation have no entry.
+    tenants: Mutex<HashMap<Tenant, u64>>,
 }
 
 impl MemoryBudget {
-    /// A budget of this many bytes.
+    /// Creates a budget of `limit_bytes`.
     pub fn new(limit_bytes: u64) -> Self {
         let shared = Shared {
             limit: AtomicU64::new(limit_bytes),
             used: AtomicU64::new(0),
+            tenants: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
         }
     }
 
-    /// Takes bytes out of the budget until the reservation is dropped.
+    /// Reserves `bytes` until the reservation is dropped.
     ///
     /// # Errors
-    /// If fewer are free; nothing is taken then.
+    /// If fewer bytes are free. Nothing is reserved in that case.
     pub fn reserve(&self, bytes: u64) -> Result<Reservation, Exhausted> {
-        self.take(bytes)?;
-        Ok(Reservation {
-            budget: self.clone(),
-            bytes,
-        })
+        let mut reservation = self.empty_reservation(None);
+        reservation.grow(bytes)?;
+        Ok(reservation)
     }
 
-    /// Bytes that may be used in all.
+    /// Returns an empty reservation. If it has a tenant, it can only grow within that tenant's fair share.
+    pub fn empty_reservation(&self, tenant: Option<Tenant>) -> Reservation {
+        Reservation {
+            budget: self.clone(),
+            tenant,
+            bytes: 0,
+        }
+    }
+
+    /// The size of the budget, in bytes.
     pub fn limit(&self) -> u64 {
         self.shared.limit.load(Ordering::Relaxed)
     }
 
-    /// Changes the bound; what is reserved stays reserved.
+    /// Changes the size of the budget. Existing reservations are not affected.
     pub fn set_limit(&self, limit_bytes: u64) {
         self.shared.limit.store(limit_bytes, Ordering::Relaxed);
     }
 
-    /// Bytes reserved at this moment.
+    /// The number of bytes currently reserved.
     pub fn used(&self) -> u64 {
         self.shared.used.load(Ordering::Relaxed)
     }
 
-    fn take(&self, bytes: u64) -> Result<(), Exhausted> {
+    fn charge(&self, bytes: u64) -> Result<(), Exhausted> {
         let limit = self.limit();
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
         self.shared
@@ -70,6 +89,44 @@ impl MemoryBudget {
                 wanted: bytes,
                 free: limit.saturating_sub(used),
             })
+    }
+
+    /// Charges `bytes` to a tenant, for a reservation that already holds `own` bytes.
+    fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), Exhausted> {
+        let mut tenants = self.tenants();
+        let held = tenants.get(tenant).copied().unwrap_or_default();
+        // A tenant's only request is exempt, so that every request that fits the budget can succeed.
+        if held > own {
+            let free = self.limit().saturating_sub(self.used());
+            // The largest n for which held + n <= SHARE_OF_FREE * (free - n).
+            let allowed =
+                free.saturating_mul(SHARE_OF_FREE).saturating_sub(held) / (SHARE_OF_FREE + 1);
+            if bytes > allowed {
+                return Err(Exhausted {
+                    wanted: bytes,
+                    free: allowed,
+                });
+            }
+        }
+        self.charge(bytes)?;
+        tenants.insert(tenant.clone(), held + bytes);
+        Ok(())
+    }
+
+    fn release(&self, tenant: Option<&Tenant>, bytes: u64) {
+        if let Some(tenant) = tenant {
+            let mut tenants = self.tenants();
+            match tenants.get_mut(tenant) {
+                Some(held) if *held > bytes => *held -= bytes,
+                _ => drop(tenants.remove(tenant)),
+            }
+        }
+        self.shared.used.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    fn tenants(&self) -> MutexGuard<'_, HashMap<Tenant, u64>> {
+        let tenants = self.shared.tenants.lock();
+        tenants.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,6 +155,7 @@ impl std::error::Error for Exhausted {}
 #[derive(Debug)]
 pub struct Reservation {
     budget: MemoryBudget,
+    tenant: Option<Tenant>,
     bytes: u64,
 }
 
@@ -107,7 +165,10 @@ impl Reservation {
     /// # Errors
     /// If they are not free; the reservation stays as it was.
     pub fn grow(&mut self, bytes: u64) -> Result<(), Exhausted> {
-        self.budget.take(bytes)?;
+        match &self.tenant {
+            Some(tenant) if bytes > 0 => self.budget.charge_tenant(tenant, self.bytes, bytes)?,
+            _ => self.budget.charge(bytes)?,
+        }
         self.bytes += bytes;
         Ok(())
     }
@@ -115,11 +176,10 @@ impl Reservation {
     /// Gives all but this many bytes back.
     pub fn shrink_to(&mut self, bytes: u64) {
         let surplus = self.bytes.saturating_sub(bytes);
-        self.bytes -= surplus;
-        self.budget
-            .shared
-            .used
-            .fetch_sub(surplus, Ordering::Relaxed);
+        if surplus > 0 {
+            self.bytes -= surplus;
+            self.budget.release(self.tenant.as_ref(), surplus);
+        }
     }
 
     /// Bytes held.
@@ -156,5 +216,32 @@ mod tests {
         drop(first);
         assert_eq!(budget.used(), 0);
         assert!(budget.reserve(u64::MAX).is_err());
+    }
+
+    fn reserve_for(budget: &MemoryBudget, tenant: &str, bytes: u64) -> Option<Reservation> {
+        let mut reservation = budget.empty_reservation(Some(Tenant::new(tenant).unwrap()));
+        reservation.grow(bytes).ok().map(|()| reservation)
+    }
+
+    #[test]
+    fn flooding_tenants_leave_memory_for_others() {
+        let budget = MemoryBudget::new(1600);
+        let flood = |tenant| std::iter::from_fn(|| reserve_for(&budget, tenant, 10)).collect();
+        let first: Vec<_> = flood("first");
+        assert_eq!(budget.used(), 1200);
+        let second: Vec<_> = flood("second");
+        assert_eq!(budget.used(), 1500);
+        assert!(reserve_for(&budget, "quiet", 100).is_some());
+        drop((first, second));
+        assert_eq!((budget.used(), budget.tenants().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_single_request_may_use_the_whole_budget() {
+        let budget = MemoryBudget::new(100);
+        let mut only = reserve_for(&budget, "a", 80).unwrap();
+        assert!(reserve_for(&budget, "a", 1).is_none());
+        assert_eq!(only.grow(20), Ok(()));
+        assert!(only.grow(1).is_err());
     }
 }

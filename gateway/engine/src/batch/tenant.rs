@@ -24,8 +24,7 @@ impl Tenant {
         if name.len() > TENANT_LENGTH_MAX {
             return Err(InvalidTenant::TooLong(name.len()));
         }
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!-_.*'()".contains(&byte);
-        if let Some(position) = name.bytes().position(|byte| !allowed(byte)) {
+        if let Some(position) = name.bytes().position(|byte| !is_allowed(byte)) {
             return Err(InvalidTenant::Character(position));
         }
         if name == "." || name == ".." {
@@ -34,10 +33,26 @@ impl Tenant {
         Ok(Self(Some(name.into())))
     }
 
+    /// Derives a tenant from a name that cannot be refused, such as a login. A valid name is used as it is. In any
+    /// other name the invalid characters become `_`, and a hash is appended to keep different names apart.
+    pub fn sanitize(name: &str) -> Self {
+        Self::new(name).unwrap_or_else(|_| {
+            let hash = format!("-{:016x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
+            let bytes = name.bytes().take(TENANT_LENGTH_MAX - hash.len());
+            let valid = bytes.map(|byte| if is_allowed(byte) { byte } else { b'_' });
+            let valid: String = valid.map(char::from).collect();
+            Self(Some((valid + &hash).into()))
+        })
+    }
+
     /// The name, empty where there is no tenant.
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or_default()
     }
+}
+
+fn is_allowed(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"!-_.*'()".contains(&byte)
 }
 
 impl fmt::Display for Tenant {
@@ -165,5 +180,17 @@ mod tests {
         let kept = metadata.only(&["X-SCOPE-ORGID".to_owned()]);
         assert_eq!(kept.iter().collect::<Vec<_>>(), [("x-scope-orgid", "a")]);
         assert!(metadata.only(&["absent".to_owned()]).is_empty());
+    }
+
+    #[test]
+    fn sanitized_names_are_valid_and_distinct() {
+        assert_eq!(Tenant::sanitize("team-a").as_str(), "team-a");
+        let (long, longer) = ("x".repeat(151), "x".repeat(152));
+        let names = ["a@b", "a/b", "a_b", "..", "ä", &long, &longer];
+        let tenants = std::collections::HashSet::from(names.map(Tenant::sanitize));
+        assert_eq!(tenants.len(), names.len());
+        for tenant in tenants {
+            assert_eq!(Tenant::new(tenant.as_str()), Ok(tenant));
+        }
     }
 }

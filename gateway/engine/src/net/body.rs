@@ -3,9 +3,9 @@
 //! A body that arrives in one piece is not copied. One that trickles is given up, because a
 //! thousand senders of one byte a second would otherwise hold a thousand reservations.
 
-use std::{fmt, future::poll_fn, pin::Pin, sync::Arc, task::Poll, time::Duration};
+use std::{fmt, future::poll_fn, ops::Deref, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::{HeaderMap, header};
 use http_body::{Body, Frame};
 use tokio::time::{Instant, timeout_at};
@@ -28,8 +28,8 @@ pub const RATE_FREE: Duration = Duration::from_secs(20);
 const SHARE_MIN: u64 = RATE_MIN * STALL.as_secs();
 const SHARES_MAX: u64 = 2 * FRAME_MAX as u64;
 
-/// First room for a body of unknown length, in bytes.
-const ROOM_MIN: usize = 8 * 1024;
+/// Initial capacity of a body buffer, in bytes.
+const CAPACITY_MIN: usize = 8 * 1024;
 
 /// Asks for memory before it is taken.
 pub type Admit<'a> = &'a mut (dyn FnMut(u64) -> Result<(), Exhausted> + Send);
@@ -211,55 +211,64 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
     limit: u64,
     admit: Admit<'_>,
 ) -> Result<Bytes, Error> {
-    if let Some(length) = body.declared() {
-        if length > limit {
-            return Err(Error::TooLarge { limit });
-        }
-        admit(length)?;
-        return read_declared(body, length).await;
+    let declared = body.declared();
+    if declared.is_some_and(|length| length > limit) {
+        return Err(Error::TooLarge { limit });
     }
-    read_chunked(body, limit, admit).await
-}
-
-async fn read_declared<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
-    length: u64,
-) -> Result<Bytes, Error> {
-    let Some(first) = body.data().await? else {
-        return Ok(Bytes::new());
-    };
-    if first.len() as u64 >= length {
-        return Ok(first);
-    }
-    let length = usize::try_from(length).map_err(|_| Error::TooLarge { limit: length })?;
-    let mut whole = BytesMut::with_capacity(length);
-    whole.extend_from_slice(&first);
-    while let Some(data) = body.data().await? {
-        whole.extend_from_slice(&data);
-    }
-    Ok(whole.freeze())
-}
-
-async fn read_chunked<B: Body<Data = Bytes> + Unpin>(
-    body: &mut Pace<B>,
-    limit: u64,
-    admit: Admit<'_>,
-) -> Result<Bytes, Error> {
-    let mut whole = BytesMut::new();
+    let mut whole = BodyBuffer::default();
     while let Some(data) = body.data().await? {
         if (whole.len() + data.len()) as u64 > limit {
             return Err(Error::TooLarge { limit });
         }
-        let free = whole.capacity() - whole.len();
-        if free < data.len() {
-            // Doubling, as vectors do, but asked for.
-            let additional = data.len().max(whole.len()).max(ROOM_MIN);
-            admit(additional as u64)?;
-            whole.reserve(additional);
+        if whole.is_empty() && declared == Some(data.len() as u64) {
+            admit(data.len() as u64)?;
+            return Ok(data);
         }
-        whole.extend_from_slice(&data);
+        let expected = declared.and_then(|length| usize::try_from(length).ok());
+        whole.extend(&data, expected, admit)?;
     }
     Ok(whole.freeze())
+}
+
+/// A buffer that reserves memory before it grows. It grows with the bytes received, and not with the length that the
+/// client declares, so that slow uploads cannot hold memory that they do not use.
+#[derive(Debug, Default)]
+pub(super) struct BodyBuffer(Vec<u8>);
+
+impl BodyBuffer {
+    /// Appends `data`. `expected` is the final length, if it is known.
+    pub(super) fn extend(
+        &mut self,
+        data: &[u8],
+        expected: Option<usize>,
+        admit: Admit<'_>,
+    ) -> Result<(), Error> {
+        let (length, capacity) = (self.0.len() + data.len(), self.0.capacity());
+        if length > capacity {
+            let grown = match expected {
+                // Larger steps mean fewer copies, and cannot overshoot when the final length is known.
+                Some(expected) => (4 * length).max(CAPACITY_MIN).min(expected),
+                None => (2 * capacity).max(CAPACITY_MIN),
+            };
+            let grown = grown.max(length);
+            admit((grown - capacity) as u64)?;
+            self.0.reserve_exact(grown - self.0.len());
+        }
+        self.0.extend_from_slice(data);
+        Ok(())
+    }
+
+    pub(super) fn freeze(self) -> Bytes {
+        self.0.into()
+    }
+}
+
+impl Deref for BodyBuffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 #[cfg(test)]
@@ -338,7 +347,7 @@ mod tests {
         let (bytes, taken) = read_drip(Drip::new(&[b"abc", b"de"], None), 5)
             .await
             .unwrap();
-        assert_eq!((&bytes[..], taken), (&b"abcde"[..], ROOM_MIN as u64));
+        assert_eq!((&bytes[..], taken), (&b"abcde"[..], CAPACITY_MIN as u64));
         assert_eq!(read_drip(Drip::new(&[], None), 5).await.unwrap().0.len(), 0);
     }
 
@@ -429,5 +438,13 @@ mod tests {
             }
             assert_eq!(began.elapsed().as_secs(), seconds, "{bodies} at {rate}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_is_reserved_as_the_body_arrives() {
+        let mut drip = Drip::new(&[&[0; 4096], &[0; 4096]], Some(16 << 20));
+        drip.interval = Duration::from_secs(1);
+        let (bytes, taken) = read_drip(drip, 16 << 20).await.unwrap();
+        assert_eq!((bytes.len(), taken), (8192, 16384));
     }
 }

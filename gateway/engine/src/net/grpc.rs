@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use super::{
-    body::{self, Admit, Pace},
+    body::{self, Admit, BodyBuffer, Pace},
     share::Share,
 };
 use crate::batch::{Codec, Refusal, RefusalKind};
@@ -119,7 +119,8 @@ pub async fn take<B: Body<Data = Bytes> + Unpin>(
     limit: u64,
     share: &mut Share,
 ) -> Result<(Codec, Bytes), Refusal> {
-    let message = read(body, limit, &mut |bytes| share.take(bytes)).await;
+    let capped = share.cap(limit);
+    let message = read(body, capped, &mut |bytes| share.take(bytes)).await;
     match message {
         Ok(message) if !message.compressed => Ok((Codec::Identity, message.bytes)),
         Ok(_) if codec == Codec::Identity => {
@@ -127,7 +128,7 @@ pub async fn take<B: Body<Data = Bytes> + Unpin>(
             Err(Refusal::invalid("malformed", text))
         }
         Ok(message) => Ok((codec, message.bytes)),
-        Err(Error::Body(error)) => Err(share.unread(error)),
+        Err(Error::Body(error)) => Err(share.read_failed(error, limit)),
         Err(error) => Err(Refusal::invalid("malformed", error.to_string())),
     }
 }
@@ -137,47 +138,50 @@ async fn read_with_trailers<B: Body<Data = Bytes> + Unpin>(
     limit: u64,
     admit: Admit<'_>,
 ) -> Result<(Option<Message>, HeaderMap), Error> {
-    let mut buffer = BytesMut::new();
+    let mut buffer = BodyBuffer::default();
+    let (mut prefix, mut prefix_length) = ([0; PREFIX], 0);
     let mut expected: Option<(bool, usize)> = None;
     let mut trailers = HeaderMap::new();
     while let Some(frame) = body.frame().await? {
-        let data = match frame.into_data() {
+        let mut data = match frame.into_data() {
             Ok(data) => data,
             Err(frame) => {
                 trailers = frame.into_trailers().unwrap_or_default();
                 continue;
             }
         };
-        if buffer.is_empty() && data.len() >= PREFIX {
-            let (compressed, length) = parse_prefix(&data, limit)?;
-            admit(length as u64).map_err(body::Error::from)?;
-            // A message that comes in one frame is not copied.
-            if data.len() == PREFIX + length {
-                let bytes = data.slice(PREFIX..);
-                return finish(body, Message { compressed, bytes }).await;
+        if expected.is_none() {
+            // The prefix can be split across frames.
+            let part = data.split_to(data.len().min(PREFIX - prefix_length));
+            prefix[prefix_length..][..part.len()].copy_from_slice(&part);
+            prefix_length += part.len();
+            if prefix_length == PREFIX {
+                expected = Some(parse_prefix(&prefix, limit)?);
             }
-            expected = Some((compressed, length));
-            buffer.reserve(PREFIX + length);
         }
-        buffer.extend_from_slice(&data);
-        if expected.is_none() && buffer.len() >= PREFIX {
-            let (compressed, length) = parse_prefix(&buffer, limit)?;
-            admit(length as u64).map_err(body::Error::from)?;
-            buffer.reserve((PREFIX + length).saturating_sub(buffer.len()));
-            expected = Some((compressed, length));
-        }
-        if expected.is_some_and(|(_, length)| buffer.len() > PREFIX + length) {
+        let Some((compressed, length)) = expected else {
+            continue;
+        };
+        if buffer.len() + data.len() > length {
             return Err(MORE_THAN_ONE);
         }
+        // A message that arrives in one frame is not copied.
+        let bytes = if data.len() == length {
+            admit(length as u64).map_err(body::Error::from)?;
+            data
+        } else {
+            buffer.extend(&data, Some(length), admit)?;
+            if buffer.len() < length {
+                continue;
+            }
+            buffer.freeze()
+        };
+        return finish(body, Message { compressed, bytes }).await;
     }
-    match expected {
-        Some((compressed, length)) if buffer.len() == PREFIX + length => {
-            let bytes = buffer.freeze().slice(PREFIX..);
-            Ok((Some(Message { compressed, bytes }), trailers))
-        }
-        None if buffer.is_empty() => Ok((None, trailers)),
-        _ => Err(Error::Malformed("call ends in the middle of its message")),
+    if prefix_length > 0 {
+        return Err(Error::Malformed("call ends in the middle of its message"));
     }
+    Ok((None, trailers))
 }
 
 const MORE_THAN_ONE: Error = Error::Malformed("unary call has more than one message");
@@ -629,5 +633,23 @@ mod tests {
             (Code::InvalidArgument, "no")
         );
         assert!(refused.get_details_bad_request().is_some());
+    }
+
+    #[tokio::test]
+    async fn memory_is_reserved_as_the_message_arrives() {
+        let frames = [Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(
+            b"\0\x01\0\0\0abc",
+        )))];
+        let mut body = Pace::new(
+            http_body_util::StreamBody::new(futures::stream::iter(frames)),
+            None,
+        );
+        let mut reserved = 0;
+        let mut admit = |bytes| {
+            reserved += bytes;
+            Ok(())
+        };
+        assert!(read(&mut body, 16 << 20, &mut admit).await.is_err());
+        assert_eq!(reserved, 8192);
     }
 }
