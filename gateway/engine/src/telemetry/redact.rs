@@ -3,14 +3,14 @@
 
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
 /// What stands in its place, as for arguments that are secrets.
 const HIDDEN: &str = "(secret)";
 
 /// Names of what authenticates. What ends with `_file` names a file.
-const SECRETS: [&str; 11] = [
+const SECRETS: [&str; 13] = [
     "apikey",
     "authorization",
     "bearertoken",
@@ -18,10 +18,31 @@ const SECRETS: [&str; 11] = [
     "cookie",
     "credential",
     "honeycombteam",
+    "ingestionkey",
+    "licensekey",
     "passwd",
     "password",
     "secret",
     "token",
+];
+
+/// Headers whose values are known not to be credentials. Vendors invent header names for their keys, so the values
+/// of all other headers are hidden.
+const HARMLESS_HEADERS: [&str; 14] = [
+    "accept",
+    "accept-charset",
+    "accept-encoding",
+    "accept-language",
+    "cache-control",
+    "connection",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "host",
+    "origin",
+    "user-agent",
+    "x-prometheus-remote-write-version",
+    "x-scope-orgid",
 ];
 
 /// A text without the passwords of the addresses in it, and without their parameters that authenticate.
@@ -126,19 +147,30 @@ fn texts(
 ) -> Vec<(Span, bool)> {
     let kind = |at: Option<usize>| at.and_then(|at| tokens.get(at)).map(|token| token.kind);
     let (mut depth, mut within, mut found) = (0_u32, None, Vec::new());
+    // The depth inside the object literal of an attribute such as `headers`.
+    let mut header_map = None;
     for (at, token) in tokens.iter().enumerate() {
         let before = at.checked_sub(1);
         match token.kind {
             TokenKind::Assign if within.is_none() => {
                 let name = before.map(|before| file.slice(tokens[before].span));
                 let name = name.unwrap_or_default().trim_matches('"');
-                within = (is_secret(name) || name == "value" && has_secret_key(file, tokens, at))
-                    .then_some(depth);
+                let value = kind(Some(at + 1));
+                let is_hidden = is_secret(name)
+                    || header_map == Some(depth) && !is_harmless_header(name)
+                    // A function call or a reference can build the map from any string.
+                    || holds_headers(name) && value == Some(TokenKind::Ident)
+                    || name == "value" && has_secret_key(file, tokens, at);
+                within = is_hidden.then_some(depth);
+                if holds_headers(name) && value == Some(TokenKind::LeftCurly) {
+                    header_map = header_map.or(Some(depth + 1));
+                }
             }
             TokenKind::LeftCurly | TokenKind::LeftBracket | TokenKind::LeftParen => depth += 1,
             TokenKind::RightCurly | TokenKind::RightBracket | TokenKind::RightParen => {
                 depth = depth.saturating_sub(1);
                 within = within.filter(|begun| depth >= *begun);
+                header_map = header_map.filter(|inside| depth >= *inside);
             }
             TokenKind::Terminator | TokenKind::Comma => {
                 within = within.filter(|begun| depth > *begun);
@@ -174,8 +206,22 @@ fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
         .position(is_border)
         .unwrap_or(tokens.len() - at);
     let mut statements = tokens[start..at + length].windows(3);
-    statements
-        .any(|words| file.slice(words[0].span) == "key" && authenticates(file.slice(words[2].span)))
+    let key = statements.find(|words| file.slice(words[0].span) == "key");
+    let key = key.map_or("", |words| file.slice(words[2].span).trim_matches('"'));
+    let block = start
+        .checked_sub(1)
+        .map(|name| file.slice(tokens[name].span));
+    authenticates(key) || block.is_some_and(holds_headers) && !is_harmless_header(key)
+}
+
+/// Whether an attribute or block of this name can hold HTTP headers or gRPC metadata.
+fn holds_headers(name: &str) -> bool {
+    name.trim_end_matches('s').ends_with("header")
+}
+
+fn is_harmless_header(name: &str) -> bool {
+    let mut harmless = HARMLESS_HEADERS.iter();
+    harmless.any(|harmless| harmless.eq_ignore_ascii_case(name))
 }
 
 /// What ends a value that has no quotes.
@@ -267,11 +313,41 @@ pub fn json(value: &mut Json) {
         Json::Object(fields) => {
             let name = fields.get("name").or_else(|| fields.get("key"));
             let is_secret = name.and_then(Json::as_str).is_some_and(authenticates);
+            let has_headers = name.and_then(Json::as_str).is_some_and(holds_headers);
             let value = fields.get_mut("value").filter(|_| is_secret);
             value.into_iter().for_each(hide);
+            if has_headers {
+                hide_headers(fields);
+            }
             fields.values_mut().for_each(json);
         }
         _ => {}
+    }
+}
+
+/// Hides the header values in an attribute that is a map of headers, or in a block with a `key` and a `value`.
+fn hide_headers(fields: &mut Map<String, Json>) {
+    let is_harmless = |name: &Json| name.as_str().is_some_and(is_harmless_header);
+    let map = fields
+        .get_mut("value")
+        .filter(|map| map["type"] == "object");
+    if let Some(Json::Array(entries)) = map.and_then(|map| map.get_mut("value")) {
+        let entries = entries
+            .iter_mut()
+            .filter(|entry| !is_harmless(&entry["key"]));
+        entries
+            .filter_map(|entry| entry.get_mut("value"))
+            .for_each(hide);
+    }
+    let has_harmless_key =
+        |item: &Json| item["name"] == "key" && is_harmless(&item["value"]["value"]);
+    if let Some(Json::Array(body)) = fields.get_mut("body")
+        && !body.iter().any(has_harmless_key)
+    {
+        let values = body.iter_mut().filter(|item| item["name"] == "value");
+        values
+            .filter_map(|item| item.get_mut("value"))
+            .for_each(hide);
     }
 }
 
@@ -347,8 +423,8 @@ mod tests {
                 "// token = `(secret)`, old\na = 1 /* the password: (secret) */",
             ),
             (
-                "headers = { \"X-Api-Key\" = \"k\", é = \"v\" }",
-                "headers = { \"X-Api-Key\" = \"(secret)\", é = \"v\" }",
+                "headers = { \"X-Api-Key\" = \"k\", Accept = \"v\" }",
+                "headers = { \"X-Api-Key\" = \"(secret)\", Accept = \"v\" }",
             ),
             (
                 "url = \"http://me:pw@host\" == 1",
@@ -442,11 +518,38 @@ mod tests {
         let field = |key: &str, text: &str| json!({ "key": key, "value": { "type": "string", "value": text } });
         let mut value = json!([{ "name": "headers", "type": "attr", "value": {
             "type": "object",
-            "value": [field("X-Api-Key", "x"), field("Accept", "a"), field("password_file", "/p")],
+            "value": [field("X-Api-Key", "x"), field("Accept", "a"), field("uptrace-dsn", "x")],
         } }]);
         json(&mut value);
         let fields = &value[0]["value"]["value"];
         let texts = [0, 1, 2].map(|number| fields[number]["value"]["value"].as_str().unwrap());
-        assert_eq!(texts, [HIDDEN, "a", "/p"]);
+        assert_eq!(texts, [HIDDEN, "a", HIDDEN]);
+    }
+
+    #[test]
+    fn unknown_headers_are_hidden_in_source() {
+        for source_with in [
+            "headers = { \"vendor-id\" = \"@\", \"X-Scope-OrgID\" = \"a\" }\nb = { c = \"d\" }",
+            "proxy_connect_header = { é = [\"@\"] }",
+            "headers = encoding.from_json(\"@\")\nallowed_headers = [\"a\"]\nheader = \"b\"",
+            "header {\nkey = \"vendor-id\"\nvalue = \"@\"\n}\naction {\nkey = \"a\"\nvalue = \"b\"\n}",
+        ] {
+            assert_eq!(source(source_with, &[]), source_with.replace('@', HIDDEN));
+        }
+    }
+
+    #[test]
+    fn unknown_headers_are_hidden_in_blocks() {
+        let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
+        for (block, key, shown) in [
+            ("header", "vendor-id", HIDDEN),
+            ("header", "X-Scope-OrgID", "x"),
+            ("action", "vendor-id", "x"),
+        ] {
+            let body = [attribute("key", key), attribute("value", "x")];
+            let mut block = json!({ "name": block, "type": "block", "body": body });
+            json(&mut block);
+            assert_eq!(block["body"][1], attribute("value", shown), "{key}");
+        }
     }
 }
