@@ -56,7 +56,7 @@ impl Services {
             tier: OnceLock::new(),
             storage: OnceLock::new(),
             memory,
-            listeners: Listeners::default(),
+            listeners: Listeners::new(&metrics),
             gate: Gate::default(),
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),

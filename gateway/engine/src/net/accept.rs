@@ -1,17 +1,32 @@
-//! Accepts connections, a limited number at once.
+//! The accept loop, with a limit on the number of open connections.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::listener::{Listener, Stream};
+use super::{
+    activity::Activity,
+    connection_metrics::ConnectionMetrics,
+    listener::{Listener, Stream},
+};
 
-/// Pause after the system refused to give a connection: it is out of file handles or memory.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Backoff after `accept` fails because the process is out of file descriptors or memory.
+const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Serves connections until told to stop; then accepts nothing more, and returns when the last one has
-/// gone. Each is told to stop as well.
+/// How long a connection must be idle before it can be evicted. Without it, busy clients would evict each other
+/// between two requests.
+const IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// Serves connections until `stop` is cancelled, then cancels their tokens and waits for them to close.
+///
+/// Connections above `connections_max` are refused. Idle ones are not evicted, because a protocol without responses
+/// can lose data when the server closes a connection.
 pub async fn accept<F>(
     listener: Listener,
     connections_max: usize,
@@ -20,9 +35,23 @@ pub async fn accept<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let connections = TaskTracker::new();
-    let permits = Arc::new(Semaphore::new(connections_max));
-    let mut full = false;
+    let serve = |stream, stop| (serve(stream, stop), None);
+    accept_evicting(listener, connections_max, stop, serve).await;
+}
+
+/// Like [`accept`], but at the limit a new connection evicts the one that has been idle the longest, among those for
+/// which `serve` returned an [`Activity`].
+pub(super) async fn accept_evicting<F>(
+    listener: Listener,
+    connections_max: usize,
+    stop: CancellationToken,
+    serve: impl Fn(Stream, CancellationToken) -> (F, Option<Arc<Activity>>),
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let tasks = TaskTracker::new();
+    let connections = Connections::new(connections_max, listener.metrics());
+    let mut is_full = false;
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -30,30 +59,187 @@ pub async fn accept<F>(
         };
         let stream = match accepted {
             Ok(stream) => stream,
-            // One connection that broke off while it waited says nothing of the next.
+            // The client closed the connection while it was in the backlog.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                tracing::warn!(address = %listener.address(), %error, "cannot accept");
-                sleep(PAUSE).await;
+                tracing::warn!(address = %listener.address(), %error, "failed to accept a connection");
+                sleep(BACKOFF).await;
                 continue;
             }
         };
-        let Ok(permit) = permits.clone().try_acquire_owned() else {
-            // Closed at once, so that a client tries elsewhere instead of waiting in a queue.
-            if !std::mem::replace(&mut full, true) {
-                let limit = connections_max;
-                tracing::warn!(address = %listener.address(), limit, "too many connections");
+        if !connections.make_space() {
+            // Closing the connection lets the client try another node instead of waiting.
+            if !std::mem::replace(&mut is_full, true) {
+                tracing::warn!(
+                    address = %listener.address(),
+                    limit = connections_max,
+                    "too many connections and none is idle; refusing new ones"
+                );
             }
             continue;
-        };
-        full = false;
-        let connection = serve(stream, stop.child_token());
-        connections.spawn(async move {
+        }
+        is_full = false;
+        let stop = stop.child_token();
+        let (connection, activity) = serve(stream, stop.clone());
+        let slot = connections.insert(Connection { activity, stop });
+        tasks.spawn(async move {
             connection.await;
-            drop(permit);
+            drop(slot);
         });
     }
     drop(listener);
-    connections.close();
-    connections.wait().await;
+    tasks.close();
+    tasks.wait().await;
+}
+
+/// The open connections of one listener.
+struct Connections {
+    limit: usize,
+    metrics: ConnectionMetrics,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    serving: HashMap<u64, Connection>,
+    /// The number of evicted connections that have not closed yet.
+    closing: usize,
+    next_id: u64,
+}
+
+struct Connection {
+    activity: Option<Arc<Activity>>,
+    stop: CancellationToken,
+}
+
+/// Counts a connection as open until it is dropped.
+struct Slot {
+    connections: Arc<Connections>,
+    id: u64,
+}
+
+impl Connections {
+    fn new(limit: usize, metrics: ConnectionMetrics) -> Arc<Self> {
+        metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
+        Arc::new(Self {
+            limit,
+            metrics,
+            table: Mutex::default(),
+        })
+    }
+
+    /// Returns whether another connection may be served, and evicts an idle one if that is necessary.
+    fn make_space(&self) -> bool {
+        let mut table = self.table();
+        if table.serving.len() < self.limit {
+            return true;
+        }
+        // An evicted client can take a few seconds to close, so the overshoot has a limit too.
+        let may_evict = table.closing < self.limit.div_ceil(8);
+        let evicted = may_evict.then(|| table.longest_idle()).flatten();
+        let Some(evicted) = evicted.and_then(|id| table.serving.remove(&id)) else {
+            self.metrics.refused.inc();
+            return false;
+        };
+        evicted.stop.cancel();
+        table.closing += 1;
+        self.metrics.evicted.inc();
+        true
+    }
+
+    fn insert(self: &Arc<Self>, connection: Connection) -> Slot {
+        let mut table = self.table();
+        let id = table.next_id;
+        table.next_id += 1;
+        table.serving.insert(id, connection);
+        self.metrics.open.inc();
+        Slot {
+            connections: self.clone(),
+            id,
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn longest_idle(&self) -> Option<u64> {
+        let idle = self.serving.iter().filter_map(|(id, connection)| {
+            let activity = connection.activity.as_ref()?;
+            (activity.in_flight() == 0).then(|| (activity.last(), *id))
+        });
+        let (since, id) = idle.min()?;
+        (since.elapsed() >= IDLE_MIN).then_some(id)
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut table = self.connections.table();
+        if table.serving.remove(&self.id).is_none() {
+            table.closing -= 1;
+        }
+        self.connections.metrics.open.dec();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::{
+        super::{Address, connection_metrics::ConnectionFamilies},
+        *,
+    };
+
+    fn limited(limit: usize) -> Arc<Connections> {
+        let address = Address::Tcp(":0".to_owned());
+        Connections::new(limit, ConnectionFamilies::default().of(&address))
+    }
+
+    fn open(connections: &Arc<Connections>) -> (Slot, Arc<Activity>, CancellationToken) {
+        assert!(connections.make_space());
+        let (activity, stop) = (Arc::new(Activity::new()), CancellationToken::new());
+        let slot = connections.insert(Connection {
+            activity: Some(activity.clone()),
+            stop: stop.clone(),
+        });
+        (slot, activity, stop)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn longest_idle_connection_is_evicted_at_the_limit() {
+        let connections = limited(3);
+        let (_busy_slot, busy, busy_stop) = open(&connections);
+        let _request = busy.begin();
+        let (oldest_slot, _, oldest_stop) = open(&connections);
+        advance(IDLE_MIN / 2).await;
+        let (_newer_slot, _, newer_stop) = open(&connections);
+        assert!(!connections.make_space(), "none has been idle long enough");
+        advance(IDLE_MIN).await;
+        let _admitted = open(&connections);
+        let stops = [&busy_stop, &oldest_stop, &newer_stop];
+        assert_eq!(stops.map(|stop| stop.is_cancelled()), [false, true, false]);
+        assert!(!connections.make_space(), "the evicted one is still open");
+        drop(oldest_slot);
+        let metrics = &connections.metrics;
+        assert_eq!((metrics.open.get(), metrics.limit.get()), (3, 3));
+        assert_eq!((metrics.evicted.get(), metrics.refused.get()), (1, 2));
+        assert!(connections.make_space() && newer_stop.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_without_activity_are_not_evicted() {
+        let connections = limited(1);
+        let slot = connections.insert(Connection {
+            activity: None,
+            stop: CancellationToken::new(),
+        });
+        advance(IDLE_MIN * 100).await;
+        assert!(!connections.make_space());
+        drop(slot);
+        assert!(connections.make_space());
+    }
 }

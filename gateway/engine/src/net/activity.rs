@@ -18,7 +18,7 @@ use futures::{
     FutureExt,
     future::{self, BoxFuture},
 };
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::Service};
 use tokio::time::Instant;
@@ -39,6 +39,9 @@ pub struct Activity {
     answered: AtomicU64,
     in_flight: AtomicUsize,
     greeted: AtomicBool,
+    is_http1: AtomicBool,
+    /// Whether the next response must end the connection.
+    is_expired: AtomicBool,
 }
 
 impl Activity {
@@ -52,6 +55,8 @@ impl Activity {
             answered: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
             greeted: AtomicBool::new(false),
+            is_http1: AtomicBool::new(false),
+            is_expired: AtomicBool::new(false),
         }
     }
 
@@ -73,6 +78,14 @@ impl Activity {
     /// The client has shown that it speaks HTTP/2, so that it may idle before its first request.
     pub(super) fn greet(&self) {
         self.greeted.store(true, Ordering::Relaxed);
+    }
+
+    /// Ends an HTTP/1 connection with its next response, and returns false for other versions. HTTP/1 has no GOAWAY,
+    /// so closing between two requests would fail a request that the client has just sent.
+    pub(super) fn expire_http1(&self) -> bool {
+        let is_http1 = self.is_http1.load(Ordering::Relaxed);
+        self.is_expired.store(is_http1, Ordering::Relaxed);
+        is_http1
     }
 
     /// Whether nothing was heard yet that would show an honest client.
@@ -176,9 +189,15 @@ impl Service<Request<Incoming>> for Counted {
         if let Some(client) = self.client {
             request.extensions_mut().insert(client);
         }
+        let is_http1 = request.version() <= Version::HTTP_11;
+        self.activity.is_http1.store(is_http1, Ordering::Relaxed);
         let in_flight = future::ready(self.activity.begin());
         let answer = self.service.answer(request);
-        future::join(answer, in_flight).map(|(response, in_flight)| {
+        future::join(answer, in_flight).map(|(mut response, in_flight)| {
+            if in_flight.0.is_expired.load(Ordering::Relaxed) {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
             Ok(response.map(|body| CountedBody {
                 body,
                 _in_flight: in_flight,

@@ -6,7 +6,7 @@
 use std::{
     collections::HashMap,
     fmt, io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
     pin::Pin,
@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use socket2::{Domain, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixListener, UnixStream},
@@ -27,7 +28,8 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::boxed;
+use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
+use crate::{boxed, telemetry::Metrics};
 
 /// Connections that the kernel holds while nobody accepts: a burst of clients that come back after
 /// a restart.
@@ -53,6 +55,8 @@ const LOOK: Duration = Duration::from_millis(10);
 pub enum Address {
     /// `host:port`; an empty host is every interface.
     Tcp(String),
+    /// Like `Tcp`, but only IPv4 is accepted, also on a wildcard address.
+    Tcp4(String),
     /// The path of a socket in the file system.
     Unix(PathBuf),
     /// `host:port` for datagrams.
@@ -67,6 +71,7 @@ impl Address {
     pub fn new(transport: &str, endpoint: &str) -> Result<Self, String> {
         match transport {
             "tcp" | "tcp4" | "tcp6" => match has_port(endpoint) {
+                true if transport == "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
                 true => Ok(Self::Tcp(endpoint.to_owned())),
                 false => Err(format!(
                     "endpoint {endpoint:?} is not host:port, as in \"0.0.0.0:4317\""
@@ -83,7 +88,8 @@ impl Address {
 
     fn shares_port(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Tcp(one), Self::Tcp(other)) | (Self::Udp(one), Self::Udp(other)) => {
+            (Self::Tcp(one) | Self::Tcp4(one), Self::Tcp(other) | Self::Tcp4(other))
+            | (Self::Udp(one), Self::Udp(other)) => {
                 one.rsplit(':').next() == other.rsplit(':').next()
             }
             _ => false,
@@ -100,7 +106,9 @@ pub fn has_port(endpoint: &str) -> bool {
 impl fmt::Display for Address {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(endpoint) | Self::Udp(endpoint) => formatter.write_str(endpoint),
+            Self::Tcp(endpoint) | Self::Tcp4(endpoint) | Self::Udp(endpoint) => {
+                formatter.write_str(endpoint)
+            }
             Self::Unix(path) => path.display().fmt(formatter),
         }
     }
@@ -114,6 +122,7 @@ pub struct Listeners {
     handover: Duration,
     /// Whether no server follows any more.
     is_closing: Arc<AtomicBool>,
+    metrics: ConnectionFamilies,
 }
 
 impl Default for Listeners {
@@ -123,6 +132,7 @@ impl Default for Listeners {
             keep_open: KEEP_OPEN,
             handover: HANDOVER,
             is_closing: Arc::default(),
+            metrics: ConnectionFamilies::default(),
         }
     }
 }
@@ -136,6 +146,14 @@ enum Slot {
 }
 
 impl Listeners {
+    /// Creates a registry that reports connection counts to `metrics`.
+    pub fn new(metrics: &Metrics) -> Self {
+        Self {
+            metrics: ConnectionFamilies::new(metrics),
+            ..Self::default()
+        }
+    }
+
     /// Gives the socket of an address to a server: one that is still open, or a new one. One that another
     /// server has is waited for, for a moment.
     ///
@@ -160,7 +178,10 @@ impl Listeners {
         while listener.socket.is_none() {
             match Socket::bind(&listener.address).await {
                 Err(_) if self.make_room(&listener.address, patience) => sleep(LOOK).await,
-                bound => listener.socket = Some(bound?),
+                bound => {
+                    listener.socket = Some(bound?);
+                    tracing::info!(address = %listener.address, "listening");
+                }
             }
         }
         Ok(listener)
@@ -273,6 +294,10 @@ impl Listener {
         }
     }
 
+    pub(super) fn metrics(&self) -> ConnectionMetrics {
+        self.registry.metrics.of(&self.address)
+    }
+
     fn socket(&self) -> &Socket {
         self.socket
             .as_ref()
@@ -314,11 +339,13 @@ impl Drop for Unlink {
 impl Socket {
     async fn bind(address: &Address) -> Result<Self, String> {
         match address {
-            Address::Tcp(endpoint) => bind(endpoint, listen)
-                .await
-                .map(Self::Tcp)
-                .map_err(|error| explain(address, &error)),
-            Address::Udp(endpoint) => bind(endpoint, receive)
+            Address::Tcp(endpoint) | Address::Tcp4(endpoint) => {
+                bind(endpoint, matches!(address, Address::Tcp4(_)), listen)
+                    .await
+                    .map(Self::Tcp)
+                    .map_err(|error| explain(address, &error))
+            }
+            Address::Udp(endpoint) => bind(endpoint, false, receive)
                 .await
                 .map(Self::Udp)
                 .map_err(|error| explain(address, &error)),
@@ -338,16 +365,32 @@ impl Socket {
 }
 
 /// A socket on the first address of an endpoint on which there can be one.
-async fn bind<S>(endpoint: &str, on: impl Fn(SocketAddr) -> io::Result<S>) -> io::Result<S> {
-    // An empty host means every interface of both families, where the machine has both.
-    let candidates: Vec<SocketAddr> = match endpoint.strip_prefix(':').map(u16::from_str) {
-        Some(Ok(port)) => vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()],
+async fn bind<S>(
+    endpoint: &str,
+    ipv4_only: bool,
+    on: impl Fn(SocketAddr) -> io::Result<S>,
+) -> io::Result<S> {
+    let wildcard = endpoint.strip_prefix(':').map(u16::from_str);
+    let mut candidates: Vec<SocketAddr> = match wildcard {
+        Some(Ok(port)) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
         _ => tokio::net::lookup_host(endpoint).await?.collect(),
     };
+    // As in Go, every wildcard address accepts both IPv4 and IPv6. A host without IPv6 falls back to IPv4.
+    if let [only] = candidates[..]
+        && only.ip().is_unspecified()
+    {
+        let hosts: [IpAddr; 2] = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
+        candidates = hosts.map(|host| (host, only.port()).into()).into();
+    }
+    candidates.retain(|candidate| !ipv4_only || candidate.is_ipv4());
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for candidate in candidates {
         match on(candidate) {
             Ok(socket) => return Ok(socket),
+            // Falling back to IPv4 would leave IPv6 clients talking to the other process.
+            Err(error) if is_dual_stack(candidate) && error.kind() == io::ErrorKind::AddrInUse => {
+                return Err(error);
+            }
             Err(error) => last = error,
         }
     }
@@ -360,17 +403,29 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     } else {
         TcpSocket::new_v6()?
     };
+    if is_dual_stack(address) {
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
 fn receive(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind(address)?;
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if is_dual_stack(address) {
+        socket.set_only_v6(false)?;
+    }
+    socket.bind(&address.into())?;
     socket.set_nonblocking(true)?;
-    // As much as the system allows: what does not fit is lost.
-    let _ = socket2::SockRef::from(&socket).set_recv_buffer_size(DATAGRAMS_BYTES);
-    UdpSocket::from_std(socket)
+    // The kernel caps the size at `net.core.rmem_max`, and drops packets that do not fit.
+    let _ = socket.set_recv_buffer_size(DATAGRAMS_BYTES);
+    UdpSocket::from_std(socket.into())
+}
+
+/// Whether a socket on this address must accept IPv4 too, regardless of `net.ipv6.bindv6only`.
+fn is_dual_stack(address: SocketAddr) -> bool {
+    address.ip() == Ipv6Addr::UNSPECIFIED
 }
 
 /// Removes the socket that a process left behind when it was killed; one that answers stays.
@@ -561,11 +616,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_empty_host_is_every_interface() {
-        let address = Address::new("tcp", ":0").unwrap();
+    async fn wildcard_addresses_accept_every_ip_version_of_the_host() {
+        let mut hosts = vec![IpAddr::from(Ipv4Addr::LOCALHOST)];
+        if std::net::TcpListener::bind("[::1]:0").is_ok() {
+            hosts.push(Ipv6Addr::LOCALHOST.into());
+        }
+        for endpoint in [":0", "0.0.0.0:0", "[::]:0"] {
+            let address = Address::new("tcp", endpoint).unwrap();
+            let listener = Listeners::default().open(&address).await.unwrap();
+            let port = listener.local_address().unwrap().port();
+            for host in &hosts {
+                let _client = TcpStream::connect((*host, port)).await.unwrap();
+                assert_eq!(listener.accept().await.unwrap().peer(), Some(*host));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn tcp4_listens_on_ipv4_only() {
+        let address = Address::new("tcp4", ":0").unwrap();
         let listener = Listeners::default().open(&address).await.unwrap();
-        let port = listener.local_address().unwrap().port();
-        assert!(TcpStream::connect(("127.0.0.1", port)).await.is_ok());
+        assert!(listener.local_address().unwrap().is_ipv4());
     }
 
     #[tokio::test]

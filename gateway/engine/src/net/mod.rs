@@ -7,6 +7,7 @@ pub mod answer;
 pub mod body;
 pub mod client;
 pub mod client_certificates;
+mod connection_metrics;
 mod cookies;
 mod cork;
 pub mod cors;

@@ -77,6 +77,9 @@ const REPEATABLE: [HeaderName; 2] = [
     HeaderName::from_static("x-idempotency-key"),
 ];
 
+/// Maximum number of header fields in an HTTP/1 response.
+const HEADERS_MAX: usize = 1000;
+
 /// All connections of a client. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Pool {
@@ -187,7 +190,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Pool {
     pub(super) fn new(dialer: Dialer, settings: &Settings) -> Self {
         let mut http1 = http1::Builder::new();
-        http1.max_buf_size(HEADER_BYTES_MAX as usize);
+        // Go's client accepts these responses, so targets that Prometheus scrapes can send them.
+        http1
+            .max_buf_size(HEADER_BYTES_MAX as usize)
+            .max_headers(HEADERS_MAX)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tower::Service;
 
 use super::{
-    accept::accept,
+    accept::accept_evicting,
     activity::{Activity, ClientAddress, Counted},
     grpc_server,
     large_frames::{LargeFrames, WHOLE_CONNECTIONS},
@@ -201,12 +201,22 @@ impl Server {
     async fn serve_any(self, listener: Listener, served: Served, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
-        let serve = |stream, stop| this.clone().connection(stream, served.clone(), stop);
-        accept(listener, limit, stop, serve).await;
+        let serve = |stream, stop| {
+            let (this, activity) = (this.clone(), Arc::new(Activity::new()));
+            let connection = this.connection(stream, activity.clone(), served.clone(), stop);
+            (connection, Some(activity))
+        };
+        accept_evicting(listener, limit, stop, serve).await;
     }
 
-    async fn connection(self: Arc<Self>, stream: Stream, served: Served, stop: CancellationToken) {
-        let (activity, client) = (Arc::new(Activity::new()), stream.peer());
+    async fn connection(
+        self: Arc<Self>,
+        stream: Stream,
+        activity: Arc<Activity>,
+        served: Served,
+        stop: CancellationToken,
+    ) {
+        let client = stream.peer();
         let late = async {
             stop.cancelled().await;
             sleep(FIRST_REQUEST).await;

@@ -116,7 +116,7 @@ impl<'a> Watch<'a> {
             self.deadline = Some(now + DRAIN);
             return self.leave();
         }
-        if self.old.is_some_and(|old| now >= old) {
+        if self.old.take_if(|old| now >= *old).is_some() && !self.activity.expire_http1() {
             self.deadline = self.limits.age_grace.map(|grace| now + grace);
             return self.leave();
         }

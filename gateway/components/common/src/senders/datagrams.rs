@@ -71,7 +71,11 @@ async fn take(
     buffer: &[u8],
 ) {
     match received {
-        Ok((length, from)) => datagrams.read(&buffer[..length], from).await,
+        Ok((length, mut from)) => {
+            // A dual-stack socket reports IPv4 senders as IPv4-mapped IPv6 addresses.
+            from.set_ip(from.ip().to_canonical());
+            datagrams.read(&buffer[..length], from).await;
+        }
         Err(error) => {
             tracing::warn!(%error, "cannot receive a datagram");
             sleep(PAUSE).await;

@@ -257,7 +257,12 @@ async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), 
         Sender::Http2(sender)
     } else {
         let mut builder = http1::Builder::new();
-        builder.title_case_headers(true);
+        // Go's client accepts folded lines, spaces before the colon and long header lists.
+        builder
+            .title_case_headers(true)
+            .max_headers(1000)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true);
         let speaking = builder.handshake(stream).await;
         let (sender, connection) = speaking.map_err(failed)?;
         driver.spawn(async { drop(connection.await) });
