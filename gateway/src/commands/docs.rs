@@ -44,7 +44,8 @@ fn page(name: &str) -> Result<String, String> {
         return Ok(pages.swap_remove(at).1);
     }
     if VOCABULARY.has(name) {
-        let what = "is part of the language and has no page of its own; see docs/process/modules.md";
+        let what =
+            "is part of the language and has no page of its own; see docs/process/modules.md";
         return Err(format!("{name} {what}"));
     }
     if VOCABULARY.known(name).is_some() {

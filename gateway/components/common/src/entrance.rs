@@ -9,23 +9,18 @@ use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
     delivery::{Accepted, Intake},
     graph::{ComponentContext, Fanout},
-    net::{
-        answer,
-        body::{self, Pace},
-        share::Share,
-        tenant,
-    },
+    net::{answer, body::Pace, share::Share},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_ENCODING};
+use http::{HeaderMap, HeaderValue, header::CONTENT_ENCODING};
 use hyper::body::Incoming;
 
-use crate::blocks::http_server::HttpServer;
+use crate::{blocks::http_server::HttpServer, identity::Identification};
 
 /// An entrance for data of one signal.
 #[derive(Debug)]
 pub struct PushIngest {
     signal: Signal,
-    tenant: Option<HeaderName>,
+    identification: Identification,
     intake: Intake,
     outputs: Fanout,
     memory: MemoryBudget,
@@ -47,7 +42,7 @@ impl PushIngest {
     ) -> Result<Self, String> {
         Ok(Self {
             signal,
-            tenant: tenant.map(TenantBlock::name).transpose()?,
+            identification: http.identification(tenant.map(TenantBlock::name).transpose()?)?,
             intake: Intake::new(ctx),
             outputs,
             memory: ctx.services().memory().clone(),
@@ -56,36 +51,36 @@ impl PushIngest {
         })
     }
 
-    /// Whose a request is.
+    /// Authenticates a request and returns its tenant.
     ///
     /// # Errors
-    /// If what it says is no tenant's name.
-    pub fn tenant(&self, headers: &HeaderMap) -> Result<Tenant, Refusal> {
-        let Some(name) = &self.tenant else {
-            return Ok(Tenant::default());
-        };
-        match tenant::read(headers, name) {
-            Ok(tenant) => Ok(tenant.unwrap_or_default()),
+    /// As [`Identification::identify_headers`].
+    pub async fn tenant(&self, headers: &HeaderMap) -> Result<Tenant, Refusal> {
+        match self.identification.identify_headers(headers).await {
+            Ok(sender) => Ok(sender.tenant),
             Err(refusal) => Err(self.refused(&Tenant::default(), refusal)),
         }
     }
 
-    /// A body that has to come in time, and what it may take of the memory.
-    pub fn open(&self, body: Incoming) -> (Pace<Incoming>, Share) {
-        let share = Share::new(self.memory.clone());
+    /// Returns the body with its read timeout, and an empty memory reservation for the tenant.
+    pub fn open(&self, tenant: &Tenant, body: Incoming) -> (Pace<Incoming>, Share) {
+        let share = Share::for_tenant(self.memory.clone(), tenant);
         (Pace::new(body, self.read_timeout), share)
     }
 
-    /// Reads a body of at most so many bytes.
+    /// Reads a body of at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// What its client is to hear.
-    pub async fn read(&self, body: Incoming, bytes_max: u64) -> Result<(Bytes, Share), Refusal> {
-        let (mut pace, mut share) = self.open(body);
-        match body::read(&mut pace, bytes_max, &mut |bytes| share.take(bytes)).await {
-            Ok(body) => Ok((body, share)),
-            Err(error) => Err(share.unread(error)),
-        }
+    /// As [`Share::read_body`].
+    pub async fn read(
+        &self,
+        tenant: &Tenant,
+        body: Incoming,
+        bytes_max: u64,
+    ) -> Result<(Bytes, Share), Refusal> {
+        let (mut pace, mut share) = self.open(tenant, body);
+        let body = share.read_body(&mut pace, bytes_max).await?;
+        Ok((body, share))
     }
 
     /// The same for clients that may send it in gzip, which has as many bytes at most when it is unpacked.
@@ -94,11 +89,12 @@ impl PushIngest {
     /// As [`PushIngest::read`].
     pub async fn read_gzip(
         &self,
+        tenant: &Tenant,
         headers: &HeaderMap,
         body: Incoming,
         bytes_max: u64,
     ) -> Result<(Bytes, Share), Refusal> {
-        let (body, mut share) = self.read(body, bytes_max).await?;
+        let (body, mut share) = self.read(tenant, body, bytes_max).await?;
         let encoding = headers.get(CONTENT_ENCODING);
         let encoding = encoding.map_or(&b""[..], HeaderValue::as_bytes);
         if !encoding.eq_ignore_ascii_case(b"gzip") {

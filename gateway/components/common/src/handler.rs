@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use engine::batch::{Metadata, Refusal};
+use engine::batch::{Metadata, Refusal, Tenant};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
@@ -42,16 +42,29 @@ pub trait RequestSigner: Send + Sync {
     -> BoxFuture<'a, Result<HeaderMap, String>>;
 }
 
-/// Finds out who a client is.
+/// Authenticates the clients of a receiver.
 pub trait ServerAuth: Send + Sync + 'static {
-    /// Looks at the headers of a request.
+    /// Checks the credentials in the headers of a request.
     ///
     /// # Errors
-    /// `Unauthenticated` if they do not say who sent it.
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Identity, Refusal>;
+    /// `Unauthenticated` if they are missing or invalid.
+    fn authenticate<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Identity, Refusal>>;
 
-    /// The value of `WWW-Authenticate` for those who were refused.
+    /// The `WWW-Authenticate` value for refused clients.
     fn challenge(&self) -> &str;
+
+    /// Whether the `username` attribute of an identity determines its tenant.
+    fn users_are_tenants(&self) -> bool {
+        false
+    }
+
+    /// Whether `user` may write as `tenant`, which is not its own.
+    fn may_delegate(&self, _user: &str, _tenant: &Tenant) -> bool {
+        false
+    }
 }
 
 /// What is known of an authenticated client, as metadata for the batch. Its names begin with a

@@ -1,71 +1,102 @@
-//! Who sent a request: authentication, the tenant, and what is kept of its headers.
+//! Authenticates a request and derives its tenant. Every receiver that serves HTTP or gRPC uses this module.
+//!
+//! The tenant comes from the first of these sources that applies:
+//!
+//! 1. The tenant header, if the receiver trusts it and the login is allowed to delegate.
+//! 2. The login, if the receiver's `auth` identifies users.
+//! 3. The tenant header, if the receiver trusts it.
+//!
+//! A header that names a tenant for which the login may not write is refused, not ignored, so that data never ends up
+//! under a tenant that the client did not intend.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{fmt, net::IpAddr, sync::Arc};
 
 use engine::{
-    batch::{Metadata, Refusal, Tenant},
+    batch::{Metadata, Refusal, RefusalKind, Tenant},
     net::{activity::ClientAddress, tenant},
 };
-use http::{HeaderMap, HeaderName, request::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header::WWW_AUTHENTICATE,
+    request::Parts,
+};
 
-use super::super::{Handler, ServerAuth};
+use crate::handler::{Handler, Identity, ServerAuth};
 
-/// How one server finds out who its clients are.
-pub(crate) struct Identification {
-    pub(super) auth: Option<Arc<dyn ServerAuth>>,
-    pub(super) include_metadata: bool,
-    /// Where the tenant's name stands, if clients may say it.
-    pub(super) tenant: Option<HeaderName>,
+/// The key under which an [`Identity`] has the user name.
+const USERNAME: &str = ":auth.username";
+
+/// How one server identifies its clients.
+pub struct Identification {
+    auth: Option<Arc<dyn ServerAuth>>,
+    include_metadata: bool,
+    /// The header in which clients may name a tenant.
+    tenant_header: Option<HeaderName>,
 }
 
-/// Who sent a request.
+/// The client that sent a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sender {
-    pub(super) tenant: Tenant,
-    pub(super) metadata: Metadata,
-    pub(super) client: Option<IpAddr>,
+pub struct Sender {
+    /// The tenant of the data.
+    pub tenant: Tenant,
+    /// The attributes of the login, and the request headers that stay with the data.
+    pub metadata: Metadata,
+    /// The client's IP address.
+    pub client: Option<IpAddr>,
 }
 
 impl Identification {
-    /// How a server finds it out. Clients may name their tenant in the header that is set for it; without one
-    /// in the usual header, where what they say of themselves is declared trusted.
-    pub(crate) fn new(
+    /// Clients may name a tenant in `tenant_header`. If that is `None` and `include_metadata` is set, they may name
+    /// it in `X-Scope-OrgID`.
+    ///
+    /// # Errors
+    /// If `auth` does not support server authentication.
+    pub fn new(
         auth: Option<&Handler>,
         include_metadata: bool,
-        tenant: Option<HeaderName>,
+        tenant_header: Option<HeaderName>,
     ) -> Result<Self, String> {
+        let default_header = include_metadata.then_some(tenant::TENANT_HEADER);
         Ok(Self {
             auth: auth.map(Handler::server).transpose()?,
             include_metadata,
-            tenant: tenant.or_else(|| include_metadata.then_some(tenant::TENANT_HEADER)),
+            tenant_header: tenant_header.or(default_header),
         })
     }
 
-    /// Looks at the head of a request.
-    pub(super) fn identify(&self, head: &Parts) -> Result<Sender, Refusal> {
+    /// Identifies the sender of an HTTP request, including its address.
+    ///
+    /// # Errors
+    /// As [`Identification::identify_headers`].
+    pub async fn identify(&self, head: &Parts) -> Result<Sender, Refusal> {
         let client = head.extensions.get();
         Ok(Sender {
             client: client.map(|ClientAddress(address)| *address),
-            ..self.name(&head.headers)?
+            ..self.identify_headers(&head.headers).await?
         })
     }
 
-    /// Who sent a request with these headers.
+    /// Identifies the sender of a request with these headers.
     ///
     /// # Errors
-    /// If they do not say it well enough.
-    pub(crate) fn name(&self, headers: &HeaderMap) -> Result<Sender, Refusal> {
+    /// If the credentials or the tenant name are invalid, or if the login may not write as that tenant.
+    pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<Sender, Refusal> {
         let mut pairs = match &self.auth {
-            Some(auth) => auth.authenticate(headers)?,
-            None => Vec::new(),
+            Some(auth) => auth.authenticate(headers).await?,
+            None => Identity::new(),
         };
-        let (tenant, name) = self.tenant(headers)?;
+        let tenant = self.tenant(&pairs, headers)?;
+        let has_tenant = !tenant.as_str().is_empty();
+        let tenant_header = self.tenant_header.as_ref().filter(|_| has_tenant);
         if self.include_metadata {
-            let texts = headers.iter().filter_map(|(name, value)| {
+            let others = headers
+                .iter()
+                .filter(|(name, _)| Some(*name) != tenant_header);
+            pairs.extend(others.filter_map(|(name, value)| {
                 Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
-            });
-            pairs.extend(texts);
-        } else if let Some(name) = name {
+            }));
+        }
+        // `from_context` must see the same tenant as the queues.
+        if let Some(name) = tenant_header {
             pairs.push((name.as_str().to_owned(), tenant.as_str().to_owned()));
         }
         Ok(Sender {
@@ -75,79 +106,155 @@ impl Identification {
         })
     }
 
-    /// The tenant, and the header that named it.
-    fn tenant(&self, headers: &HeaderMap) -> Result<(Tenant, Option<&HeaderName>), Refusal> {
-        let Some(name) = &self.tenant else {
-            return Ok((Tenant::default(), None));
+    /// Adds `WWW-Authenticate` to a 401 response.
+    pub fn add_challenge<B>(&self, response: &mut Response<B>) {
+        if response.status() == StatusCode::UNAUTHORIZED
+            && let Some(auth) = &self.auth
+            && let Ok(challenge) = HeaderValue::from_str(auth.challenge())
+        {
+            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+        }
+    }
+
+    fn tenant(&self, identity: &Identity, headers: &HeaderMap) -> Result<Tenant, Refusal> {
+        let claimed = match &self.tenant_header {
+            Some(name) => tenant::read(headers, name)?.unwrap_or_default(),
+            None => Tenant::default(),
         };
-        Ok(match tenant::read(headers, name)? {
-            Some(tenant) => (tenant, Some(name)),
-            None => (Tenant::default(), None),
+        let auth = self.auth.as_ref().filter(|auth| auth.users_are_tenants());
+        let user = identity.iter().find(|(key, _)| key == USERNAME);
+        let Some((auth, (_, user))) = auth.zip(user) else {
+            return Ok(claimed);
+        };
+        let own = Tenant::sanitize(user);
+        if claimed == own || claimed.as_str().is_empty() {
+            return Ok(own);
+        }
+        if auth.may_delegate(user, &claimed) {
+            return Ok(claimed);
+        }
+        let message = format!(
+            "user {user:?} may not write as tenant {:?}: omit the tenant header, or add the user \
+             to delegates in the gateway's auth component",
+            claimed.as_str()
+        );
+        Err(Refusal {
+            kind: RefusalKind::Denied,
+            reason: "tenant",
+            message: message.into(),
         })
     }
 }
 
-impl std::fmt::Debug for Identification {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Debug for Identification {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Identification")
-            .field("tenant", &self.tenant)
-            .finish()
+            .field("tenant_header", &self.tenant_header)
+            .finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use engine::net::tenant::TENANT_HEADER;
+    use futures::future::BoxFuture;
 
     use super::*;
+    use crate::handler::attribute_key;
 
-    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
+    /// Accepts the user in the header `user`. Only `edge` may delegate.
+    struct MockAuth;
+
+    impl ServerAuth for MockAuth {
+        fn authenticate<'a>(
+            &'a self,
+            headers: &'a HeaderMap,
+        ) -> BoxFuture<'a, Result<Identity, Refusal>> {
+            let user = headers["user"].to_str().unwrap().to_owned();
+            Box::pin(async { Ok(vec![(attribute_key("username"), user)]) })
+        }
+
+        fn challenge(&self) -> &str {
+            "Mock"
+        }
+
+        fn users_are_tenants(&self) -> bool {
+            true
+        }
+
+        fn may_delegate(&self, user: &str, _tenant: &Tenant) -> bool {
+            user == "edge"
+        }
+    }
+
+    async fn identify(
+        rule: &Identification,
+        pairs: &[(&'static str, &str)],
+    ) -> Result<Sender, Refusal> {
         let pairs = pairs
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
-        pairs.collect()
+        rule.identify_headers(&pairs.collect()).await
     }
 
-    fn of(include_metadata: bool, tenant: Option<HeaderName>) -> Identification {
-        Identification {
-            auth: None,
-            include_metadata,
-            tenant,
-        }
+    fn anonymous(include_metadata: bool, header: Option<HeaderName>) -> Identification {
+        Identification::new(None, include_metadata, header).unwrap()
     }
 
-    #[test]
-    fn nothing_a_client_says_names_its_tenant_unless_it_may() {
-        let sent = headers(&[("x-scope-orgid", "a"), ("x-tenant", "b")]);
-        assert_eq!(of(false, None).name(&sent), Ok(Sender::default()));
-        let sender = of(true, Some(TENANT_HEADER)).name(&sent).unwrap();
+    #[tokio::test]
+    async fn tenant_header_is_used_only_where_it_is_trusted() {
+        let sent = [("x-scope-orgid", "a"), ("x-tenant", "b")];
+        let untrusted = identify(&anonymous(false, None), &sent).await;
+        assert_eq!(untrusted, Ok(Sender::default()));
+        let sender = identify(&anonymous(true, None), &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "a");
-        assert_eq!(
-            sender.metadata.values("X-Tenant").collect::<Vec<_>>(),
-            ["b"]
-        );
-        let own = HeaderName::from_static("x-tenant");
-        let sender = of(false, Some(own)).name(&sent).unwrap();
+        assert!(sender.metadata.values("X-Tenant").eq(["b"]));
+        let custom = anonymous(false, Some(HeaderName::from_static("x-tenant")));
+        let sender = identify(&custom, &sent).await.unwrap();
         assert_eq!(sender.tenant.as_str(), "b");
-        assert_eq!(
-            sender.metadata.iter().collect::<Vec<_>>(),
-            [("x-tenant", "b")]
-        );
+        assert!(sender.metadata.iter().eq([("x-tenant", "b")]));
     }
 
-    #[test]
-    fn bad_names_are_refused() {
-        let rule = of(false, Some(TENANT_HEADER));
+    #[tokio::test]
+    async fn invalid_tenant_names_are_refused() {
+        let rule = anonymous(false, Some(TENANT_HEADER));
         for value in ["a|b", "..", "a/b", &"x".repeat(151)] {
-            let refusal = rule
-                .name(&headers(&[("x-scope-orgid", value)]))
+            let refusal = identify(&rule, &[("x-scope-orgid", value)])
+                .await
                 .unwrap_err();
             assert_eq!((refusal.reason, refusal.is_retryable()), ("tenant", false));
         }
-        let mut twice = headers(&[("x-scope-orgid", "a")]);
-        twice.append(TENANT_HEADER, "b".parse().unwrap());
-        assert!(rule.name(&twice).is_err());
-        assert_eq!(rule.name(&HeaderMap::new()), Ok(Sender::default()));
+        let twice = [("x-scope-orgid", "a"), ("x-scope-orgid", "b")];
+        assert!(identify(&rule, &twice).await.is_err());
+        assert_eq!(identify(&rule, &[]).await, Ok(Sender::default()));
+    }
+
+    #[tokio::test]
+    async fn login_outranks_the_header_unless_it_may_delegate() {
+        let auth = Handler::auth(&"mock".into(), None, Some(Arc::new(MockAuth)));
+        let rule = Identification::new(Some(&auth), true, None).unwrap();
+        for (user, header, expected) in [
+            ("a", "", Ok("a")),
+            ("a", "a", Ok("a")),
+            ("a", "b", Err(RefusalKind::Denied)),
+            ("edge", "b", Ok("b")),
+            ("edge", "", Ok("edge")),
+        ] {
+            let sender = identify(&rule, &[("user", user), ("x-scope-orgid", header)]).await;
+            let tenant = sender.as_ref().map(|sender| sender.tenant.as_str());
+            assert_eq!(
+                tenant.map_err(|refusal| refusal.kind),
+                expected,
+                "{user} {header}"
+            );
+            if let Ok(sender) = sender {
+                assert!(sender.metadata.values("x-scope-orgid").eq(expected));
+            }
+        }
+        let ignores_header = Identification::new(Some(&auth), false, None).unwrap();
+        let sent = [("user", "edge"), ("x-scope-orgid", "b")];
+        let sender = identify(&ignores_header, &sent).await.unwrap();
+        assert_eq!(sender.tenant.as_str(), "edge");
     }
 }

@@ -5,7 +5,6 @@ pub mod connector;
 pub mod debug_metrics;
 pub mod exporter;
 pub mod extension;
-pub mod handler;
 pub mod kafka;
 pub mod logfmt;
 pub mod output;
@@ -17,7 +16,7 @@ pub mod statements;
 pub mod storage;
 pub mod table;
 
-pub use common::tls::ServerTlsBlock;
+pub use common::{handler, tls::ServerTlsBlock};
 pub use debug_metrics::DebugMetrics;
 pub use engine::graph::ConsumerHandle;
 pub use handler::{ClientAuth, Handler, ServerAuth};

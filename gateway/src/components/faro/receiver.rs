@@ -70,6 +70,7 @@ use crate::{
         answer::{Answer, only_post, plain, refuse},
         cors::Cors,
         credential::is_right,
+        share::Share,
     },
 };
 
@@ -203,7 +204,9 @@ impl Server {
 
     fn http(&self) -> HttpServer {
         HttpServer {
+            auth: None,
             conn_limit: 0,
+            max_connection_age: Duration::ZERO,
             listen_address: self.listen_address.clone(),
             listen_port: self.listen_port,
             server_idle_timeout: Duration::from_secs(120),
@@ -374,24 +377,23 @@ impl Service {
 
     /// Takes a request; says whether its application may send.
     async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
-        let tenant = self.logs.tenant(headers)?;
+        let tenant = self.logs.tenant(headers).await?;
         let refused = |refusal| self.logs.refused(&tenant, refusal);
         let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
             0 => u64::MAX,
             bytes => bytes,
         };
-        let read = self.logs.read_gzip(headers, body, bytes_max).await;
+        let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
         let (body, mut share) = read.map_err(refused)?;
         let payload: Payload<'_> = parse(&body).map_err(refused)?;
         if !self.allows(&payload) {
             return Ok(false);
         }
-        let (lines, bytes) = self.lines(&payload).await.map_err(refused)?;
-        let taken = share.take(bytes as u64);
-        taken.map_err(|exhausted| refused(share.no_memory(exhausted)))?;
+        let lines = self.lines(&payload, &mut share).await.map_err(refused)?;
         let spans = payload.traces.filter(|_| self.traces.is_some());
-        let spans = spans.map(spans_of).transpose().map_err(refused)?;
-        let reservation = share.settle((body.len() + bytes) as u64);
+        let spans = spans.map(|spans| spans_of(spans, &mut share));
+        let spans = spans.transpose().map_err(refused)?;
+        let reservation = share.keep();
         let context = Context {
             tenant: tenant.clone(),
             reservation,
@@ -451,10 +453,10 @@ impl Service {
         bucket.take()
     }
 
-    /// The lines of a request, and how many bytes they have.
-    async fn lines(&self, payload: &Payload<'_>) -> Result<(Loki, usize), Refusal> {
+    /// Converts a request to log lines, and charges each line to `share`.
+    async fn lines(&self, payload: &Payload<'_>, share: &mut Share) -> Result<Loki, Refusal> {
         let (meta, since) = (payload.meta.pairs(), Instant::now());
-        let mut lines = Lines::new(&self.arguments, &meta);
+        let mut lines = Lines::new(&self.arguments, &meta, share);
         for item in &payload.logs {
             lines.add(item_of::<Log>(item)?.pairs())?;
         }
@@ -472,7 +474,7 @@ impl Service {
         for item in &payload.events {
             lines.add(item_of::<Event>(item)?.pairs())?;
         }
-        Ok((Loki::gather(lines.entries), lines.bytes))
+        Ok(Loki::gather(lines.entries))
     }
 }
 
@@ -494,11 +496,13 @@ fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
 }
 
 /// The spans of a request, if there are any.
-fn spans_of(traces: &RawValue) -> Result<Option<Otlp>, Refusal> {
+fn spans_of(traces: &RawValue, share: &mut Share) -> Result<Option<Otlp>, Refusal> {
     let (signal, budget) = (protos::Signal::Traces, Budget::default());
     let invalid = |why: String| Refusal::invalid("malformed", why);
-    let body = protos::json::to_protobuf(signal, traces.get().as_bytes(), &budget);
-    let body = body.map_err(|error| invalid(error.to_string()))?;
+    let json = traces.get().as_bytes();
+    let body = share.translate(json.len(), |budget| {
+        Ok(protos::json::to_protobuf(signal, json, budget)?)
+    })?;
     let accepted = protos::accept(signal, &body, &budget);
     let accepted = accepted.map_err(|error| invalid(error.to_string()))?;
     let (items, body) = (accepted.counts.items, accepted.body.unwrap_or(body));
@@ -509,16 +513,18 @@ fn spans_of(traces: &RawValue) -> Result<Option<Otlp>, Refusal> {
 struct Lines<'a> {
     arguments: &'a Arguments,
     meta: &'a Pairs,
+    share: &'a mut Share,
     now: i64,
     entries: Vec<(Arc<Labels>, Entry)>,
     bytes: usize,
 }
 
 impl<'a> Lines<'a> {
-    fn new(arguments: &'a Arguments, meta: &'a Pairs) -> Self {
+    fn new(arguments: &'a Arguments, meta: &'a Pairs, share: &'a mut Share) -> Self {
         Self {
             arguments,
             meta,
+            share,
             now: now(),
             entries: Vec::new(),
             bytes: 0,
@@ -539,6 +545,8 @@ impl<'a> Lines<'a> {
             let why = format!("its lines would have more than {LINES_BYTES_MAX} bytes");
             return Err(Refusal::invalid("too_large", why));
         }
+        self.share
+            .reserve((line.len() + size_of::<Entry>()) as u64)?;
         let labels = self
             .arguments
             .extra_log_labels

@@ -17,11 +17,13 @@ use engine::{
         server::{Limits, Versions},
     },
 };
-use http::{Request, Response, request::Parts};
+use http::{HeaderName, Request, Response, request::Parts};
 use http_body::Body;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
+
+use crate::{handler::Handler, identity::Identification};
 
 /// What answers the requests of a receiver, with bodies of a kind.
 pub trait Receiver<B = Full<Bytes>>: Send + Sync + 'static {
@@ -32,7 +34,11 @@ pub trait Receiver<B = Full<Bytes>>: Send + Sync + 'static {
 /// Where to listen.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HttpServer {
-    /// Connections that may be open at once; 0 is 8192.
+    /// The handler of an `otelcol.auth` component that authenticates clients. Specific to Corten.
+    #[attr]
+    pub auth: Option<Handler>,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
+    /// idle the longest.
     #[attr(default = 0)]
     pub conn_limit: u64,
     /// Address to listen on; when it is empty, all of the machine.
@@ -41,6 +47,10 @@ pub struct HttpServer {
     /// Port to listen on; 0 is any that is free.
     #[attr(default = 8080)]
     pub listen_port: u16,
+    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can move it to another
+    /// node. Zero means no limit. Specific to Corten.
+    #[attr(default = "0s")]
+    pub max_connection_age: Duration,
     /// How long a connection may be without a request; zero is for ever.
     #[attr(default = "120s")]
     pub server_idle_timeout: Duration,
@@ -82,8 +92,10 @@ impl HttpServer {
     /// # Errors
     /// A sentence that names the argument or the file at fault.
     pub fn server(&self) -> Result<Server, String> {
+        self.identification(None)?;
         let mut limits = Limits {
             idle_timeout: positive(self.server_idle_timeout),
+            age: positive(self.max_connection_age),
             ..Limits::default()
         };
         if let Some(timeout) = positive(self.server_read_timeout) {
@@ -99,6 +111,18 @@ impl HttpServer {
             versions: Versions::All,
             tls: tls.into(),
         })
+    }
+
+    /// Returns how this server identifies clients, which may name a tenant in `tenant_header`.
+    ///
+    /// # Errors
+    /// If `auth` does not support server authentication.
+    pub fn identification(
+        &self,
+        tenant_header: Option<HeaderName>,
+    ) -> Result<Identification, String> {
+        let identification = Identification::new(self.auth.as_ref(), false, tenant_header);
+        identification.map_err(|error| format!("http: auth: {error}"))
     }
 
     /// Serves the component that stands here until told to stop.
@@ -120,12 +144,15 @@ impl HttpServer {
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listens");
         }
-        let receiver = Arc::new(receiver);
+        let shared = Arc::new((receiver, self.identification(None)?));
         let service = tower::service_fn(move |request: Request<Incoming>| {
-            let receiver = receiver.clone();
+            let shared = shared.clone();
             async move {
                 let (head, body) = request.into_parts();
-                Ok::<_, Infallible>(receiver.answer(&head, body).await)
+                let (receiver, identification) = &*shared;
+                let mut response = receiver.answer(&head, body).await;
+                identification.add_challenge(&mut response);
+                Ok::<_, Infallible>(response)
             }
         });
         server.serve(listener, service, stop).await;

@@ -28,10 +28,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
+    tenant::Tenant,
 };
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext},
+    net::tenant::TENANT_HEADER,
     relabel::Rules,
 };
 use service::Service;
@@ -68,6 +70,9 @@ pub struct Arguments {
     /// A second server.
     #[block(unused = "nothing would be served over gRPC")]
     grpc: Option<GrpcServer>,
+    /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to Corten.
+    #[block]
+    tenant: Option<Tenant>,
 }
 
 impl Arguments {
@@ -107,7 +112,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let Arguments { http, .. } = &self.arguments;
+        let tenant = self.arguments.tenant.as_ref();
+        let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
         let service = Service {
+            identification: http.identification(Some(tenant_header))?,
             intake: Intake::new(&self.ctx),
             outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
             memory: self.ctx.services().memory().clone(),

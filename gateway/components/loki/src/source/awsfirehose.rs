@@ -228,9 +228,11 @@ fn respond(id: &str, refusal: Option<&Refusal>) -> Answer {
 impl Service {
     /// Takes a request; says its id.
     async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<String, Refusal> {
-        let tenant = self.entrance.tenant(headers)?;
+        let tenant = self.entrance.tenant(headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read_gzip(headers, body, BODY_BYTES_MAX);
+        let read = self
+            .entrance
+            .read_gzip(&tenant, headers, body, BODY_BYTES_MAX);
         let (body, mut share) = read.await.map_err(refused)?;
         let request: Request<'_> = serde_json::from_slice(&body)
             .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;

@@ -51,6 +51,9 @@ use crate::{fanout, text};
 /// Bytes of a request: Heroku sends at most a megabyte.
 const BODY_BYTES_MAX: u64 = 16 << 20;
 
+/// Memory for the parsed lines, as a multiple of the body. The shortest message has about ten bytes.
+const LINES_GROWTH: u64 = 8;
+
 /// Where to listen, and what is done to what comes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
@@ -168,10 +171,13 @@ impl Receiver for Service {
 
 impl Service {
     async fn take(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers)?;
+        let tenant = self.entrance.tenant(&head.headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(body, BODY_BYTES_MAX).await;
-        let (body, share) = read.map_err(refused)?;
+        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
+        let (body, mut share) = read.map_err(refused)?;
+        share
+            .reserve(LINES_GROWTH * body.len() as u64)
+            .map_err(refused)?;
         let lines = self.lines(head.uri.query().unwrap_or_default(), &body);
         let lines = lines.map_err(|why| {
             self.errors.inc();

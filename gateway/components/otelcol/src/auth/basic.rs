@@ -15,7 +15,6 @@
 //! ```
 
 use std::{
-    collections::HashMap,
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -23,35 +22,48 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
-    batch::{Metadata, Refusal},
-    graph::{self, ComponentContext},
+    batch::Metadata,
+    graph::{self, ComponentContext, Health},
 };
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use syntax::Secret;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
         DebugMetrics,
-        handler::{ClientAuth, Handler, HandlerExports, Identity, ServerAuth, attribute_key},
+        handler::{ClientAuth, Handler, HandlerExports, ServerAuth},
     },
-    htpasswd::Password,
+    users::{self, TenantRules, Users},
 };
 
 /// How long the content of a credentials file is used before the file is looked at again: soon
 /// enough for a rotation, seldom enough to cost nothing.
 const FILE_AGE: Duration = Duration::from_secs(5);
 
+/// How often the htpasswd file is checked for changes.
+const HTPASSWD_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The credentials of exporters and those that receivers demand.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
+    /// Users that may name any tenant in the tenant header, such as edge nodes. A trailing `*` matches any suffix. Other
+    /// users are refused with 403 if they name a tenant other than their own. If this is not set, every user may name a
+    /// tenant that is not the name of another user. Specific to Corten.
+    #[attr]
+    delegates: Option<Vec<String>>,
     /// Deprecated: the password of `username`.
     #[attr]
     password: Option<Secret>,
     /// Deprecated: a user for both sides. Use `client_auth` and `htpasswd` instead.
     #[attr]
     username: Option<String>,
+    /// Whether the user name is the tenant of the data that a client sends. If false, a login only grants access, and
+    /// the tenant comes from the tenant header alone. Specific to Corten.
+    #[attr(default = true)]
+    users_are_tenants: bool,
     /// What exporters send.
     #[block]
     client_auth: Option<ClientBlock>,
@@ -96,12 +108,12 @@ impl ClientBlock {
 /// or as hashes: bcrypt, MD5, SHA-1, and those of `crypt` by SHA-256 and SHA-512.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Htpasswd {
-    /// Path of a file, which is read when the component is built.
+    /// Path of an htpasswd file. Changes take effect within a few seconds, without a reload.
     #[attr(file)]
     file: Option<String>,
     /// The lines themselves, which win over those of the file.
     #[attr]
-    inline: Option<String>,
+    inline: Option<Secret>,
 }
 
 impl Htpasswd {
@@ -123,6 +135,17 @@ impl Arguments {
             htpasswd,
             ..
         } = self;
+        if self.delegates.is_some() && !self.users_are_tenants {
+            let reason = "has no effect with users_are_tenants = false; remove one of them";
+            return Err(("delegates", reason.to_owned()));
+        }
+        let mut patterns = self.delegates.iter().flatten();
+        if let Some(pattern) = patterns.find(|pattern| pattern.trim_end_matches('*').contains('*'))
+        {
+            let reason =
+                format!("has the invalid pattern {pattern:?}: * is only allowed at the end");
+            return Err(("delegates", reason));
+        }
         // A variable of the environment that is not set is an empty text.
         let has_username = username.as_ref().is_some_and(|name| !name.is_empty());
         let has_password = expose(password.as_ref()).is_some_and(|text| !text.is_empty());
@@ -149,9 +172,12 @@ impl Arguments {
     }
 }
 
-/// Holds the handler.
+/// Exports the handler, and keeps its users in sync with the htpasswd file.
 #[derive(Debug)]
 pub struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+    users: Arc<Users>,
     handler: Handler,
 }
 
@@ -161,9 +187,24 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
-        let server = Users::new(&arguments)?.map(|users| Arc::new(users) as Arc<dyn ServerAuth>);
+        let rules = TenantRules {
+            users_are_tenants: arguments.users_are_tenants,
+            delegates: arguments.delegates.clone(),
+        };
+        let users = Arc::new(Users::new(ctx.id().clone(), rules));
+        let file = arguments.htpasswd_file().map(read_file).transpose()?;
+        users.replace(&arguments.users(file.as_deref().unwrap_or_default())?);
+        if let Some(htpasswd) = &arguments.htpasswd
+            && users.is_empty()
+        {
+            return Err(htpasswd.nobody());
+        }
+        let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {
             handler: Handler::auth(ctx.id(), client, server),
+            arguments,
+            ctx,
+            users,
         })
     }
 
@@ -172,9 +213,75 @@ impl graph::Component for Component {
             handler: self.handler.clone(),
         }
     }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        match self.arguments.htpasswd_file() {
+            Some(path) => drop(stop.run_until_cancelled(self.watch(path)).await),
+            None => stop.cancelled().await,
+        }
+        Ok(())
+    }
 }
 
-// === the client's side ===
+impl Component {
+    async fn watch(&self, path: &str) {
+        let (mut previous, mut applied) = (None, None);
+        loop {
+            sleep(HTPASSWD_INTERVAL).await;
+            let path = path.to_owned();
+            let content = tokio::task::spawn_blocking(move || read_file(&path))
+                .await
+                .ok();
+            // A file that is being rewritten can lack users, so a change must be seen twice before it applies.
+            if content == previous && content != applied {
+                applied.clone_from(&content);
+                content.iter().for_each(|content| self.apply(content));
+            }
+            previous = content;
+        }
+    }
+
+    fn apply(&self, content: &Result<String, String>) {
+        let content = content.as_ref().map_err(String::clone);
+        match content.and_then(|content| self.arguments.users(content)) {
+            Ok(entries) => {
+                self.users.replace(&entries);
+                self.ctx.report(Health::healthy("htpasswd file is loaded"));
+            }
+            Err(error) => {
+                let message = format!("{error}; the previous users remain in effect");
+                tracing::warn!(component = %self.ctx.id(), "{message}");
+                self.ctx.report(Health::unhealthy(message));
+            }
+        }
+    }
+}
+
+impl Arguments {
+    fn htpasswd_file(&self) -> Option<&str> {
+        let path = self.htpasswd.as_ref()?.file.as_deref();
+        path.filter(|path| !path.is_empty())
+    }
+
+    /// Returns all names and passwords, given the content of the htpasswd file. Later entries take precedence.
+    fn users<'a>(&'a self, file: &'a str) -> Result<Vec<(&'a str, &'a str)>, String> {
+        let path = self.htpasswd_file().unwrap_or_default();
+        let mut entries =
+            users::parse(file).map_err(|error| format!("htpasswd file {path}: {error}"))?;
+        let inline = self
+            .htpasswd
+            .as_ref()
+            .and_then(|htpasswd| expose(htpasswd.inline.as_ref()));
+        let inline = users::parse(inline.unwrap_or_default());
+        entries.extend(inline.map_err(|error| format!("htpasswd inline: {error}"))?);
+        entries.extend(self.username.as_deref().zip(expose(self.password.as_ref())));
+        Ok(entries)
+    }
+}
+
+fn read_file(path: &str) -> Result<String, String> {
+    std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))
+}
 
 struct Client {
     username: Text,
@@ -267,136 +374,87 @@ impl Text {
     }
 }
 
-// === the server's side ===
-
-struct Users(HashMap<String, Password>);
-
-impl Users {
-    fn new(arguments: &Arguments) -> Result<Option<Self>, String> {
-        let mut users = Self(HashMap::new());
-        if let Some(Htpasswd { file, inline }) = &arguments.htpasswd {
-            if let Some(path) = file.as_ref().filter(|path| !path.is_empty()) {
-                let text = std::fs::read_to_string(path)
-                    .map_err(|error| format!("cannot read {path}: {error}"))?;
-                users.add(&text)?;
-            }
-            users.add(inline.as_deref().unwrap_or_default())?;
-        }
-        if let (Some(username), Some(password)) = (&arguments.username, &arguments.password) {
-            let password = Password::new(password.expose());
-            users.0.insert(username.clone(), password);
-        }
-        if let Some(htpasswd) = &arguments.htpasswd
-            && users.0.is_empty()
-        {
-            return Err(htpasswd.nobody());
-        }
-        Ok(Some(users).filter(|users| !users.0.is_empty()))
-    }
-
-    fn add(&mut self, lines: &str) -> Result<(), String> {
-        let lines = lines.lines().map(str::trim);
-        for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let Some((name, password)) = line.split_once(':') else {
-                return Err("htpasswd has a line that is not name:password".to_owned());
-            };
-            self.0.insert(name.to_owned(), Password::new(password));
-        }
-        Ok(())
-    }
-}
-
-impl ServerAuth for Users {
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Identity, Refusal> {
-        let sent = super::credentials(headers, &AUTHORIZATION, "Basic");
-        let decoded = sent.and_then(|sent| BASE64_STANDARD.decode(sent.trim()).ok());
-        let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-        let Some((name, password)) = pair.as_deref().and_then(|pair| pair.split_once(':')) else {
-            return Err(super::unauthenticated());
-        };
-        match self.0.get(name) {
-            Some(known) if known.is(password) => {
-                Ok(vec![(attribute_key("username"), name.to_owned())])
-            }
-            _ => Err(super::unauthenticated()),
-        }
-    }
-
-    fn challenge(&self) -> &str {
-        "Basic realm=\"corten\", charset=\"UTF-8\""
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+
     use super::*;
 
     fn arguments(username: Option<&str>, inline: Option<&str>) -> Arguments {
         Arguments {
+            delegates: None,
+            users_are_tenants: true,
             username: username.map(str::to_owned),
             password: username.map(|_| Secret::new("sesame")),
             client_auth: None,
             debug_metrics: None,
             htpasswd: inline.map(|text| Htpasswd {
                 file: None,
-                inline: Some(text.to_owned()),
+                inline: Some(Secret::new(text)),
             }),
         }
     }
 
-    fn headers(value: &str) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        headers.insert(AUTHORIZATION, value.parse().unwrap());
-        headers
+    fn build(arguments: Arguments) -> Result<Component, String> {
+        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
 
-    #[test]
-    fn what_a_client_adds_a_server_knows() {
-        let arguments = arguments(Some("bob"), None);
+    async fn accepts(component: &Component, pair: &str) -> bool {
+        let value = format!("Basic {}", BASE64_STANDARD.encode(pair));
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
+        component.users.authenticate(&headers).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn server_accepts_what_the_client_sends() {
+        let handler = build(arguments(Some("bob"), None)).unwrap().handler;
+        let (client, server) = (handler.client().unwrap(), handler.server().unwrap());
         let mut headers = HeaderMap::new();
-        let client = Client::new(&arguments).unwrap().unwrap();
         client.apply(&Metadata::default(), &mut headers).unwrap();
         assert_eq!(headers[AUTHORIZATION], "Basic Ym9iOnNlc2FtZQ==");
         assert!(headers[AUTHORIZATION].is_sensitive());
-        let users = Users::new(&arguments).unwrap().unwrap();
         let identity = vec![(":auth.username".to_owned(), "bob".to_owned())];
-        assert_eq!(users.authenticate(&headers), Ok(identity));
+        assert_eq!(server.authenticate(&headers).await, Ok(identity));
     }
 
-    #[test]
-    fn everybody_else_is_refused() {
-        let users = Users::new(&arguments(None, Some("bob:a:b\n# no one\n\n eve:x "))).unwrap();
-        let users = users.unwrap();
-        let basic = |pair: &str| format!("Basic {}", BASE64_STANDARD.encode(pair));
-        for (value, known) in [
-            (basic("bob:a:b"), true),
-            (basic("eve:x"), true),
-            (basic("bob:a"), false),
-            (basic("bob"), false),
-            (basic(":"), false),
-            (basic("# no one:"), false),
-            (basic("mallory:x"), false),
-            ("Basic !!!".to_owned(), false),
-            ("Bearer x".to_owned(), false),
-            (String::new(), false),
+    #[tokio::test(start_paused = true)]
+    async fn htpasswd_file_changes_take_effect() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("htpasswd");
+        std::fs::write(&path, "old:1").unwrap();
+        let text = format!("htpasswd {{\nfile = {path:?}\n}}");
+        let component = Arc::new(build(common::testing::decode(&text).unwrap()).unwrap());
+        tokio::spawn(graph::Component::run(
+            component.clone(),
+            CancellationToken::new(),
+        ));
+        for (content, expected) in [
+            ("old:1", [true, false]),
+            ("new:2", [false, true]),
+            ("malformed", [false, true]),
+            ("", [false, false]),
         ] {
-            assert_eq!(
-                users.authenticate(&headers(&value)).is_ok(),
-                known,
-                "{value}"
-            );
+            std::fs::write(&path, content).unwrap();
+            sleep(HTPASSWD_INTERVAL * 3).await;
+            let accepted = [
+                accepts(&component, "old:1").await,
+                accepts(&component, "new:2").await,
+            ];
+            assert_eq!(accepted, expected, "{content}");
         }
-        assert!(users.authenticate(&HeaderMap::new()).is_err());
     }
 
     #[test]
-    fn a_hash_opens_to_its_password() {
-        let line = "bob:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
-        let users = Users::new(&arguments(None, Some(line))).unwrap().unwrap();
-        let basic = |pair: &str| headers(&format!("Basic {}", BASE64_STANDARD.encode(pair)));
-        assert!(users.authenticate(&basic("bob:secret")).is_ok());
-        assert!(users.authenticate(&basic(line)).is_err());
-        assert!(Users::new(&arguments(None, Some("nonsense"))).is_err());
+    fn invalid_delegates_are_rejected() {
+        for (text, message) in [
+            ("delegates = [\"*-edge\"]", "only allowed at the end"),
+            ("delegates = []\nusers_are_tenants = false", "has no effect"),
+        ] {
+            let text = format!("{text}\nhtpasswd {{\ninline = \"a:1\"\n}}");
+            let error = common::testing::decode::<Arguments>(&text).unwrap_err();
+            assert!(error.contains(message), "{error}");
+        }
     }
 
     #[test]
@@ -416,7 +474,7 @@ mod tests {
 
     #[test]
     fn an_htpasswd_without_users_is_refused() {
-        let empty = |text| Users::new(&arguments(None, Some(text))).err().unwrap();
+        let empty = |text| build(arguments(None, Some(text))).unwrap_err();
         assert!(empty("").contains("set file, or inline"));
         assert!(empty("\n# bob:sesame\n").contains("names no user"));
         let folder = tempfile::tempdir().unwrap();
@@ -425,12 +483,12 @@ mod tests {
         let mut arguments = arguments(None, Some(""));
         let file = Some(path.display().to_string());
         arguments.htpasswd = Some(Htpasswd { file, inline: None });
-        let refusal = Users::new(&arguments).err().unwrap();
+        let refusal = build(arguments.clone()).unwrap_err();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
         // The deprecated pair is somebody.
         arguments.username = Some("bob".to_owned());
         arguments.password = Some(Secret::new("sesame"));
-        assert!(Users::new(&arguments).unwrap().is_some());
+        assert!(build(arguments).unwrap().handler.server().is_ok());
     }
 
     #[test]

@@ -19,6 +19,7 @@ use engine::{
     batch::{Metadata, Refusal},
     graph::{self, ComponentContext},
 };
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use syntax::Secret;
 
@@ -115,14 +116,14 @@ impl ClientAuth for Token {
 }
 
 impl ServerAuth for Token {
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Identity, Refusal> {
+    fn authenticate<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Identity, Refusal>> {
         let sent = super::credentials(headers, &self.header, &self.scheme);
         let known = |sent: &str| super::equal(sent.as_bytes(), self.token.expose().as_bytes());
-        if sent.is_some_and(known) {
-            Ok(Identity::new())
-        } else {
-            Err(super::unauthenticated())
-        }
+        let identity = sent.is_some_and(known).then(Identity::new);
+        Box::pin(async { identity.ok_or_else(super::unauthenticated) })
     }
 
     fn challenge(&self) -> &str {
@@ -143,8 +144,8 @@ mod tests {
         })
     }
 
-    #[test]
-    fn what_a_client_adds_a_server_knows() {
+    #[tokio::test]
+    async fn what_a_client_adds_a_server_knows() {
         for (header, scheme, sent) in [
             ("Authorization", "Bearer", "Bearer sesame"),
             ("X-Key", "", "sesame"),
@@ -155,14 +156,14 @@ mod tests {
             ours.apply(&Metadata::default(), &mut headers).unwrap();
             assert_eq!(headers[header], sent);
             assert!(headers[header].is_sensitive());
-            assert_eq!(ours.authenticate(&headers), Ok(Identity::new()));
+            assert_eq!(ours.authenticate(&headers).await, Ok(Identity::new()));
         }
     }
 
-    #[test]
-    fn everything_else_is_refused() {
+    #[tokio::test]
+    async fn everything_else_is_refused() {
         let ours = token("sesame", "Authorization", "Bearer").unwrap();
-        assert!(ours.authenticate(&HeaderMap::new()).is_err());
+        assert!(ours.authenticate(&HeaderMap::new()).await.is_err());
         for value in [
             "",
             "sesame",
@@ -174,14 +175,17 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert("authorization", value.parse().unwrap());
             assert_eq!(
-                ours.authenticate(&headers),
+                ours.authenticate(&headers).await,
                 Err(super::super::unauthenticated()),
                 "{value}"
             );
         }
         let mut headers = HeaderMap::new();
         headers.insert("authorization", "bEARER  sesame".parse().unwrap());
-        assert!(ours.authenticate(&headers).is_ok(), "a scheme has no case");
+        assert!(
+            ours.authenticate(&headers).await.is_ok(),
+            "a scheme has no case"
+        );
     }
 
     #[test]

@@ -1,13 +1,18 @@
 //! Passwords as they stand in an `htpasswd` file: in plain text, or as one of the hashes that the program of that
 //! name and `crypt` make.
 
-use std::sync::{Mutex, PoisonError};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    thread::available_parallelism,
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use syntax::Secret;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::equal;
 
@@ -17,43 +22,96 @@ const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklm
 /// Bytes of an MD5 hash in the order in which they are written.
 const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
 
-/// The password of a user.
+/// The number of wrong passwords that are cached for each user.
+const WRONG_MAX: usize = 64;
+
+/// Limits hashing to half of the CPUs, so that wrong passwords cannot starve requests that are already authenticated.
+static HASHING: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new(available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2)))
+});
+
+/// The password of one user.
 #[derive(Debug)]
 pub(super) struct Password {
     written: Secret,
-    /// A sum of the password that was last found to be right: most hashes are slow on purpose, and clients send
-    /// theirs with each request.
-    right: Mutex<Option<[u8; 32]>>,
+    /// Password hashes are slow by design and clients send their password with every request, so both outcomes are
+    /// cached.
+    outcomes: Mutex<Outcomes>,
+    /// Held during a check. Concurrent requests with the same password then share one check, and one user's attempts
+    /// take a single place in the queue for [`HASHING`].
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// SHA-256 digests of the passwords that were checked.
+#[derive(Debug, Default)]
+struct Outcomes {
+    right: Option<[u8; 32]>,
+    wrong: VecDeque<[u8; 32]>,
 }
 
 impl Password {
-    pub(super) fn new(written: &str) -> Self {
-        Self {
+    pub(super) fn new(written: &str) -> Arc<Self> {
+        Arc::new(Self {
             written: Secret::new(written),
-            right: Mutex::default(),
-        }
+            outcomes: Mutex::default(),
+            turn: Arc::default(),
+        })
     }
 
-    /// Whether a client has sent this password.
-    pub(super) fn is(&self, sent: &str) -> bool {
+    /// Whether this password was created from the same htpasswd entry.
+    pub(super) fn is_written_as(&self, written: &str) -> bool {
+        self.written.expose() == written
+    }
+
+    /// Checks a password that a client sent. Hashing runs on a blocking thread.
+    pub(super) async fn verify(self: Arc<Self>, sent: &str) -> bool {
         let written = self.written.expose();
         let Some(check) = hash_of(written) else {
             return equal(written.as_bytes(), sent.as_bytes());
         };
-        let sum: [u8; 32] = Sha256::new()
+        let digest: [u8; 32] = Sha256::new()
             .chain_update(written)
             .chain_update(sent)
             .finalize()
             .into();
-        let known = |right: &Option<[u8; 32]>| right.is_some_and(|right| equal(&right, &sum));
-        if known(&self.right.lock().unwrap_or_else(PoisonError::into_inner)) {
-            return true;
+        if let Some(is_right) = self.cached(&digest) {
+            return is_right;
         }
-        let is_right = check(written, sent.as_bytes());
+        let turn = self.turn.clone().lock_owned().await;
+        if let Some(is_right) = self.cached(&digest) {
+            return is_right;
+        }
+        let (permit, sent) = (HASHING.acquire().await, Secret::new(sent));
+        let checked = spawn_blocking(move || {
+            // The check continues if the client disconnects, so the limits must be held until it ends.
+            let _limits = (turn, permit);
+            let is_right = check(self.written.expose(), sent.expose().as_bytes());
+            self.cache(digest, is_right);
+            is_right
+        });
+        checked.await.unwrap_or(false)
+    }
+
+    fn cached(&self, digest: &[u8; 32]) -> Option<bool> {
+        let outcomes = self.outcomes();
+        if outcomes.right.is_some_and(|right| equal(&right, digest)) {
+            return Some(true);
+        }
+        outcomes.wrong.contains(digest).then_some(false)
+    }
+
+    fn cache(&self, digest: [u8; 32], is_right: bool) {
+        let mut outcomes = self.outcomes();
         if is_right {
-            *self.right.lock().unwrap_or_else(PoisonError::into_inner) = Some(sum);
+            outcomes.right = Some(digest);
+        } else {
+            outcomes.wrong.truncate(WRONG_MAX - 1);
+            outcomes.wrong.push_front(digest);
         }
-        is_right
+    }
+
+    fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -156,10 +214,12 @@ fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use futures::{FutureExt, future::join_all};
+
     use super::*;
 
-    #[test]
-    fn every_hash_opens_to_its_password_alone() {
+    #[tokio::test]
+    async fn each_hash_format_accepts_only_its_password() {
         for written in [
             "secret",
             "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=",
@@ -171,16 +231,37 @@ mod tests {
             "$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVACtLtip/cZ/1GM/O6IND4WQhG.",
         ] {
             let password = Password::new(written);
-            assert!(!password.is("secre"), "{written}");
-            assert!(password.is("secret"), "{written}");
-            assert!(password.is("secret") && !password.is(""), "{written}");
+            for sent in ["secre", "secret", "secret", "", "secre"] {
+                let is_right = password.clone().verify(sent).await;
+                assert_eq!(is_right, sent == "secret", "{written} {sent}");
+            }
         }
     }
 
-    #[test]
-    fn what_is_no_hash_opens_to_nothing() {
+    #[tokio::test]
+    async fn malformed_hashes_accept_nothing() {
         for written in ["$apr1$", "$2y$05$x", "{SHA}x", "{SSHA}", "$6$x", "$1$a$"] {
-            assert!(!Password::new(written).is("") && !Password::new(written).is("x"));
+            for sent in ["", "x"] {
+                assert!(!Password::new(written).verify(sent).await, "{written}");
+            }
         }
+    }
+
+    #[tokio::test]
+    async fn both_outcomes_are_cached_within_a_limit() {
+        let password = Password::new("{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
+        let verify = |sent| password.clone().verify(sent);
+        join_all(["outdated"; 10].map(verify)).await;
+        assert_eq!(password.outcomes().wrong.len(), 1, "checked only once");
+        assert!(verify("secret").await);
+        for guess in 0..=WRONG_MAX {
+            assert!(!password.clone().verify(&guess.to_string()).await);
+        }
+        assert_eq!(password.outcomes().wrong.len(), WRONG_MAX);
+        // Cached outcomes do not wait for a check in progress.
+        let _busy = password.turn.lock().await;
+        assert_eq!(verify("secret").now_or_never(), Some(true));
+        assert_eq!(verify("1").now_or_never(), Some(false));
+        assert_eq!(verify("new").now_or_never(), None);
     }
 }

@@ -7,6 +7,7 @@ pub mod headers;
 mod htpasswd;
 pub mod oauth2;
 pub mod sigv4;
+mod users;
 
 use std::sync::{Mutex, PoisonError};
 

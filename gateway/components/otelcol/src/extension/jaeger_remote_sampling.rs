@@ -271,7 +271,7 @@ impl PeerHandler {
             *answer.headers_mut() = headers;
             return answer;
         }
-        let mut answer = match self.identification.name(headers) {
+        let mut answer = match self.identification.identify_headers(headers).await {
             Ok(_) => tell(head, teller).await,
             Err(refusal) => refuse(&refusal),
         };
@@ -346,7 +346,10 @@ impl GrpcService {
             return Err(Status::unimplemented(message));
         }
         let told = |refusal: Refusal| grpc::status(&refusal);
-        self.identification.name(&head.headers).map_err(told)?;
+        self.identification
+            .identify_headers(&head.headers)
+            .await
+            .map_err(told)?;
         let codec = encoding(&head.headers)?;
         let (mut body, mut share) = (call.body(), Share::new(self.memory.clone()));
         let (codec, body) = grpc::take(&mut body, codec, self.message_max, &mut share)

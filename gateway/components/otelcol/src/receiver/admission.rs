@@ -5,25 +5,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{
     batch::{
-        Batch, Codec, CodecError, Context, Frame, MemoryBudget, Otlp, Payload, Refusal, Tenant,
+        Batch, Codec, CodecError, Consumer, Context, Frame, MemoryBudget, Otlp, Payload, Refusal,
+        Tenant,
     },
     delivery::{Accepted, Intake, in_own_buffer},
     graph::ComponentContext,
     net::share::Share,
 };
-use protos::{Budget, FormatError, Invalid, Signal, json};
+use protos::{Budget, FormatError, Signal, Translated, json};
 
 use super::identity::Sender;
 use crate::{Output, output::Outputs, sharing::Sharing};
 
-/// How much longer OTLP's protobuf can be than the form that it came from: `0,` in JSON becomes eight bytes.
-const GROWTH: u64 = 4;
-
 /// Why items are refused that no backend takes.
-const INVALID: &str = "invalid";
+pub(super) const INVALID: &str = "invalid";
 
 /// Items that are refused of a request of which others are taken, and why the first of them is.
-type Rejected = Option<(u64, Invalid)>;
+type Rejected = Option<(u64, String)>;
 
 /// What both servers do with a body.
 #[derive(Debug)]
@@ -35,8 +33,9 @@ pub(super) struct Admission {
     pub(super) memory: MemoryBudget,
 }
 
-/// Makes a request of OTLP of a body in another format.
-pub(super) type Translate = Arc<dyn Fn(&[u8]) -> Result<Vec<u8>, FormatError> + Send + Sync>;
+/// Translates a body in another format to OTLP, within a budget. See [`Share::translate`].
+pub(super) type Translate =
+    Arc<dyn Fn(&[u8], &Budget) -> Result<Translated, FormatError> + Send + Sync>;
 
 /// How a request is written.
 #[derive(Clone)]
@@ -47,6 +46,26 @@ pub(super) enum Form {
     Json,
     /// Another format.
     Other(Translate),
+}
+
+impl Form {
+    /// A format whose translator converts either the whole request or none of it.
+    pub(super) fn all_or_nothing(
+        translate: impl Fn(&[u8], &Budget) -> Result<Vec<u8>, FormatError> + Send + Sync + 'static,
+    ) -> Self {
+        Self::Other(Arc::new(move |body, budget| {
+            translate(body, budget).map(complete)
+        }))
+    }
+}
+
+/// A translation that dropped nothing.
+pub(super) fn complete(body: Vec<u8>) -> Translated {
+    Translated {
+        body,
+        dropped: 0,
+        reason: None,
+    }
 }
 
 /// A request whose body was read.
@@ -74,8 +93,8 @@ impl Admission {
     }
 
     /// A share of the memory budget for a new request.
-    pub(super) fn share(&self) -> Share {
-        Share::new(self.memory.clone())
+    pub(super) fn share(&self, tenant: &Tenant) -> Share {
+        Share::for_tenant(self.memory.clone(), tenant)
     }
 
     /// Refuses a request of a signal that nothing consumes, and says why: what is acknowledged
@@ -91,7 +110,19 @@ impl Admission {
     }
 
     /// Takes a request through the pipeline, and returns when it is durable.
-    pub(super) async fn admit(&self, arrival: Arrival) -> Result<Accepted, Refusal> {
+    pub(super) fn admit(
+        &self,
+        arrival: Arrival,
+    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+        self.admit_to(self.outputs.of(arrival.signal), arrival)
+    }
+
+    /// Like [`Admission::admit`], but data that stays on this node goes to `consumer` instead of the outputs.
+    pub(super) async fn admit_to(
+        &self,
+        consumer: &dyn Consumer,
+        arrival: Arrival,
+    ) -> Result<Accepted, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
         let (batch, rejected) = arrival
             .into_batch()
@@ -99,14 +130,14 @@ impl Admission {
         let mut accepted = match (batch, &self.sharing) {
             // Its future is several times as large as the other, and every request would move it.
             (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
-            (Some(batch), None) => self.intake.submit(self.outputs.of(signal), batch).await?,
+            (Some(batch), None) => self.intake.submit(consumer, batch).await?,
             (None, _) => Accepted::default(),
         };
         // Counted when the others are taken: what comes again is refused again.
         if let Some((items, reason)) = rejected {
             self.intake.refused(signal, &tenant, INVALID, items);
             accepted.rejected += items;
-            accepted.message.get_or_insert_with(|| reason.to_string());
+            accepted.message.get_or_insert(reason);
         }
         Ok(accepted)
     }
@@ -136,22 +167,20 @@ impl Arrival {
             .inflate(&body, plain_max, &mut |bytes| share.take(bytes))
             .map_err(|error| share.undo(&error))?;
         let mut plain = inflated.bytes;
-        let translate: Option<Translate> = match form {
+        let translated = match form {
             Form::Protobuf => None,
-            Form::Json => Some(Arc::new(move |body| {
-                let budget = Budget::for_bodies(body.len() as u64);
-                Ok(json::to_protobuf(signal, body, &budget)?)
-            })),
-            Form::Other(translate) => Some(translate),
+            Form::Json => Some(share.translate(plain.len(), |budget| {
+                Ok(complete(json::to_protobuf(signal, &plain, budget)?))
+            })?),
+            Form::Other(translate) => {
+                Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
+            }
         };
-        let is_translated = translate.is_some();
-        if let Some(translate) = translate {
-            share
-                .take(plain.len() as u64 * GROWTH)
-                .map_err(|exhausted| share.no_memory(exhausted))?;
-            plain = translate(&plain)
-                .map_err(|error| Refusal::invalid("malformed", error.to_string()))?
-                .into();
+        let (is_translated, mut rejected) = (translated.is_some(), None);
+        if let Some(translated) = translated {
+            let reason = translated.reason.filter(|_| translated.dropped > 0);
+            rejected = reason.map(|reason| (translated.dropped, reason.to_string()));
+            plain = translated.body.into();
             if plain.len() as u64 > plain_max {
                 return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
             }
@@ -160,7 +189,10 @@ impl Arrival {
         let budget = Budget::for_bodies(plain.len() as u64);
         let accepted = protos::accept(signal, &plain, &budget)
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let rejected = accepted.reason.map(|reason| (accepted.rejected, reason));
+        if let Some(reason) = accepted.reason {
+            let (items, _) = rejected.get_or_insert_with(|| (0, reason.to_string()));
+            *items += accepted.rejected;
+        }
         let items = accepted.counts.items;
         if items == 0 {
             // Also of these the sender hears by `partial_success`: who keeps an error's request would send

@@ -39,7 +39,7 @@ use engine::net::answer::{Answer, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};
 use protos::{
-    Budget, Signal,
+    Signal,
     datadog::{self, LogOptions, TraceIds, Tracer},
 };
 use serde_json::json;
@@ -278,13 +278,12 @@ impl Agent {
 
     /// How a request is translated.
     fn form(&self, kind: Kind, head: &Parts) -> Form {
-        let budget = Budget::default();
         match kind {
             Kind::Traces(format) => {
                 let (tracer, trace_ids) = (tracer(head), self.trace_ids.clone());
-                Form::Other(Arc::new(move |body| {
-                    datadog::traces(format, body, &tracer, &trace_ids, &budget)
-                }))
+                Form::all_or_nothing(move |body, budget| {
+                    datadog::traces(format, body, &tracer, &trace_ids, budget)
+                })
             }
             Kind::Metrics(format) => {
                 let is_json = content_type(&head.headers).as_deref() == Some("application/json");
@@ -292,20 +291,20 @@ impl Agent {
                     datadog::Metrics::Series2Proto if is_json => datadog::Metrics::Series2Json,
                     format => format,
                 };
-                Form::Other(Arc::new(move |body| {
-                    datadog::metrics(format, body, clock::nanoseconds(), &budget)
-                }))
+                Form::all_or_nothing(move |body, budget| {
+                    datadog::metrics(format, body, clock::nanoseconds(), budget)
+                })
             }
             Kind::Logs => {
                 let decode_json_message = self.decode_json_message;
-                Form::Other(Arc::new(move |body| {
+                Form::all_or_nothing(move |body, budget| {
                     let options = LogOptions {
                         decode_json_message,
                         now: clock::nanoseconds(),
                         date: clock::of_rfc3339,
                     };
-                    datadog::logs(body, options, &budget)
-                }))
+                    datadog::logs(body, options, budget)
+                })
             }
         }
     }

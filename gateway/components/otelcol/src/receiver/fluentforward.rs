@@ -28,13 +28,13 @@ use common::{
     senders::{self, Reader, Service, Way},
 };
 use engine::{
-    batch::{Codec, Otlp, Payload, Reservation},
+    batch::{Codec, MemoryBudget, Otlp, Payload},
     graph::{self, ComponentContext},
-    net::{Address, listener::has_port, tls::Encryption},
+    net::{Address, listener::has_port, share::Share, tls::Encryption},
 };
 use protos::{
     Budget, Signal,
-    fluent::{self, Scan},
+    fluent::{self, Event, Scan},
 };
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +46,10 @@ const EVENT_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes of an event for which no memory is asked.
 const FREE_BYTES: usize = 1 << 20;
+
+/// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most senders do not wait
+/// for an acknowledgement, so closing their connection when memory is short would lose data.
+const FREE_GROWTH: usize = 16;
 
 /// How long a connection may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -180,7 +184,9 @@ impl Service for Listener {
         Connection {
             listener: self.clone(),
             buffer: Vec::new(),
-            held: None,
+            buffered: Share::new(self.way.memory.clone()),
+            translated: Share::new(self.way.memory.clone()),
+            dropped: 0,
             scan: Scan::default(),
             body: Vec::new(),
             records: 0,
@@ -199,7 +205,11 @@ struct Connection {
     listener: Arc<Listener>,
     buffer: Vec<u8>,
     /// The memory of a large event that is not there as a whole.
-    held: Option<Reservation>,
+    buffered: Share,
+    /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records are durable.
+    translated: Share,
+    /// The number of invalid records that were skipped and have not been counted yet.
+    dropped: u64,
     scan: Scan,
     /// A request with the records that were not handed on yet.
     body: Vec<u8>,
@@ -218,9 +228,9 @@ impl Connection {
             let Some(end) = end else {
                 break;
             };
-            let now = clock::nanoseconds();
-            let event = fluent::event(&rest[..end], now, &Budget::default(), inflate);
-            let event = event.map_err(|error| error.to_string())?;
+            let memory = &self.listener.way.memory;
+            let event = translate(&rest[..end], memory, &mut self.translated)?;
+            self.dropped += event.dropped;
             self.body.extend(event.body);
             self.records += event.records;
             self.answer.extend(event.answer.into_iter().flatten());
@@ -228,26 +238,53 @@ impl Connection {
             start += end;
         }
         self.buffer.drain(..start);
-        self.held = None;
+        self.buffered.shrink_to(0);
         let bytes = self.buffer.len();
+        self.buffer.shrink_to(FREE_BYTES.max(2 * bytes));
         if bytes as u64 > EVENT_BYTES_MAX {
             let why =
                 format!("an event has more than {EVENT_BYTES_MAX} bytes: make chunks smaller");
             return Err(why);
         }
         if bytes > FREE_BYTES {
-            let held = self.listener.way.memory.reserve(bytes as u64);
-            self.held = Some(held.map_err(|exhausted| exhausted.to_string())?);
+            let reserved = self.buffered.reserve(bytes as u64);
+            reserved.map_err(|refusal| refusal.to_string())?;
         }
         Ok(())
     }
 }
 
-fn inflate(name: &str, bytes: &[u8]) -> Result<Vec<u8>, String> {
+/// Translates one event. Unless the event is small and expands little, its output is charged to `share`.
+fn translate(event: &[u8], memory: &MemoryBudget, share: &mut Share) -> Result<Event, String> {
+    let run = |budget: &Budget| {
+        let mut inflated = Share::new(memory.clone());
+        let inflate = |name: &str, bytes: &[u8]| inflate(name, bytes, &mut inflated);
+        fluent::event(event, clock::nanoseconds(), budget, inflate)
+    };
+    if event.len() <= FREE_BYTES {
+        let budget = Budget {
+            heap: (event.len() * FREE_GROWTH) as u64,
+            ..Budget::default()
+        };
+        match run(&budget) {
+            Err(error) if error.is_memory_limit() => {}
+            result => return result.map_err(|error| error.to_string()),
+        }
+    }
+    let held = share.bytes();
+    let translated = share.translate(event.len(), run);
+    let bytes = translated.as_ref().map_or(0, |event| event.body.len());
+    share.shrink_to(held + bytes as u64);
+    translated.map_err(|refusal| refusal.to_string())
+}
+
+fn inflate(name: &str, bytes: &[u8], share: &mut Share) -> Result<Vec<u8>, String> {
     let codec = Codec::from_content_encoding(name);
     let codec = codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
-    let plain = codec.decompress(&Bytes::copy_from_slice(bytes), EVENT_BYTES_MAX);
-    plain.map(Vec::from).map_err(|error| error.to_string())
+    let bytes = Bytes::copy_from_slice(bytes);
+    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.take(bytes));
+    let inflated = inflated.map_err(|error| error.to_string())?;
+    Ok(inflated.bytes.into())
 }
 
 impl Reader for Connection {
@@ -276,10 +313,15 @@ impl Reader for Connection {
             std::mem::take(&mut self.records),
         );
         let otlp = Otlp::plain(Signal::Logs, records, body.into());
-        (Payload::Otlp(otlp), Drops::new())
+        let mut drops = Drops::new();
+        if self.dropped > 0 {
+            drops.insert("invalid", std::mem::take(&mut self.dropped));
+        }
+        (Payload::Otlp(otlp), drops)
     }
 
     fn answer(&mut self) -> Vec<u8> {
+        self.translated.shrink_to(0);
         std::mem::take(&mut self.answer)
     }
 

@@ -61,12 +61,18 @@ impl GrpcService {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
         // What an unknown client says of its tenant is not to be believed.
-        let sender = self.identification.name(&call.head.headers);
+        let sender = self
+            .identification
+            .identify_headers(&call.head.headers)
+            .await;
         let sender = Sender {
             client: call.client,
             ..sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?
         };
-        let (encoding, mut share) = (encoding(&call.head.headers)?, self.admission.share());
+        let (encoding, mut share) = (
+            encoding(&call.head.headers)?,
+            self.admission.share(&sender.tenant),
+        );
         let (codec, body) = grpc::take(&mut call.body(), encoding, self.message_max, &mut share)
             .await
             .map_err(|refusal| refuse(&sender.tenant, refusal))?;

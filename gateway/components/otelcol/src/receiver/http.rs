@@ -10,7 +10,7 @@ use engine::{
     graph::ComponentContext,
     net::{
         answer::{Answer, plain},
-        body::{self, Pace},
+        body::Pace,
         cors,
         share::Share,
     },
@@ -84,7 +84,7 @@ impl Received {
 #[derive(Debug)]
 pub(super) struct HttpIngest {
     pub(super) admission: Admission,
-    pub(super) identification: Identification,
+    identification: Identification,
     codecs: Vec<Codec>,
     /// The codecs as a client is told with a refusal.
     accept_encoding: HeaderValue,
@@ -159,6 +159,7 @@ impl HttpIngest {
 
     fn decorate(&self, head: &Parts, answer: &mut Answer) {
         self.cors.decorate(&head.headers, answer.headers_mut());
+        self.identification.add_challenge(answer);
     }
 
     /// Takes a request through the pipeline.
@@ -184,15 +185,12 @@ impl HttpIngest {
     ) -> Result<Received, Refusal> {
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
         // What an unknown client says of its tenant is not to be believed.
-        let sender = self.identification.identify(head);
+        let sender = self.identification.identify(head).await;
         let sender = sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?;
-        let mut share = self.admission.share();
-        let body = {
-            let mut pace = Pace::new(body, self.read_timeout);
-            let mut admit = |bytes| share.take(bytes);
-            body::read(&mut pace, self.body_max, &mut admit).await
-        };
-        let body = body.map_err(|error| refuse(&sender.tenant, share.unread(error)))?;
+        let mut share = self.admission.share(&sender.tenant);
+        let mut pace = Pace::new(body, self.read_timeout);
+        let body = share.read_body(&mut pace, self.body_max).await;
+        let body = body.map_err(|refusal| refuse(&sender.tenant, refusal))?;
         Ok(Received {
             sender,
             codec,
@@ -203,9 +201,8 @@ impl HttpIngest {
 
     /// The same request once more, for another signal in it.
     pub(super) fn again(&self, received: &Received) -> Result<Received, Refusal> {
-        let mut share = self.admission.share();
-        let taken = share.take(received.body.len() as u64);
-        taken.map_err(|exhausted| share.no_memory(exhausted))?;
+        let mut share = self.admission.share(&received.sender.tenant);
+        share.reserve(received.body.len() as u64)?;
         Ok(Received {
             sender: received.sender.clone(),
             codec: received.codec,

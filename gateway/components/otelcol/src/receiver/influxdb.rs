@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 use common::clock;
 use engine::{
-    batch::{Refusal, RefusalKind, Tenant},
+    batch::{Refusal, RefusalKind},
     net::{
         answer::{Answer, only_post, plain, refuse},
         url::query_pairs,
@@ -29,7 +29,7 @@ use engine::{
 use http::{HeaderName, HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::Incoming;
 use protos::{
-    Budget, FormatError, Signal,
+    FormatError, Signal,
     influx::{self, Times},
 };
 use serde_json::json;
@@ -135,10 +135,6 @@ impl Database {
             (Ok(_), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
                 let refusal = Refusal::invalid("malformed", why);
-                let refusal = self
-                    .0
-                    .admission
-                    .refuse(Signal::Metrics, &Tenant::default(), refusal);
                 fail(refuse(&refusal), &refusal.message)
             }
             (Err(refusal), _) => {
@@ -176,17 +172,17 @@ fn form(query: &str, wrong: Wrong) -> Result<Form, String> {
     let (_, precision) = precision.unwrap_or_default();
     let unit = influx::unit(&precision);
     let unit = unit.ok_or_else(|| format!("unrecognized precision {precision:?}"))?;
-    Ok(Form::Other(Arc::new(move |body| {
+    Ok(Form::Other(Arc::new(move |body, budget| {
         let times = Times {
             unit,
             now: clock::nanoseconds(),
             date: clock::of_rfc3339,
         };
-        let (body, first) = influx::to_otlp(body, times, &Budget::default())?;
-        if let Some(first) = first {
-            let _ = wrong.set(first);
+        let translated = influx::translate(body, times, budget)?;
+        if let Some(first) = &translated.reason {
+            let _ = wrong.set(first.clone());
         }
-        Ok(body)
+        Ok(translated)
     })))
 }
 

@@ -38,7 +38,7 @@ use engine::{
 use futures::future::try_join_all;
 use http::{StatusCode, request::Parts};
 use protos::{
-    Budget, Signal,
+    Signal,
     jaeger::{Protocol, from_proto, from_thrift},
 };
 use tokio_util::sync::CancellationToken;
@@ -261,7 +261,7 @@ impl Component {
         let post_spans = grpc::Method {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
             signal: Signal::Traces,
-            form: Form::Other(Arc::new(|body| from_proto(body, &Budget::default()))),
+            form: Form::all_or_nothing(from_proto),
         };
         let (admission, methods) = (self.admission(), vec![post_spans]);
         Ok(GrpcService::new(
@@ -326,7 +326,5 @@ fn form(head: &Parts) -> Result<Form, Box<Answer>> {
         let text = format!("Unsupported content type: {kind}\n");
         return Err(Box::new(plain(StatusCode::BAD_REQUEST, text)));
     }
-    Ok(Form::Other(Arc::new(|body| {
-        from_thrift(body, &Budget::default())
-    })))
+    Ok(Form::all_or_nothing(from_thrift))
 }

@@ -20,12 +20,14 @@
 //! ```
 //!
 //! The group hears of an offset when all records before it are on disk. One that cannot be read is passed by, counted
-//! and named in the log, and holds nobody up. Headers of records are metadata of what is in them, for
-//! `otelcol.processor.attributes` and for exporters.
+//! and named in the log, and holds nobody up. A record's headers, and its `kafka.topic`, `kafka.partition`
+//! and `kafka.offset`, are available as metadata to `otelcol.processor.attributes` and to exporters.
 
 mod encoding;
+mod group;
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -39,7 +41,8 @@ use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
     graph::{self, ComponentContext, Health},
 };
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
+use group::{PerRecord, RecordGroup};
 use kafka::{
     balance::Strategy,
     cluster::{End, Partition},
@@ -47,7 +50,7 @@ use kafka::{
     records::{Read, Record},
 };
 use protos::{
-    Signal,
+    Budget, Signal,
     edit::{Encoded, edit},
 };
 use tokio_util::sync::CancellationToken;
@@ -58,12 +61,15 @@ use super::{
         exporter::blocks::ClientTlsBlock,
         kafka::{Authentication, Metadata, access},
     },
-    admission::{Admission, Arrival, Form},
+    admission::{Admission, Arrival, Form, INVALID},
     identity::Sender,
 };
 
 /// Bytes of records that are handed on together.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Estimated memory for the metadata of one record, which counts towards `BATCH_BYTES`.
+const METADATA_BYTES: usize = 256;
 
 /// Which topics are read, and where their records go.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -129,6 +135,10 @@ pub struct Arguments {
     /// After which silence the group takes us for gone.
     #[attr(default = "10s")]
     session_timeout: Duration,
+    /// The record header that names the tenant. Each tenant has its own queues. If empty, records have no tenant.
+    /// Specific to Corten.
+    #[attr(default = "X-Scope-OrgID")]
+    tenant_header: String,
     /// The topic of each signal for which its own block names none.
     #[attr(default)]
     topic: String,
@@ -468,6 +478,7 @@ struct Records {
     encoding: Encoding,
     /// Headers that become attributes.
     headers: Vec<String>,
+    tenant_header: String,
     admission: Arc<Admission>,
     ctx: ComponentContext,
     stop: CancellationToken,
@@ -489,6 +500,7 @@ impl Records {
             signal,
             encoding: Encoding::named(signal, &arguments.block(signal).encoding)?,
             headers: headers.map_or_else(Vec::new, |extraction| extraction.headers.clone()),
+            tenant_header: arguments.tenant_header.clone(),
             admission,
             ctx: component.ctx.clone(),
             stop,
@@ -496,15 +508,48 @@ impl Records {
         })
     }
 
-    /// The request that a record is; nothing if it cannot be read.
-    fn request(&self, partition: &Partition, record: &Record) -> Option<Vec<u8>> {
+    /// Translates a record to a valid OTLP request, and returns it with its number of items. Waits for memory if
+    /// necessary.
+    async fn translate(
+        &self,
+        tenant: &Tenant,
+        record: &Record,
+    ) -> Result<(Vec<u8>, u64), batch::Refusal> {
         let value = record.value.clone().unwrap_or_default();
         let time = record.timestamp.saturating_mul(1_000_000);
-        let request = self.encoding.request(self.signal, &value, time);
-        let mut request = match request {
-            Ok(request) => request,
-            Err(why) => {
-                let refusal = batch::Refusal::invalid("malformed", why);
+        let translated = loop {
+            let share = self.admission.share(tenant);
+            match self.encoding.request(self.signal, &value, time, share) {
+                Err(refusal) if refusal.is_retryable() => {
+                    tokio::time::sleep(batch::Refusal::RETRY_AFTER).await
+                }
+                result => break result?,
+            }
+        };
+        let budget = Budget::for_bodies(translated.body.len() as u64);
+        let accepted = protos::accept(self.signal, &translated.body, &budget)
+            .map_err(|error| batch::Refusal::invalid("malformed", error.to_string()))?;
+        let invalid = translated.dropped + accepted.rejected;
+        self.admission
+            .intake
+            .refused(self.signal, tenant, INVALID, invalid);
+        Ok((
+            accepted.body.unwrap_or(translated.body),
+            accepted.counts.items,
+        ))
+    }
+
+    /// Returns the request for a record and its number of items, or `None` if the record is invalid or empty.
+    async fn request(
+        &self,
+        tenant: &Tenant,
+        partition: &Partition,
+        record: &Record,
+    ) -> Option<(Vec<u8>, u64)> {
+        let (mut request, items) = match self.translate(tenant, record).await {
+            Ok((_, 0)) => return None,
+            Ok(translated) => translated,
+            Err(refusal) => {
                 if !self.was_said.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
                         component = %self.ctx.id(),
@@ -514,8 +559,7 @@ impl Records {
                         "a record cannot be read and is skipped, as others will be without a word: {refusal}"
                     );
                 }
-                let nobody = Tenant::default();
-                self.admission.refuse(self.signal, &nobody, refusal);
+                self.admission.refuse(self.signal, tenant, refusal);
                 return None;
             }
         };
@@ -536,26 +580,30 @@ impl Records {
             });
             request = edited.unwrap_or(request);
         }
-        Some(request)
+        Some((request, items))
     }
 
     /// Offers a request until it is taken, or refused for good.
-    async fn forward(&self, metadata: &batch::Metadata, body: Vec<u8>) {
-        let body = bytes::Bytes::from(body);
+    async fn forward(&self, tenant: Tenant, group: RecordGroup) {
+        let body = bytes::Bytes::from(group.body);
+        let consumer = PerRecord {
+            parts: group.parts,
+            next: self.admission.outputs.of(self.signal).clone(),
+        };
         while !self.stop.is_cancelled() {
             let arrival = Arrival {
                 signal: self.signal,
                 sender: Sender {
-                    metadata: metadata.clone(),
+                    tenant: tenant.clone(),
                     ..Sender::default()
                 },
                 codec: Codec::Identity,
                 body: body.clone(),
                 form: Form::Protobuf,
                 plain_max: u64::MAX,
-                share: self.admission.share(),
+                share: self.admission.share(&tenant),
             };
-            let pause = match self.admission.admit(arrival).await {
+            let pause = match self.admission.admit_to(&consumer, arrival).await {
                 Ok(_) => return,
                 Err(refusal) => match refusal.kind {
                     RefusalKind::Unavailable { retry_after }
@@ -572,6 +620,12 @@ impl Records {
         // They were not taken: they must not count as such.
         std::future::pending::<()>().await;
     }
+
+    /// Forwards the groups concurrently, so that they can share an fsync.
+    async fn forward_all(&self, groups: BTreeMap<Tenant, RecordGroup>) {
+        let groups = groups.into_iter();
+        join_all(groups.map(|(tenant, group)| self.forward(tenant, group))).await;
+    }
 }
 
 impl Reader for Records {
@@ -583,28 +637,26 @@ impl Reader for Records {
     }
 
     async fn take(&self, read: Vec<(Partition, Read)>) {
-        // Requests of OTLP one behind the other are one request, as long as the same is true of them.
-        let (mut metadata, mut body) = (batch::Metadata::default(), Vec::new());
+        let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
         for (partition, read) in &read {
             for record in &read.records {
-                let Some(request) = self.request(partition, record) else {
+                let tenant = group::tenant(record, &self.tenant_header);
+                let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;
                 };
-                let headers = record.headers.iter();
-                let headers = headers.map(|(name, value)| {
-                    (name.clone(), String::from_utf8_lossy(value).into_owned())
-                });
-                let own = batch::Metadata::new(headers);
-                if !body.is_empty() && (own != metadata || body.len() >= BATCH_BYTES) {
-                    self.forward(&metadata, std::mem::take(&mut body)).await;
+                let metadata = group::metadata(partition, record);
+                groups
+                    .entry(tenant)
+                    .or_default()
+                    .push(&request, items, metadata);
+                bytes += request.len() + METADATA_BYTES;
+                if bytes >= BATCH_BYTES {
+                    self.forward_all(std::mem::take(&mut groups)).await;
+                    bytes = 0;
                 }
-                metadata = own;
-                body.extend(request);
             }
         }
-        if !body.is_empty() {
-            self.forward(&metadata, body).await;
-        }
+        self.forward_all(groups).await;
     }
 }
 

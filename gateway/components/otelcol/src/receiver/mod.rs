@@ -6,7 +6,6 @@ pub mod filelog;
 pub mod fluentforward;
 mod grpc;
 mod http;
-mod identity;
 pub mod influxdb;
 pub mod jaeger;
 pub mod kafka;
@@ -23,6 +22,7 @@ pub mod syslog;
 pub mod tcplog;
 pub mod zipkin;
 
+use common::identity;
 pub(crate) use grpc::{encoding, is_grpc};
 pub(crate) use identity::Identification;
 pub use settings::{Cors, GrpcSettings, HttpSettings, Keepalive};

@@ -8,7 +8,7 @@ use engine::{
         Address, Server,
         cors::Cors as CorsRules,
         pings::Policy,
-        server::{Limits, Versions},
+        server::{CONNECTIONS, Limits, Versions},
     },
 };
 use syntax::ByteSize;
@@ -39,6 +39,10 @@ pub struct GrpcSettings {
     /// Calls in progress on one connection; zero is 256.
     #[attr(default = 0)]
     pub max_concurrent_streams: u32,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
+    /// idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    pub max_connections: u32,
     /// Largest message taken, as it is on the wire. What comes out of a compressed one may have
     /// 64 MiB, or this where it is more.
     #[attr(default = "4MiB")]
@@ -123,6 +127,14 @@ pub struct HttpSettings {
     /// Whether a connection serves more than one request.
     #[attr(default = true)]
     pub keep_alives_enabled: bool,
+    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can move it to another
+    /// node. Zero means no limit. Specific to Corten.
+    #[attr(default = "0s")]
+    pub max_connection_age: Duration,
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
+    /// idle the longest. Specific to Corten.
+    #[attr(default = 0)]
+    pub max_connections: u32,
     /// Largest body taken, as it is on the wire. What comes out of a compressed one may have
     /// 64 MiB, or this where it is more.
     #[attr(default = "20MiB")]
@@ -188,6 +200,7 @@ impl GrpcSettings {
             positive(size?.bytes()).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
         };
         Limits {
+            connections: connections(self.max_connections),
             concurrent_streams: match self.max_concurrent_streams {
                 0 => defaults.concurrent_streams,
                 streams => streams,
@@ -263,6 +276,8 @@ impl HttpSettings {
     pub fn limits(&self) -> Limits {
         let defaults = Limits::default();
         Limits {
+            connections: connections(self.max_connections),
+            age: some(self.max_connection_age),
             header_timeout: some(self.read_header_timeout).unwrap_or(defaults.header_timeout),
             idle_timeout: some(self.idle_timeout),
             keep_alive: self.keep_alives_enabled,
@@ -308,6 +323,13 @@ impl Cors {
             exposed_headers,
             (*max_age).into(),
         )
+    }
+}
+
+fn connections(max_connections: u32) -> usize {
+    match max_connections {
+        0 => CONNECTIONS,
+        limit => limit as usize,
     }
 }
 

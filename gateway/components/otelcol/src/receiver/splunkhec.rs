@@ -33,7 +33,7 @@ use engine::{
 use http::{HeaderValue, Method, StatusCode, Uri, header, request::Parts};
 use hyper::body::Incoming;
 use protos::{
-    Budget, FormatError, Signal,
+    FormatError, Signal, Translated,
     splunk::{self, Failure, Options},
 };
 use serde_json::json;
@@ -196,7 +196,8 @@ impl Room for Collector {
         }
         let codec = self.door.codec(&head.headers)?;
         let wrong = Wrong::default();
-        let taken = match path == self.arguments.raw_path {
+        let raw = &*self.arguments.raw_path;
+        let taken = match matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
             true => {
                 self.check_output(Signal::Logs)?;
                 let form = self.raw(&head.uri, self.options(head), wrong.clone())?;
@@ -261,8 +262,8 @@ impl Collector {
         let has_others = Arc::<AtomicBool>::default();
         let form = |signal: Signal, has_others: Arc<AtomicBool>| {
             let (options, wrong) = (options.clone(), wrong.clone());
-            Form::Other(Arc::new(move |body| {
-                let events = splunk::events(signal, body, &options, &Budget::default());
+            Form::Other(Arc::new(move |body, budget| {
+                let events = splunk::events(signal, body, &options, budget);
                 let events = events.map_err(|failure| note(&wrong, failure))?;
                 if events.has_others && !is_taken {
                     return Err(FormatError::new(format!(
@@ -270,7 +271,11 @@ impl Collector {
                     )));
                 }
                 has_others.store(events.has_others, Ordering::Relaxed);
-                Ok(events.body)
+                Ok(Translated {
+                    body: events.body,
+                    dropped: events.dropped,
+                    reason: events.reason,
+                })
             }))
         };
         self.door
@@ -301,11 +306,11 @@ impl Collector {
         let names = ["host", "source", "sourcetype", "index"];
         let origin = names.map(|name| get(name).unwrap_or_default());
         let by_line = self.arguments.splitting == Splitting::Line;
-        Ok(Form::Other(Arc::new(move |body| {
+        Ok(Form::all_or_nothing(move |body, budget| {
             let origin = (origin.clone(), time);
-            let body = splunk::raw(body, by_line, origin, &options, &Budget::default());
+            let body = splunk::raw(body, by_line, origin, &options, budget);
             body.map_err(|failure| note(&wrong, failure))
-        })))
+        }))
     }
 
     fn options(&self, head: &Parts) -> Options {
@@ -328,7 +333,10 @@ impl Collector {
 /// Keeps what is wrong for the answer.
 fn note(wrong: &Wrong, failure: Failure) -> FormatError {
     let error = failure.clone().into();
-    let _ = wrong.set(failure);
+    // The translation is repeated with more memory, or refused as too large.
+    if !failure.is_memory_limit() {
+        let _ = wrong.set(failure);
+    }
     error
 }
 

@@ -22,10 +22,7 @@ use std::sync::Arc;
 use common::clock;
 use engine::net::answer::Answer;
 use http::{HeaderMap, request::Parts};
-use protos::{
-    Budget,
-    zipkin::{Format, Options, to_otlp},
-};
+use protos::zipkin::{Format, Options, translate};
 
 use super::{
     super::{DebugMetrics, Output},
@@ -85,12 +82,12 @@ impl HttpReceiver for Arguments {
 /// How the spans of a request are written.
 fn form(head: &Parts, parse_string_tags: bool) -> Form {
     let format = format(head.uri.path(), &head.headers);
-    Form::Other(Arc::new(move |body| {
+    Form::Other(Arc::new(move |body, budget| {
         let options = Options {
             parse_string_tags,
             now: clock::nanoseconds(),
         };
-        to_otlp(format, body, options, &Budget::default())
+        translate(format, body, options, budget)
     }))
 }
 

@@ -94,9 +94,9 @@ impl Service {
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<Taken, Refusal> {
-        let tenant = self.entrance.tenant(headers)?;
+        let tenant = self.entrance.tenant(headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(body, BODY_BYTES_MAX).await;
+        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, mut share) = read.map_err(refused)?;
         let (accepted, series) = self.series(version, body, &mut share).map_err(refused)?;
         let mut taken = Taken {

@@ -18,7 +18,9 @@ use super::{
     query,
 };
 use crate::{
-    batch::{Batch, Codec, Content, Context, Payload, Profile, Pyroscope, Refusal, offload},
+    batch::{
+        Batch, Codec, Content, Context, Payload, Profile, Pyroscope, Refusal, Tenant, offload,
+    },
     components::pyroscope::labels::{self, with_service},
     delivery::Accepted,
     net::{grpc, share::Share},
@@ -53,11 +55,11 @@ impl Service {
     /// # Errors
     /// If one of them is refused; the others are taken all the same, as in Pyroscope.
     async fn take(&self, head: &Parts, protocol: Protocol, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers)?;
+        let tenant = self.entrance.tenant(&head.headers).await?;
         let read = match protocol {
-            Protocol::Ingest => self.ingest(head, body).await,
-            Protocol::Connect(form) => self.connect(form, &head.headers, body).await,
-            Protocol::Grpc | Protocol::GrpcWeb => self.grpc(&head.headers, body).await,
+            Protocol::Ingest => self.ingest(&tenant, head, body).await,
+            Protocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
+            Protocol::Grpc | Protocol::GrpcWeb => self.grpc(&tenant, &head.headers, body).await,
         };
         let Push {
             profiles,
@@ -96,18 +98,24 @@ impl Service {
 
     async fn connect(
         &self,
+        tenant: &Tenant,
         form: Form,
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<Push, Refusal> {
         let codec = codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
-        let (body, share) = self.entrance.read(body, BODY_BYTES_MAX).await?;
+        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
         self.push(form, codec, body, share).await
     }
 
-    async fn grpc(&self, headers: &HeaderMap, body: Incoming) -> Result<Push, Refusal> {
+    async fn grpc(
+        &self,
+        tenant: &Tenant,
+        headers: &HeaderMap,
+        body: Incoming,
+    ) -> Result<Push, Refusal> {
         let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
-        let (mut pace, mut share) = self.entrance.open(body);
+        let (mut pace, mut share) = self.entrance.open(tenant, body);
         let (codec, message) = grpc::take(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
         self.push(Form::Protobuf, codec, message, share).await
     }
@@ -131,7 +139,7 @@ impl Service {
         read.await.map_err(not_read)?
     }
 
-    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<Push, Refusal> {
+    async fn ingest(&self, tenant: &Tenant, head: &Parts, body: Incoming) -> Result<Push, Refusal> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         let query = query::read(head.uri.query().unwrap_or_default(), now);
@@ -146,7 +154,7 @@ impl Service {
         let content_type = head.headers.get(CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
-        let (body, share) = self.entrance.read(body, BODY_BYTES_MAX).await?;
+        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
         let profile = Profile {
             labels: with_service(labels),
             content: Content::Ingest {

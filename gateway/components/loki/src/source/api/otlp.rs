@@ -5,13 +5,11 @@
 
 use engine::batch::{Entry, Labels, SERVICE_NAME, Stream};
 use protos::{
-    Accepted, AttributeValue, Budget, LogRecord, Resource, Scope, Signal, json, resources,
+    Accepted, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal, json,
+    resources,
 };
 
 use super::push::{ENTRY_BYTES, PAIR_BYTES, Push};
-
-/// How much longer protobuf can be than the JSON that it came from.
-const JSON_GROWTH: u64 = 4;
 
 /// Attributes of a resource that are labels where Loki is not told otherwise.
 const INDEXED: [&str; 18] = [
@@ -37,18 +35,12 @@ const INDEXED: [&str; 18] = [
 
 type Pairs = Vec<(String, String)>;
 
-/// Memory that a request in JSON takes as protobuf, at most.
-pub(super) fn weigh_json(body: &[u8]) -> u64 {
-    body.len() as u64 * JSON_GROWTH
-}
-
-/// A request in JSON as protobuf.
+/// Translates an OTLP/JSON request to protobuf.
 ///
 /// # Errors
-/// If it is none.
-pub(super) fn read_json(body: &[u8]) -> Result<Vec<u8>, String> {
-    let budget = Budget::for_bodies(body.len() as u64);
-    json::to_protobuf(Signal::Logs, body, &budget).map_err(|error| error.to_string())
+/// If the request is invalid or exceeds `budget`.
+pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
+    Ok(json::to_protobuf(Signal::Logs, body, budget)?)
 }
 
 /// A request as Loki takes it.
@@ -270,7 +262,7 @@ mod tests {
 
     #[test]
     fn records_become_lines_as_loki_makes_them() {
-        let body = read_json(REQUEST.as_bytes()).unwrap();
+        let body = read_json(REQUEST.as_bytes(), &Budget::default()).unwrap();
         let push = read(&body, 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
         assert_eq!(
@@ -315,11 +307,11 @@ mod tests {
                 r#"{{"resourceLogs": [{{"resource": {{"attributes": [{{"key": "a", "value":
                     {{"stringValue": "{value}"}}}}]}}, "scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#
             );
-            read_json(json.as_bytes()).unwrap()
+            read_json(json.as_bytes(), &Budget::default()).unwrap()
         };
         assert!(weigh(&request(1000)) > 1000 * 10_000);
         assert!(accept(b"nonsense").is_err());
-        assert!(read_json(b"[]").is_err());
+        assert!(read_json(b"[]", &Budget::default()).is_err());
     }
 
     #[test]

@@ -47,8 +47,30 @@ pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, String> {
 
 /// Memory that the streams of a JSON request will take at most, in bytes.
 pub(super) fn weigh_json(body: &[u8]) -> u64 {
-    let opened = body.iter().filter(|byte| matches!(byte, b'[' | b'{'));
-    body.len() as u64 + opened.count() as u64 * JSON_BYTES
+    let (mut weight, mut in_string, mut is_escaped) = (body.len() as u64, false, false);
+    for byte in body {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = in_string,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
+            // `n` starts a null, which takes the space of an entry in a list of values.
+            b'[' | b'{' | b'n' => weight += JSON_BYTES,
+            b':' => weight += 2 * PAIR_BYTES,
+            _ => {}
+        }
+    }
+    weight
+}
+
+/// Returns the maximum memory, in bytes, for the entries of a plain text request.
+pub(super) fn weigh_raw(body: &[u8]) -> u64 {
+    let lines = body.split(|byte| *byte == b'\n');
+    let lines = lines.filter(|line| !line.is_empty()).count() as u64;
+    // Invalid UTF-8 is copied first, with three bytes for each invalid one.
+    let copies = if str::from_utf8(body).is_ok() { 1 } else { 6 };
+    // A vector grows by doubling.
+    body.len() as u64 * copies + lines * 2 * ENTRY_BYTES
 }
 
 /// The streams of a protobuf request that was weighed.
@@ -391,6 +413,11 @@ mod tests {
         assert!(push.fault.unwrap().contains("expected ="));
         assert!(weigh_protobuf(&body[..9]).is_err());
         assert_eq!(weigh_json(b"{[[]]}"), 6 + 3 * JSON_BYTES);
+        assert_eq!(
+            weigh_json(br#"{"[\":":null}"#),
+            13 + 2 * JSON_BYTES + 2 * PAIR_BYTES
+        );
+        assert_eq!(weigh_raw(b"1\n\n2\n3"), 6 + 6 * ENTRY_BYTES);
     }
 
     #[test]

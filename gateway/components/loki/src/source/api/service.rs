@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blocks::http_server::Receiver;
+use common::{blocks::http_server::Receiver, identity::Identification};
 use engine::{
     batch::{
         Batch, Codec, Context, Effects, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
@@ -15,7 +15,6 @@ use engine::{
         answer::{self, Answer, plain},
         body::{self, Pace},
         share::Share,
-        tenant::{self, TENANT_HEADER},
     },
     relabel::{Rules, Scratch},
 };
@@ -46,6 +45,7 @@ const NO_LABELS: &str = "a stream has no labels, and needs at least one";
 
 /// What is done with requests.
 pub(super) struct Service {
+    pub(super) identification: Identification,
     pub(super) intake: Intake,
     pub(super) outputs: Fanout,
     pub(super) memory: MemoryBudget,
@@ -105,9 +105,9 @@ impl Service {
         headers: &HeaderMap,
         body: B,
     ) -> Result<Accepted, Refusal> {
-        let tenant = tenant::read(headers, &TENANT_HEADER)
-            .map_err(|refusal| self.refuse(&Tenant::default(), refusal))?
-            .unwrap_or_default();
+        let sender = self.identification.identify_headers(headers).await;
+        let sender = sender.map_err(|refusal| self.refuse(&Tenant::default(), refusal))?;
+        let tenant = sender.tenant;
         let read = self.read(form, &tenant, headers, body).await;
         let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
         let Push {
@@ -167,13 +167,9 @@ impl Service {
         body: B,
     ) -> Result<(Push, Share), Refusal> {
         let codec = content_encoding(form, headers)?;
-        let mut share = Share::new(self.memory.clone());
-        let body = {
-            let mut pace = Pace::new(body, self.read_timeout);
-            let mut admit = |bytes| share.take(bytes);
-            body::read(&mut pace, self.body_max, &mut admit).await
-        };
-        let body = body.map_err(|error| share.unread(error))?;
+        let mut share = Share::for_tenant(self.memory.clone(), tenant);
+        let mut pace = Pace::new(body, self.read_timeout);
+        let body = share.read_body(&mut pace, self.body_max).await?;
         let kind = body::media_type(headers);
         let is_json = form != Form::Raw && kind.eq_ignore_ascii_case("application/json");
         let codecs: &[Codec] = match (form, is_json, codec) {
@@ -195,10 +191,11 @@ impl Service {
         }
         let malformed = |message: String| Refusal::invalid("malformed", message);
         if (form, is_json) == (Form::Otlp, true) {
-            let weight = otlp::weigh_json(&plain);
-            let taken = share.take(weight);
-            taken.map_err(|exhausted| share.no_memory(exhausted))?;
-            plain = otlp::read_json(&plain).map_err(malformed)?.into();
+            let held = share.bytes();
+            let translated =
+                share.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
+            share.shrink_to(held + translated.capacity() as u64);
+            plain = translated.into();
         }
         let mut invalid = None;
         if form == Form::Otlp {
@@ -209,21 +206,23 @@ impl Service {
         let weight = match (form, is_json) {
             (Form::Otlp, _) => otlp::weigh(&plain),
             (Form::Push, false) => push::weigh_protobuf(&plain).map_err(malformed)?,
-            _ => push::weigh_json(&plain),
+            (Form::Push, true) => push::weigh_json(&plain),
+            (Form::Raw, _) => push::weigh_raw(&plain),
         };
-        share
-            .take(weight)
-            .map_err(|exhausted| share.no_memory(exhausted))?;
+        share.reserve(weight)?;
         let mut times = Times::default();
         times.catch_up();
         let mut push = match (form, is_json) {
-            (Form::Raw, _) => self.raw(&plain, times),
-            (Form::Otlp, _) => self.finish(otlp::read(&plain, now()), tenant, times),
-            (Form::Push, true) => {
-                self.finish(push::read_json(&plain).map_err(malformed)?, tenant, times)
-            }
-            (Form::Push, false) => self.finish(push::read_protobuf(&plain), tenant, times),
+            (Form::Raw, _) => return Ok((self.raw(&plain, times), share)),
+            (Form::Otlp, _) => otlp::read(&plain, now()),
+            (Form::Push, true) => push::read_json(&plain).map_err(malformed)?,
+            (Form::Push, false) => push::read_protobuf(&plain),
         };
+        // Each stream gets a copy of the configured labels and of the tenant.
+        let added = self.labels.iter().chain([(TENANT, tenant.as_str())]);
+        let added = added.map(|(name, value)| (name.len() + value.len()) as u64 + push::PAIR_BYTES);
+        share.reserve(added.sum::<u64>() * push.streams.len() as u64)?;
+        push = self.finish(push, tenant, times);
         if let Some((records, reason)) = invalid {
             push.refused += records;
             push.fault = Some(reason.to_string());

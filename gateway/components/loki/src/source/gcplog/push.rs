@@ -102,9 +102,9 @@ impl Receiver for Service {
 
 impl Service {
     async fn take(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers)?;
+        let tenant = self.entrance.tenant(&head.headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(body, BODY_BYTES_MAX).await;
+        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, share) = read.map_err(refused)?;
         let malformed = |why: String| {
             self.errors.inc();

@@ -23,6 +23,10 @@ use super::super::{
 /// Bytes of datagrams that are handed on together.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// Memory for translating one UDP packet of at most 64 KiB. It is outside the memory budget, because packets are
+/// translated one at a time and a client cannot be told to retry.
+const PACKET_HEAP_MAX: u64 = 4 << 20;
+
 /// What both ports have in common.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Settings {
@@ -105,7 +109,11 @@ impl Agent {
             let message = format!("larger than {} bytes", self.datagram_max);
             return Err(Refusal::invalid("too_large", message));
         }
-        from_agent(self.protocol, datagram, &Budget::default())
+        let budget = Budget {
+            heap: PACKET_HEAP_MAX,
+            ..Budget::default()
+        };
+        from_agent(self.protocol, datagram, &budget)
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))
     }
 
@@ -119,7 +127,7 @@ impl Agent {
                 body: spans.clone(),
                 form: Form::Protobuf,
                 plain_max: u64::MAX,
-                share: self.admission.share(),
+                share: self.admission.share(&Tenant::default()),
             };
             let pause = match self.admission.admit(arrival).await {
                 Ok(_) => return,

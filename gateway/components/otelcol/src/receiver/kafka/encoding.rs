@@ -2,8 +2,9 @@
 
 use common::clock;
 use encoding_rs::Encoding as Charset;
+use engine::{batch::Refusal, net::share::Share};
 use protos::{
-    Budget, Signal,
+    Budget, FormatError, Signal, Translated,
     jaeger::from_proto,
     json,
     otlp::{
@@ -12,9 +13,14 @@ use protos::{
         logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
     },
     write,
-    zipkin::{self, Format, to_otlp},
+    zipkin::{self, Format},
 };
 use serde_json::Value as Json;
+
+use super::super::admission::complete;
+
+/// Estimated memory for one parsed JSON value and its OTLP copy.
+const JSON_VALUE_BYTES: u64 = 256;
 
 /// How records are written.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -72,51 +78,62 @@ impl Encoding {
         })
     }
 
-    /// The request that a record is. The time is that of the record, in nanoseconds since 1970.
+    /// Translates a record's value to an OTLP request, and charges the work to `share`. `time` is the record's
+    /// timestamp in Unix nanoseconds.
     ///
     /// # Errors
-    /// Why it cannot be read.
+    /// If the value is invalid, or if not enough memory is available.
     pub(super) fn request(
         self,
         signal: Signal,
         value: &[u8],
         time: i64,
-    ) -> Result<Vec<u8>, String> {
-        let budget = Budget::default();
-        match self {
-            Self::Protobuf => {
-                let checked = protos::check(signal, value, &budget);
-                checked.map_err(|error| error.to_string())?;
-                Ok(value.to_vec())
-            }
-            Self::Json => {
-                json::to_protobuf(signal, value, &budget).map_err(|error| error.to_string())
-            }
+        mut share: Share,
+    ) -> Result<Translated, Refusal> {
+        if self == Self::Body {
+            let values = value.iter().filter(|byte| b",[{".contains(byte));
+            share.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
+        }
+        share.translate(value.len(), |budget| {
+            self.translate(signal, value, time, budget)
+        })
+    }
+
+    fn translate(
+        self,
+        signal: Signal,
+        value: &[u8],
+        time: i64,
+        budget: &Budget,
+    ) -> Result<Translated, FormatError> {
+        Ok(complete(match self {
+            Self::Protobuf => value.to_vec(),
+            Self::Json => json::to_protobuf(signal, value, budget)?,
             Self::Jaeger => {
-                // A span that names its own process, in the batch of a request.
+                // The record is one span with its own process. Wrap it in the batch of a request.
                 let (mut batch, mut request) = (Vec::new(), Vec::new());
                 write::bytes(&mut batch, 1, value);
                 write::bytes(&mut request, 1, &batch);
-                from_proto(&request, &budget).map_err(|error| error.to_string())
+                from_proto(&request, budget)?
             }
             Self::Zipkin(format) => {
                 let options = zipkin::Options {
                     parse_string_tags: false,
                     now: clock::nanoseconds(),
                 };
-                to_otlp(format, value, options, &budget).map_err(|error| error.to_string())
+                return zipkin::translate(format, value, options, budget);
             }
-            Self::Raw => Ok(record(Some(Value::BytesValue(value.to_vec())), time)),
+            Self::Raw => record(Some(Value::BytesValue(value.to_vec())), time),
             Self::Text(charset) => {
                 let (text, _, _) = charset.decode(value);
-                Ok(record(Some(Value::StringValue(text.into_owned())), time))
+                record(Some(Value::StringValue(text.into_owned())), time)
             }
             Self::Body => {
-                let body: Json =
-                    serde_json::from_slice(value).map_err(|error| error.to_string())?;
-                Ok(record(any(body), time))
+                let body = serde_json::from_slice::<Json>(value);
+                let body = body.map_err(|error| FormatError::new(error.to_string()))?;
+                record(any(body), time)
             }
-        }
+        }))
     }
 }
 
@@ -173,7 +190,10 @@ mod tests {
     use super::*;
 
     fn read(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
-        let request = Encoding::named(signal, encoding)?.request(signal, value, 7)?;
+        let share = Share::new(engine::batch::MemoryBudget::new(1 << 20));
+        let request = Encoding::named(signal, encoding)?.request(signal, value, 7, share);
+        let request = request.map_err(|refusal| refusal.to_string())?.body;
+        protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;
         assert_eq!(protos::count_items(signal, &request), 1, "{encoding}");
         json::from_protobuf(signal, &request).map_err(|error| error.to_string())
     }

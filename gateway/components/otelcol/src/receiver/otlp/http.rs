@@ -12,7 +12,7 @@ use engine::{
 };
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode,
-    header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
+    header::{CONTENT_TYPE, RETRY_AFTER},
     request::Parts,
 };
 use http_body::Body;
@@ -146,12 +146,6 @@ impl HttpService {
             // Whole seconds, and never 0: "at once" is what an overloaded server does not want.
             let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
             headers.insert(RETRY_AFTER, seconds.max(1).into());
-        }
-        if http == StatusCode::UNAUTHORIZED
-            && let Some(auth) = &self.door.identification.auth
-            && let Ok(challenge) = auth.challenge().parse()
-        {
-            headers.insert(WWW_AUTHENTICATE, challenge);
         }
         answer
     }

@@ -1,0 +1,209 @@
+//! The server side of `otelcol.auth.basic`: the users, their passwords and the tenants that they may write as.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{
+        Arc, PoisonError, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use engine::batch::{Refusal, Tenant};
+use futures::future::BoxFuture;
+use http::{HeaderMap, header::AUTHORIZATION};
+
+use super::{
+    super::handler::{Identity, ServerAuth, attribute_key},
+    htpasswd::Password,
+};
+
+/// How logins relate to tenants.
+#[derive(Debug)]
+pub(super) struct TenantRules {
+    pub(super) users_are_tenants: bool,
+    /// The users that may write as any tenant. If `None`, every user may write as a tenant that is not a user.
+    pub(super) delegates: Option<Vec<String>>,
+}
+
+/// The users that receivers accept.
+#[derive(Debug)]
+pub(super) struct Users {
+    component: Arc<str>,
+    rules: TenantRules,
+    table: RwLock<Table>,
+    has_warned: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    passwords: HashMap<String, Arc<Password>>,
+    /// The users' own tenants.
+    tenants: HashSet<Tenant>,
+}
+
+/// Parses htpasswd lines into names and passwords.
+///
+/// # Errors
+/// If a line has no colon. The line is not quoted, because it may be a password.
+pub(super) fn parse(text: &str) -> Result<Vec<(&str, &str)>, String> {
+    let lines = text.lines().map(str::trim).zip(1..);
+    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+    lines
+        .map(|(line, number): (&str, u32)| {
+            let entry = line.split_once(':');
+            entry.ok_or_else(|| format!("line {number} is not name:password"))
+        })
+        .collect()
+}
+
+impl Users {
+    pub(super) fn new(component: Arc<str>, rules: TenantRules) -> Self {
+        Self {
+            component,
+            rules,
+            table: RwLock::default(),
+            has_warned: AtomicBool::new(false),
+        }
+    }
+
+    /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached checks.
+    pub(super) fn replace(&self, entries: &[(&str, &str)]) {
+        let mut new = Table::default();
+        for &(name, written) in entries {
+            let unchanged = self.password(name).filter(|old| old.is_written_as(written));
+            let password = unchanged.unwrap_or_else(|| Password::new(written));
+            new.passwords.insert(name.to_owned(), password);
+            new.tenants.insert(Tenant::sanitize(name));
+        }
+        *self.table.write().unwrap_or_else(PoisonError::into_inner) = new;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.table().passwords.is_empty()
+    }
+
+    async fn login(&self, headers: &HeaderMap) -> Option<Identity> {
+        let encoded = super::credentials(headers, &AUTHORIZATION, "Basic")?;
+        let pair = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
+        let (name, sent) = pair.split_once(':')?;
+        let is_right = self.password(name)?.verify(sent).await;
+        is_right.then(|| vec![(attribute_key("username"), name.to_owned())])
+    }
+
+    fn password(&self, name: &str) -> Option<Arc<Password>> {
+        self.table().passwords.get(name).cloned()
+    }
+
+    fn table(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ServerAuth for Users {
+    fn authenticate<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Identity, Refusal>> {
+        Box::pin(async { self.login(headers).await.ok_or_else(super::unauthenticated) })
+    }
+
+    fn challenge(&self) -> &str {
+        "Basic realm=\"corten\", charset=\"UTF-8\""
+    }
+
+    fn users_are_tenants(&self) -> bool {
+        self.rules.users_are_tenants
+    }
+
+    fn may_delegate(&self, user: &str, tenant: &Tenant) -> bool {
+        if let Some(delegates) = &self.rules.delegates {
+            return delegates
+                .iter()
+                .any(|pattern| match pattern.strip_suffix('*') {
+                    Some(prefix) => user.starts_with(prefix),
+                    None => user == pattern,
+                });
+        }
+        // Many tenants behind one shared login is a common setup, and refusing it would drop all of their data.
+        let is_allowed = !self.table().tenants.contains(tenant);
+        if is_allowed && !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                component = &*self.component,
+                user,
+                %tenant,
+                "a user writes as another tenant; set delegates to the users that may do so, or to [] for none"
+            );
+        }
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn users(lines: &str, delegates: Option<&[&str]>) -> Users {
+        let rules = TenantRules {
+            users_are_tenants: true,
+            delegates: delegates.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
+        };
+        let users = Users::new("test".into(), rules);
+        users.replace(&parse(lines).unwrap());
+        users
+    }
+
+    #[tokio::test]
+    async fn only_valid_credentials_are_accepted() {
+        let hashed = "sha:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
+        let users = users(&format!("bob:a:b\n# no one\n\n eve:x \n{hashed}"), None);
+        let basic = |pair: &str| format!("Basic {}", BASE64_STANDARD.encode(pair));
+        for (value, is_valid) in [
+            (basic("bob:a:b"), true),
+            (basic("eve:x"), true),
+            (basic("sha:secret"), true),
+            (basic(hashed), false),
+            (basic("bob:a"), false),
+            (basic("bob"), false),
+            (basic(":"), false),
+            (basic("# no one:"), false),
+            (basic("mallory:x"), false),
+            ("Basic !!!".to_owned(), false),
+            ("Bearer x".to_owned(), false),
+            (String::new(), false),
+        ] {
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
+            assert_eq!(
+                users.authenticate(&headers).await.is_ok(),
+                is_valid,
+                "{value}"
+            );
+        }
+        assert!(users.authenticate(&HeaderMap::new()).await.is_err());
+    }
+
+    #[test]
+    fn malformed_line_is_reported_by_number() {
+        assert_eq!(
+            parse("a:b\n\nsesame").unwrap_err(),
+            "line 3 is not name:password"
+        );
+    }
+
+    #[test]
+    fn delegates_decide_who_may_write_as_another_tenant() {
+        let listed: Option<&[&str]> = Some(&["relay", "edge-*"]);
+        for (delegates, user, tenant, expected) in [
+            (None, "a", "b", false),
+            (None, "a", "not-a-user", true),
+            (listed, "a", "not-a-user", false),
+            (listed, "edge-1", "b", true),
+            (listed, "relay", "b", true),
+            (listed, "relay-2", "b", false),
+        ] {
+            let tenant = Tenant::new(tenant).unwrap();
+            let is_allowed = users("a:1\nb:2", delegates).may_delegate(user, &tenant);
+            assert_eq!(is_allowed, expected, "{delegates:?} {user} {tenant}");
+        }
+    }
+}

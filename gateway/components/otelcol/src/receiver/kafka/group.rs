@@ -1,0 +1,196 @@
+//! Groups Kafka records by tenant, so that many records share one WAL commit and each keeps its own metadata.
+
+use bytes::Bytes;
+use engine::batch::{
+    Batch, ConsumeFuture, Consumer, Context, Metadata, Otlp, Payload, Refusal, Staged, Tenant,
+};
+use kafka::{cluster::Partition, records::Record};
+
+/// The metadata keys for a record's position, named as in the Collector.
+const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
+
+/// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so such a name is
+/// sanitized instead of refused.
+pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
+    let mut headers = record.headers.iter();
+    let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
+    found.map_or_else(Tenant::default, |(_, value)| {
+        Tenant::sanitize(&String::from_utf8_lossy(value))
+    })
+}
+
+/// Returns a record's headers and position as metadata.
+pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
+    // Kafka allows any header name, so a producer could otherwise forge the position, or a login (`:auth.username`).
+    let is_reserved = |name: &str| {
+        name.starts_with(':')
+            || POSITION_KEYS
+                .iter()
+                .any(|key| key.eq_ignore_ascii_case(name))
+    };
+    let headers = record.headers.iter().filter(|(name, _)| !is_reserved(name));
+    let headers =
+        headers.map(|(name, value)| (name.clone(), String::from_utf8_lossy(value).into_owned()));
+    let position = [
+        partition.topic.to_string(),
+        partition.number.to_string(),
+        record.offset.to_string(),
+    ];
+    Metadata::new(headers.chain(POSITION_KEYS.map(str::to_owned).into_iter().zip(position)))
+}
+
+/// Records of one tenant, in the order in which they were read.
+#[derive(Debug, Default)]
+pub(super) struct RecordGroup {
+    /// The records' OTLP requests. Concatenated requests are a valid request.
+    pub(super) body: Vec<u8>,
+    pub(super) parts: Vec<Part>,
+}
+
+/// One record in a [`RecordGroup`].
+#[derive(Debug)]
+pub(super) struct Part {
+    bytes: usize,
+    items: u64,
+    metadata: Metadata,
+}
+
+impl RecordGroup {
+    /// Appends a request that has passed `protos::accept`, so that admission leaves the group's body unchanged.
+    pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: Metadata) {
+        self.body.extend_from_slice(request);
+        self.parts.push(Part {
+            bytes: request.len(),
+            items,
+            metadata,
+        });
+    }
+}
+
+/// Splits the batch of a [`RecordGroup`] into one batch per record.
+pub(super) struct PerRecord<C> {
+    pub(super) parts: Vec<Part>,
+    pub(super) next: C,
+}
+
+impl<C: Consumer> Consumer for PerRecord<C> {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let otlp = batch.payload.otlp()?;
+            let body = otlp.bytes();
+            let mut rest: Bytes =
+                body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            let mut staged = Staged::nothing();
+            for part in &self.parts {
+                let request = Otlp::plain(otlp.signal(), part.items, rest.split_to(part.bytes));
+                let context = Context {
+                    metadata: part.metadata.clone(),
+                    ..batch.context.clone()
+                };
+                let payload = Payload::Otlp(request);
+                match self.next.consume(Batch { context, payload }).await {
+                    Ok(next) => staged.merge(next),
+                    Err(refusal) if refusal.is_retryable() => return Err(refusal),
+                    // One bad record must not drop the others.
+                    Err(refusal) => staged.reject(part.items, refusal.message),
+                }
+            }
+            Ok(staged)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use protos::Signal;
+
+    use super::*;
+
+    fn record(offset: i64, headers: &[(&str, &'static str)]) -> Record {
+        let headers = headers.iter();
+        Record {
+            offset,
+            headers: headers
+                .map(|(name, value)| ((*name).to_owned(), Bytes::from(*value)))
+                .collect(),
+            ..Record::default()
+        }
+    }
+
+    fn partition() -> Partition {
+        Partition {
+            topic: "logs".into(),
+            number: 3,
+        }
+    }
+
+    #[test]
+    fn tenant_comes_from_the_configured_header() {
+        let record = record(0, &[("x-scope-orgid", "a"), ("team", "b/c"), ("", "d")]);
+        assert_eq!(tenant(&record, "X-Scope-OrgID").as_str(), "a");
+        assert_eq!(tenant(&record, "team"), Tenant::sanitize("b/c"));
+        assert_eq!(
+            [tenant(&record, "absent"), tenant(&record, "")],
+            <[Tenant; 2]>::default()
+        );
+    }
+
+    #[test]
+    fn headers_cannot_forge_the_position_or_a_login() {
+        let headers = [("Team", "a"), ("Kafka.Topic", "x"), (":auth.username", "x")];
+        let found = metadata(&partition(), &record(7, &headers));
+        let expected = [
+            ("team", "a"),
+            ("kafka.topic", "logs"),
+            ("kafka.partition", "3"),
+            ("kafka.offset", "7"),
+        ];
+        assert_eq!(found.iter().collect::<Vec<_>>(), expected);
+    }
+
+    /// Records the offset and body of each batch, and refuses the body `bad`.
+    #[derive(Default)]
+    struct Recorder(Mutex<Vec<(String, Bytes)>>);
+
+    impl Consumer for Recorder {
+        fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+            Box::pin(async move {
+                let body = batch.payload.otlp()?.bytes().unwrap();
+                if body == "bad" {
+                    return Err(Refusal::invalid("malformed", "bad"));
+                }
+                let offset = batch.context.metadata.values("kafka.offset").collect();
+                self.0.lock().unwrap().push((offset, body));
+                Ok(Staged::nothing())
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn each_record_of_a_group_keeps_its_metadata() {
+        let mut group = RecordGroup::default();
+        for (offset, request) in [(1, "first"), (2, "bad"), (3, "third")] {
+            group.push(
+                request.as_bytes(),
+                1,
+                metadata(&partition(), &record(offset, &[])),
+            );
+        }
+        let batch = Batch {
+            context: Context::default(),
+            payload: Otlp::plain(Signal::Logs, 3, group.body.into()).into(),
+        };
+        let consumer = PerRecord {
+            parts: group.parts,
+            next: Recorder::default(),
+        };
+        assert_eq!(consumer.consume(batch).await.unwrap().rejected, 1);
+        let expected = [
+            ("1".to_owned(), Bytes::from("first")),
+            ("3".to_owned(), Bytes::from("third")),
+        ];
+        assert_eq!(*consumer.next.0.lock().unwrap(), expected);
+    }
+}
