@@ -68,7 +68,8 @@ impl Gateway {
     async fn start(folder: &Path, backend: &str) -> Self {
         let http = ports::free(1).unwrap()[0].to_string();
         let configuration = format!(
-            "otelcol.receiver.otlp \"in\" {{
+            "livedebugging {{ enabled = true }}
+            otelcol.receiver.otlp \"in\" {{
                 http {{ endpoint = \"{http}\" }}
                 output {{ logs = [otelcol.exporter.otlphttp.out.input] }}
             }}

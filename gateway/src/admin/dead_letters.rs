@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Json,
     extract::{Query, State},
-    http::StatusCode,
+    http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
 use serde::Deserialize;
@@ -58,7 +58,16 @@ impl Choice {
     }
 }
 
-pub(super) async fn list(State(app): State<Arc<App>>, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn list(
+    State(app): State<Arc<App>>,
+    Query(choice): Query<Choice>,
+    headers: HeaderMap,
+) -> Response {
+    if choice.body
+        && let Some(refusal) = super::auth::refuse_payloads(&app, &headers)
+    {
+        return refusal;
+    }
     let selection = match choice.selection() {
         Ok(selection) => selection,
         Err(reason) => return refused(&reason),

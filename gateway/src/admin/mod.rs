@@ -20,7 +20,7 @@ mod support;
 mod trial;
 
 use std::{
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -36,6 +36,7 @@ use axum::{
     routing::{get, post},
 };
 
+pub use auth::warn_if_unprotected;
 pub use live::MARK;
 pub use trial::{Answer, Finding, Task};
 
@@ -56,6 +57,8 @@ pub struct Options<'a> {
     pub prefix: &'a str,
     /// Whether it makes support bundles.
     pub has_support: bool,
+    /// Whether `/debug/pprof` is served.
+    pub has_pprof: bool,
 }
 
 /// All routes of the admin server.
@@ -64,12 +67,17 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         listen,
         prefix,
         has_support,
+        has_pprof,
     } = options;
     let reloading = match csrf::may_reload_by_get(listen) {
         true => get(reload).post(reload),
         false => get(refuse_get).post(reload),
     };
-    let gate = app.services().gate().clone();
+    let access = Arc::new(auth::AccessPolicy {
+        gate: app.services().gate().clone(),
+        listen,
+        prefix: prefix.to_owned(),
+    });
     let routes = match prefix {
         "" => web().merge(own()),
         // Who has the address of the pages finds all of the API below it.
@@ -77,7 +85,11 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
     };
     routes
         .merge(pages::router(app.clone(), prefix))
-        .merge(profiles::router())
+        .merge(if has_pprof {
+            profiles::router()
+        } else {
+            Router::new()
+        })
         .route("/-/ready", get(ready))
         .route("/-/healthy", get(healthy))
         .route("/-/reload", reloading)
@@ -92,7 +104,8 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         .route("/metrics", get(metrics))
         .route("/api/v0/component/{*path}", get(exhibit))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
-            auth::check(gate.clone(), request, next)
+            let access = access.clone();
+            async move { access.check(request, next).await }
         }))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
             csrf::check(listen, request, next)
@@ -142,10 +155,8 @@ pub fn window(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
         None => "http",
     };
     if listen.ip().is_unspecified() {
-        listen.set_ip(match listen {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
+        // A wildcard listener always accepts IPv4, whereas a host can have IPv6 without `::1`.
+        listen.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     format!("{scheme}://{listen}{prefix}/")
 }

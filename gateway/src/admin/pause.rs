@@ -73,7 +73,7 @@ pub(super) async fn change(app: &App, choice: &Choice, deed: Deed) -> Result<(),
         let component = owner(&name);
         let sentence = match deed {
             Deed::Pause => format!(
-                "{name} has no queue, which begins with the first data for a destination; {names}"
+                "unknown destination {name:?}: it has no queue, and a queue is only created when the first data arrives; {names}"
             ),
             // A pause of all endpoints does not become one of the others.
             Deed::Resume if known.iter().any(|known| known == component) => {

@@ -72,6 +72,7 @@ impl Gateway {
                 listen: admin,
                 prefix: "",
                 has_support: true,
+                has_pprof: true,
             },
         );
         tokio::spawn(server.serve(listener, router, CancellationToken::new()));

@@ -11,6 +11,7 @@ mod pipeline;
 mod queues;
 mod trace;
 mod trial;
+mod trial_files;
 mod value;
 
 pub(super) use overview::overview;

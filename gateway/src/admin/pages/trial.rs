@@ -16,7 +16,7 @@ use tokio::{
 use ui::{Fault, Offer, Offered, Outcome, Trial};
 use url::form_urlencoded;
 
-use super::Visit;
+use super::{Visit, trial_files};
 use crate::{
     admin::{
         redact,
@@ -107,7 +107,8 @@ pub(super) async fn run(visit: Visit, Path(id): Path<String>, form: Bytes) -> Re
         },
         tenant: tenant.trim().to_owned(),
     };
-    let answer = match same(&after, view.local_id()) {
+    let allowed = same(&after, view.local_id());
+    let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
         Err((line, message)) => {
             trial.faults.push(Fault {
                 line,
